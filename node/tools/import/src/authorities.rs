@@ -18,7 +18,7 @@ use crate::remainder::{self, NotImported};
 use crate::responses::Feature;
 use crate::stored::Folder;
 use crate::stored::engines::issuers::Catalog;
-use crate::stored::engines::item::all_of;
+use crate::stored::engines::item::to_items;
 use crate::stored::engines::{self as stored, acme, certificates};
 
 const ISSUER_SETTINGS: [&str; 8] = [
@@ -78,10 +78,10 @@ struct ZeroAddress {
     roles: Texts,
 }
 
-pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+pub async fn import_pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let base = mount.path.as_str();
     for name in ["cluster", "urls", "crl"] {
-        config(importer, mount, name).await?;
+        import_config(importer, mount, name).await?;
     }
 
     if let Some(folder) = importer.folder(base) {
@@ -90,19 +90,19 @@ pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
 
     let mut ids = BTreeMap::new();
     let mut is_keyless = false;
-    for id in importer.names(&format!("{base}issuers")).await? {
+    for id in importer.selected_names(&format!("{base}issuers")).await? {
         let Some(source) = importer.read_source(&format!("{base}issuer/{id}")).await? else { continue };
-        let here = issuer(importer, base, &source).await?.unwrap_or_default();
+        let here = import_issuer(importer, base, &source).await?.unwrap_or_default();
         is_keyless |= !lenient::<Issuer>(&source).key_id.is_empty() && here.key_id.is_empty();
         if let Some(id_here) = here.issuer_id {
             ids.insert(id, id_here);
         }
     }
-    default_issuer(importer, mount, &ids).await?;
-    roles(importer, base, &ids).await?;
+    import_default_issuer(importer, mount, &ids).await?;
+    import_roles(importer, base, &ids).await?;
 
     if importer.selection.selects(base) {
-        revocations(importer, base).await?;
+        import_revocations(importer, base).await?;
         let acme = importer.read_source_as::<Feature>(&format!("{base}config/acme")).await?;
         if acme.is_some_and(|acme| acme.enabled) {
             importer.skip(format!(
@@ -123,14 +123,16 @@ pub async fn pki(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     }
 
     let cel = NotImported::list("cel/roles", "this server has no CEL roles: write ordinary roles instead");
-    remainder::name(importer, base, &[cel]).await
+    remainder::report(importer, base, &[cel]).await
 }
 
-async fn config(importer: &mut Importer, mount: &Mount, name: &str) -> Result<(), Failure> {
+/// Imports the settings at `config/NAME` of a PKI mount.
+async fn import_config(importer: &mut Importer, mount: &Mount, name: &str) -> Result<(), Failure> {
     let path = format!("{}config/{name}", mount.path);
-    let Some(source) = importer.selected(&path).await? else { return Ok(()) };
-    // Empty strings from storage are sent, because they clear a URL. Not so in the CRL settings, where an
-    // empty duration stands for the default.
+    let Some(source) = importer.read_if_selected(&path).await? else { return Ok(()) };
+
+    // Empty strings from storage are sent, because they clear a URL. The CRL settings are an exception,
+    // because an empty duration there stands for the default.
     let body = if importer.is_stored() && name != "crl" { source } else { settings(&source).into() };
     // Storage has no record for settings that were never written, so an earlier import may have left the
     // target's defaults in place. Those may be overwritten.
@@ -138,9 +140,13 @@ async fn config(importer: &mut Importer, mount: &Mount, name: &str) -> Result<()
     importer.put_over(is_default, "settings of mounts", &path, body).await.map(drop)
 }
 
-/// Imports the roles of a PKI mount. `ids` maps issuer IDs as in [`default_issuer`].
-async fn roles(importer: &mut Importer, base: &str, ids: &BTreeMap<String, String>) -> Result<(), Failure> {
-    for name in importer.names(&format!("{base}roles")).await? {
+/// Imports the roles of a PKI mount. `ids` maps issuer IDs as in [`import_default_issuer`].
+async fn import_roles(
+    importer: &mut Importer,
+    base: &str,
+    ids: &BTreeMap<String, String>,
+) -> Result<(), Failure> {
+    for name in importer.selected_names(&format!("{base}roles")).await? {
         let path = format!("{base}roles/{name}");
         let Some(source) = importer.read_source(&path).await? else { continue };
         let role: PkiRole = lenient(&source);
@@ -175,22 +181,17 @@ fn note_subject(importer: &mut Importer, path: &str, role: &Value) {
 }
 
 async fn pki_from_storage(importer: &mut Importer, mount: &Mount, folder: &Folder) -> Result<(), Failure> {
-    config(importer, mount, "auto-tidy").await?;
+    import_config(importer, mount, "auto-tidy").await?;
 
     // An unreadable catalog stops the import, because its issuers would otherwise seem to be deleted.
-    let Catalog { keys, issuers, names, revocations, mut crl_numbers } = Catalog::of(folder)?;
-    make_room(
-        importer,
-        folder,
-        "issuer",
-        &Vec::from_iter(issuers.iter().chain(&revocations).chain(&crl_numbers)),
-    )
-    .await?;
+    let Catalog { keys, issuers, names, revocations, mut crl_numbers } = Catalog::read(folder)?;
+    let issuer_items = Vec::from_iter(issuers.iter().chain(&revocations).chain(&crl_numbers));
+    make_room(importer, folder, "issuer", &issuer_items).await?;
     make_room(importer, folder, "key", &Vec::from_iter(&keys)).await?;
 
-    let mut failed = send(importer, folder, "keys of issuers", all_of(keys)).await?;
-    failed.extend(send(importer, folder, "issuers", all_of(issuers)).await?);
-    send(importer, folder, "revoked issuers", all_of(revocations)).await?;
+    let mut failed = send(importer, folder, "keys of issuers", to_items(keys)).await?;
+    failed.extend(send(importer, folder, "issuers", to_items(issuers)).await?);
+    send(importer, folder, "revoked issuers", to_items(revocations)).await?;
     send_names(importer, folder, names, failed).await?;
 
     // Revocations go first, so that the target never treats a revoked certificate as valid, even briefly.
@@ -199,13 +200,15 @@ async fn pki_from_storage(importer: &mut Importer, mount: &Mount, folder: &Folde
     // The source may not have published its last revocations in a CRL. Adding their count makes the item
     // change even then, so that it is imported again.
     let revoked = folder.store.keys(&folder.key("revoked/")).count();
-    crl_numbers.iter_mut().for_each(|item| item.fields["revocations"] = revoked.into());
-    send(importer, folder, "CRLs", all_of(crl_numbers)).await?;
+    for item in &mut crl_numbers {
+        item.fields["revocations"] = revoked.into();
+    }
+    send(importer, folder, "CRLs", to_items(crl_numbers)).await?;
 
     send_credentials(importer, folder, "certificates", certificates::issued(folder)).await?;
-    roles(importer, &folder.path, &BTreeMap::new()).await?;
+    import_roles(importer, &folder.path, &BTreeMap::new()).await?;
 
-    config(importer, mount, "acme").await?;
+    import_config(importer, mount, "acme").await?;
     send_credentials(importer, folder, "ACME accounts", acme::accounts(folder)).await?;
     send_credentials(importer, folder, "certificates of ACME accounts", acme::holders(folder)).await?;
     send_credentials(importer, folder, "keys for ACME accounts", acme::bindings(folder)).await
@@ -213,7 +216,7 @@ async fn pki_from_storage(importer: &mut Importer, mount: &Mount, folder: &Folde
 
 /// Imports the choice of default issuer. Otherwise the issuer whose key is imported first would become the
 /// default. `ids` maps the source's issuer IDs to the target's.
-async fn default_issuer(
+async fn import_default_issuer(
     importer: &mut Importer,
     mount: &Mount,
     ids: &BTreeMap<String, String>,
@@ -239,6 +242,7 @@ async fn default_issuer(
     Ok(())
 }
 
+/// Returns the members that are set and not obsolete.
 fn settings(source: &Value) -> Map<String, Value> {
     let mut members = set_members(source);
     members.retain(|name, _| !OBSOLETE.contains(&name.as_str()));
@@ -247,8 +251,12 @@ fn settings(source: &Value) -> Map<String, Value> {
 
 /// Imports an issuer's certificate, settings and revocation. Returns the issuer as the target has it, or `None`
 /// if the target does not have it.
-async fn issuer(importer: &mut Importer, base: &str, source: &Value) -> Result<Option<Issuer>, Failure> {
-    let (_, to) = importer.clients();
+async fn import_issuer(
+    importer: &mut Importer,
+    base: &str,
+    source: &Value,
+) -> Result<Option<Issuer>, Failure> {
+    let (_, to) = importer.servers();
     let there: Issuer = lenient(source);
     let item = format!("{base}issuer/{}", there.issuer_id.as_deref().unwrap_or_default());
     // The issuer may have another ID at the target, so it is found by its certificate.
@@ -301,8 +309,8 @@ async fn issuer(importer: &mut Importer, base: &str, source: &Value) -> Result<O
 
 /// Imports the revocations of certificates. Without them, a CRL that the target signs with an imported key
 /// would make revoked certificates valid again.
-async fn revocations(importer: &mut Importer, base: &str) -> Result<(), Failure> {
-    let (from, to) = importer.clients();
+async fn import_revocations(importer: &mut Importer, base: &str) -> Result<(), Failure> {
+    let (from, to) = importer.servers();
     let listed = names(&from, &format!("{base}certs/revoked")).await;
     for serial in importer.or_skip(&format!("{base}certs/revoked"), listed)? {
         let path = format!("{base}cert/{serial}");
@@ -328,9 +336,9 @@ async fn revocations(importer: &mut Importer, base: &str) -> Result<(), Failure>
     Ok(())
 }
 
-pub async fn ssh(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+pub async fn import_ssh(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let base = mount.path.as_str();
-    for name in importer.names(&format!("{base}roles")).await? {
+    for name in importer.selected_names(&format!("{base}roles")).await? {
         let path = format!("{base}roles/{name}");
         if let Some(source) = importer.read_source(&path).await? {
             importer.put("SSH roles", &path, settings(&source).into()).await?;
@@ -338,7 +346,7 @@ pub async fn ssh(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     }
 
     let path = format!("{base}config/zeroaddress");
-    if let Some(source) = importer.selected(&path).await?
+    if let Some(source) = importer.read_if_selected(&path).await?
         && !lenient::<ZeroAddress>(&source).roles.is_empty()
     {
         importer.put("settings of mounts", &path, source).await?;
@@ -347,11 +355,11 @@ pub async fn ssh(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     if let Some(folder) = importer.folder(base) {
         let (issuers, names) = stored::ssh::issuers(&folder)?;
         make_room(importer, &folder, "issuer", &Vec::from_iter(&issuers)).await?;
-        let failed = send(importer, &folder, "SSH authorities", all_of(issuers)).await?;
+        let failed = send(importer, &folder, "SSH authorities", to_items(issuers)).await?;
         return send_names(importer, &folder, names, failed).await;
     }
 
-    let (from, to) = importer.clients();
+    let (from, to) = importer.servers();
     let path = format!("{base}config/ca");
     // A mount without a key refuses this read.
     let has_key = async |client| matches!(read_item(client, Request::get(&path)).await, Ok(Some(_)));

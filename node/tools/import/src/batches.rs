@@ -97,14 +97,19 @@ fn item_results(response: &Value) -> Vec<ItemResult> {
 
 type Results = Result<Vec<ItemResult>, Error>;
 
+/// Sends the items of one kind to one route.
 pub struct Batches {
+    /// The label under which the report counts the items.
     kind: &'static str,
     route: String,
     in_flight_max: usize,
     is_overwritable: bool,
+    /// The items of the batch that is being filled, each with its entry for the request.
     next: Vec<(Sent, Value)>,
+    /// The size of the bodies in `next`.
     bytes: usize,
     in_flight: VecDeque<(Vec<Sent>, JoinHandle<Results>)>,
+    /// The IDs of the items that were refused or differ.
     failed: Vec<String>,
 }
 
@@ -138,14 +143,15 @@ impl Batches {
         let Item { path, id, body, keys, removal } = item;
         importer.offer(&path, &id);
         if !importer.selection.selects(&path) {
-            return keys.iter().try_for_each(|key| importer.account(key, Fate::Left(NOT_SELECTED)));
+            return importer.account_all(&keys, Fate::Left(NOT_SELECTED));
         }
 
         let journal = journal(importer);
         let note = Note { is_final: !self.is_overwritable, ..journal.note(&path, removal) };
-        let (mut entry, json) =
-            (journal.entry(BATCHED, journal.id(&path, &id), Some(&note)), body.to_string());
-        (entry["fingerprint"], entry["data"]) = (journal.fingerprint(&json).into(), body);
+        let json = body.to_string();
+        let mut entry = journal.entry(BATCHED, journal.id(&path, &id), Some(&note));
+        entry["fingerprint"] = journal.fingerprint(&json).into();
+        entry["data"] = body;
         self.bytes += json.len();
         self.next.push((Sent { path, id, keys }, entry));
 
@@ -165,6 +171,7 @@ impl Batches {
         Ok(std::mem::take(&mut self.failed))
     }
 
+    /// Sends the batch that is being filled, once there is room for it among those in flight.
     async fn flush(&mut self, importer: &mut Importer) -> Result<(), Failure> {
         let (sent, entries): (Vec<Sent>, Vec<Value>) = self.next.drain(..).unzip();
         let is_large = std::mem::take(&mut self.bytes) > 4 * BYTES_MAX;
@@ -172,13 +179,15 @@ impl Batches {
             return Ok(());
         }
 
-        let body = journal(importer)
-            .batch(self.is_overwritable && importer.overwrites, self.is_overwritable && importer.revives());
+        let overwrites = self.is_overwritable && importer.overwrites;
+        let revives = self.is_overwritable && importer.revives();
+        let body = journal(importer).batch(overwrites, revives);
         if importer.is_dry_run {
             let results = self.dry_run(importer, &sent, body, entries).await?;
             return self.report(importer, sent, &results);
         }
 
+        // A batch with a very large item waits until no other is in flight.
         self.wait(importer, if is_large { 0 } else { self.in_flight_max - 1 }).await?;
         let task = tokio::spawn(deliver(importer.writer.clone(), self.route.clone(), body, entries));
         self.in_flight.push_back((sent, task));
@@ -236,6 +245,7 @@ impl Batches {
         Ok(())
     }
 
+    /// Counts or reports the result of each item, and accounts for its storage keys.
     fn report(
         &mut self,
         importer: &mut Importer,
@@ -260,7 +270,7 @@ impl Batches {
                     Fate::Brought
                 }
                 Some(Status::Ended) => {
-                    importer.keep_refusal(ended(&path, &id), "");
+                    importer.keep_refusal(ended_key(&path, &id), "");
                     Fate::Needless("what has expired, or was revoked or deleted here")
                 }
                 Some(Status::Differs | Status::Refused) | None => {
@@ -276,13 +286,14 @@ impl Batches {
                     Fate::Left(NAMED)
                 }
             };
-            keys.iter().try_for_each(|key| importer.account(key, fate))?;
+            importer.account_all(&keys, fate)?;
         }
         Ok(())
     }
 }
 
-fn ended(path: &str, id: &str) -> Refused {
+/// Returns the key under which a dry run learns that an item has ended.
+fn ended_key(path: &str, id: &str) -> Refused {
     Refused::Ignored(format!("{path} {id}"))
 }
 
@@ -301,11 +312,12 @@ fn is_clash(refusal: &str) -> bool {
     CLASHES.iter().any(|words| refusal.contains(words))
 }
 
+/// Returns the result that an item has had at the throwaway node.
 fn throwaway_result(importer: &mut Importer, item: &Sent) -> ItemResult {
     if let Some(cause) = importer.take_refusal(&Refused::BatchItem(item.path.clone(), item.id.clone())) {
         return ItemResult::refused(cause.to_string());
     }
-    let has_ended = importer.take_refusal(&ended(&item.path, &item.id)).is_some();
+    let has_ended = importer.take_refusal(&ended_key(&item.path, &item.id)).is_some();
     ItemResult::new(if has_ended { Status::Ended } else { Status::Written })
 }
 
@@ -326,7 +338,8 @@ async fn known_fingerprints(
 /// Sends a batch, and returns the result of each item. One item can make the whole request fail, by its size
 /// or depth, or because it is protected. The batch is then split in halves until that item is alone.
 pub async fn deliver(writer: Writer, route: String, body: Value, entries: Vec<Value>) -> Results {
-    let (mut parts, mut results) = (vec![&entries[..]], Vec::new());
+    let mut parts = vec![&entries[..]];
+    let mut results = Vec::new();
     while let Some(part) = parts.pop() {
         let mut body = body.clone();
         body["items"] = part.into();
@@ -337,7 +350,11 @@ pub async fn deliver(writer: Writer, route: String, body: Value, entries: Vec<Va
                 let cause = error.refusal().map_or_else(|| error.to_string(), reason);
                 results.push(ItemResult::refused(cause));
             }
-            Err(_) => parts.extend([&part[part.len() / 2..], &part[..part.len() / 2]]),
+            Err(_) => {
+                // The first half is popped first, so that the results stay in order.
+                let (first, second) = part.split_at(part.len() / 2);
+                parts.extend([second, first]);
+            }
         }
     }
     Ok(results)

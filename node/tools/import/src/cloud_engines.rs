@@ -9,14 +9,15 @@ use crate::mounts::Mount;
 use crate::stored::engines::{aws, kubernetes};
 use crate::{engine_items, remainder};
 
-pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
-    let (base, is_aws) = (mount.path.as_str(), mount.kind == "aws");
+pub async fn import(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let base = mount.path.as_str();
+    let is_aws = mount.kind == "aws";
     let path = format!("{base}config/lease");
-    if is_aws && let Some(source) = importer.selected(&path).await?.filter(Value::is_object) {
+    if is_aws && let Some(source) = importer.read_if_selected(&path).await?.filter(Value::is_object) {
         importer.put("settings of mounts", &path, source).await?;
     }
 
-    for name in importer.names(&format!("{base}roles")).await? {
+    for name in importer.selected_names(&format!("{base}roles")).await? {
         let path = format!("{base}roles/{name}");
         if let Some(source) = importer.read_source(&path).await? {
             importer.put(if is_aws { "AWS roles" } else { "Kubernetes roles" }, &path, source).await?;
@@ -25,11 +26,13 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
 
     let config = if is_aws { "config/root" } else { "config" };
     if let Some(folder) = importer.folder(base) {
-        let (kind, items, credential) = match is_aws {
-            true => ("AWS connections", aws::connection(&folder), "secret_key"),
-            false => ("Kubernetes connections", kubernetes::connection(&folder), "service_account_jwt"),
+        let (kind, items, credential) = if is_aws {
+            ("AWS connections", aws::connection(&folder), "secret_key")
+        } else {
+            ("Kubernetes connections", kubernetes::connection(&folder), "service_account_jwt")
         };
         engine_items::send(importer, &folder, kind, items).await?;
+
         if folder.json(config).is_ok_and(|stored| is_empty(&stored.unwrap_or_default()[credential])) {
             importer.note(format!(
                 "{base}{config}: it has no {credential}, so the other server has acted as its own machine or pod: give \
@@ -46,9 +49,9 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
         ));
     }
     if is_aws {
-        for name in importer.names(&format!("{base}static-roles")).await? {
+        for name in importer.selected_names(&format!("{base}static-roles")).await? {
             importer.skip(format!("{base}static-roles/{name}: this server has no static roles for AWS"));
         }
     }
-    remainder::leases(importer, mount).await
+    remainder::report_leases(importer, mount).await
 }

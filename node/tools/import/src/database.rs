@@ -65,7 +65,7 @@ impl Hold<'_> {
     }
 }
 
-pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+pub async fn import(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let base = mount.path.as_str();
     if let Some(folder) = importer.folder(base) {
         return from_storage(importer, &folder).await;
@@ -77,12 +77,12 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     });
     let mut hold = Hold { mount: base, is_set };
 
-    for name in importer.names(&format!("{base}config")).await? {
-        connection(importer, &mut hold, &format!("{base}config/{name}")).await?;
+    for name in importer.selected_names(&format!("{base}config")).await? {
+        import_connection(importer, &mut hold, &format!("{base}config/{name}")).await?;
     }
-    roles(importer, base).await?;
-    for name in importer.names(&format!("{base}static-roles")).await? {
-        static_role(importer, &mut hold, &name).await?;
+    import_roles(importer, base).await?;
+    for name in importer.selected_names(&format!("{base}static-roles")).await? {
+        import_static_role(importer, &mut hold, &name).await?;
     }
 
     if hold.is_set {
@@ -91,11 +91,11 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
              delete its static roles after a last import, and then run conclave operator activate"
         ));
     }
-    remainder::leases(importer, mount).await
+    remainder::report_leases(importer, mount).await
 }
 
-async fn roles(importer: &mut Importer, base: &str) -> Result<(), Failure> {
-    for name in importer.names(&format!("{base}roles")).await? {
+async fn import_roles(importer: &mut Importer, base: &str) -> Result<(), Failure> {
+    for name in importer.selected_names(&format!("{base}roles")).await? {
         let path = format!("{base}roles/{name}");
         if let Some(source) = importer.read_source(&path).await? {
             let body = if importer.is_stored() { source } else { set_members(&source).into() };
@@ -125,13 +125,14 @@ async fn from_storage(importer: &mut Importer, folder: &Folder) -> Result<(), Fa
         engine_items::note_dropped(importer, &path, &Vec::from_iter(dropped.map(|(name, _)| name.clone())));
     }
 
-    roles(importer, &folder.path).await?;
+    import_roles(importer, &folder.path).await?;
     engine_items::send(importer, folder, "static database roles", stored::static_roles(folder))
         .await
         .map(drop)
 }
 
-async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) -> Result<(), Failure> {
+/// Imports a connection from a running server, which does not return its password.
+async fn import_connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) -> Result<(), Failure> {
     let Some(source) = importer.read_source(path).await? else { return Ok(()) };
     let there: DatabaseConnection = lenient(&source);
     let mut details = set_members(&there.connection_details);
@@ -144,6 +145,8 @@ async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) ->
     {
         *url = percent_decode_str(url).decode_utf8_lossy().into_owned();
     }
+
+    // A masked password in the URL becomes a template, which the operator's password fills in.
     if let Some(Value::String(url)) = details.get_mut("connection_url")
         && url.contains(REDACTED)
     {
@@ -163,7 +166,8 @@ async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) ->
         }
     }
 
-    (body["connection_details"], body["verify_connection"]) = (details.into(), false.into());
+    body["connection_details"] = details.into();
+    body["verify_connection"] = false.into();
     if !hold.set(importer, path).await? || !importer.write("database connections", path, body).await? {
         return Ok(());
     }
@@ -182,7 +186,7 @@ async fn connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &str) ->
 
 /// Imports a static role with its current password. While the mount is held, each import updates the password
 /// to the source's.
-async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -> Result<(), Failure> {
+async fn import_static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -> Result<(), Failure> {
     let path = format!("{}static-roles/{name}", hold.mount);
     let credentials = format!("{}static-creds/{name}", hold.mount);
     let Some(source) = importer.read_source(&path).await? else { return Ok(()) };
@@ -190,7 +194,7 @@ async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -
     settings.retain(|name, value| !STATE_FIELDS.contains(&name.as_str()) && !is_empty(value));
     let mut body = Value::from(settings);
 
-    let (from, to) = importer.clients();
+    let (from, to) = importer.servers();
     let current = read_item(&from, Request::get(&credentials)).await;
     let current = importer.or_skip(&credentials, current)?.unwrap_or_default();
     let StaticCredentials { password } = lenient(&current);
@@ -210,7 +214,7 @@ async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -
         return Ok(());
     }
 
-    let rotated =
+    let conflict =
         format!("{path}: the two servers have different passwords for it: delete the role on one of them");
     match target {
         Some(target) if !has_members(&target, &body) && !importer.overwrites => {
@@ -219,7 +223,7 @@ async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -
         }
         Some(target) if has_members(&target, &body) && is_current().await => return Ok(()),
         Some(_) if !hold.is_set && !importer.overwrites => {
-            importer.skip(rotated);
+            importer.skip(conflict);
             return Ok(());
         }
         _ => {}
@@ -230,7 +234,7 @@ async fn static_role(importer: &mut Importer, hold: &mut Hold<'_>, name: &str) -
     let is_written =
         hold.set(importer, &path).await? && importer.write("static database roles", &path, body).await?;
     if is_written && importer.observe(Refused::Ignored(path), !is_current().await) {
-        importer.skip(rotated);
+        importer.skip(conflict);
     }
     Ok(())
 }

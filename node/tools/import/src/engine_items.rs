@@ -12,7 +12,7 @@ use crate::json::lenient;
 use crate::mounts::Mount;
 use crate::remainder;
 use crate::stored::Folder;
-use crate::stored::engines::item::{EngineItem, Items, all_of};
+use crate::stored::engines::item::{EngineItem, Items, to_items};
 use crate::stored::engines::totp;
 
 fn batches(folder: &Folder, kind: &'static str) -> Batches {
@@ -50,15 +50,15 @@ async fn push_all(
         let Some(item) = importer.or_skip(&folder.path, item.map(Some))? else { continue };
         let path = format!("{}{}", folder.path, item.path);
         note_dropped(importer, &path, &item.dropped);
-        let (body, keys) = (
-            json!({ "path": item.path, "fields": item.fields }),
-            item.keys.iter().map(|key| folder.key(key)).collect(),
-        );
+
+        let body = json!({ "path": item.path, "fields": item.fields });
+        let keys = item.keys.iter().map(|key| folder.key(key)).collect();
         batches.push(importer, Item { path, id: item.id, body, keys, removal: item.removal }).await?;
     }
     batches.finish(importer).await
 }
 
+/// Reports the settings that an item was imported without.
 pub fn note_dropped(importer: &mut Importer, path: &str, dropped: &[String]) {
     if !dropped.is_empty() && importer.selection.covers(path) {
         importer.note(format!(
@@ -77,7 +77,7 @@ pub async fn make_room(
     kept: &[&EngineItem],
 ) -> Result<(), Failure> {
     let list = format!("{}{noun}s", folder.path);
-    let here = names(&importer.clients().1, &list).await;
+    let here = names(&importer.target(), &list).await;
     let is_kept = |id: &String| kept.iter().any(|item| item.path == format!("{noun}/{id}"));
 
     // Skip the sweep if nothing is gone, because it reads the whole journal.
@@ -85,12 +85,14 @@ pub async fn make_room(
         return Ok(());
     }
 
-    kept.iter().for_each(|item| importer.offer(&folder.path, &item.id));
+    for item in kept {
+        importer.offer(&folder.path, &item.id);
+    }
     importer.sweep(&format!("{}{noun}/", folder.path)).await
 }
 
-/// Sends the names and defaults of issuers. The item includes the `failed` ones, so that it changes, and is
-/// imported again, once they arrive after all.
+/// Sends the names and defaults of issuers. The item lists the `failed` issuers and keys, so that it changes,
+/// and is imported again, once these arrive after all.
 pub async fn send_names(
     importer: &mut Importer,
     folder: &Folder,
@@ -98,13 +100,13 @@ pub async fn send_names(
     failed: Vec<String>,
 ) -> Result<(), Failure> {
     names.fields["missing"] = failed.into();
-    send(importer, folder, "settings of issuers", all_of(vec![names])).await.map(drop)
+    send(importer, folder, "settings of issuers", to_items(vec![names])).await.map(drop)
 }
 
-pub async fn totp_keys(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+pub async fn import_totp_keys(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     match importer.folder(&mount.path) {
         Some(folder) => send(importer, &folder, "TOTP keys", totp::keys(&folder)).await.map(drop),
-        None => remainder::totp_keys(importer, mount).await,
+        None => remainder::report_totp_keys(importer, mount).await,
     }
 }
 
@@ -115,7 +117,7 @@ pub async fn note_hold(importer: &mut Importer) -> Result<(), Failure> {
         return Ok(());
     }
 
-    let hold = read(&importer.clients().1, Request::get("sys/hold")).await;
+    let hold = read(&importer.target(), Request::get("sys/hold")).await;
     let hold = importer.or_skip("sys/hold", hold)?.unwrap_or_default();
     let mounts =
         lenient::<HoldResponse>(&hold).hold.and_then(|hold| hold.mounts).unwrap_or_default().join(", ");

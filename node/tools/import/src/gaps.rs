@@ -48,6 +48,7 @@ impl Gaps {
     }
 }
 
+/// Whether a list of policies has [`HELD_BACK`], which keeps its holders from logging in.
 pub fn is_held_back(policies: &Value) -> bool {
     texts(policies).any(|name| name == HELD_BACK)
 }

@@ -5,18 +5,21 @@ use std::hash::{BuildHasher as _, Hash, RandomState};
 
 /// A set of IDs that saves memory by keeping only a 64-bit hash of each.
 #[derive(Default)]
-pub struct IdSet(RandomState, HashSet<u64>);
+pub struct IdSet {
+    hasher: RandomState,
+    hashes: HashSet<u64>,
+}
 
 impl IdSet {
     pub fn is_empty(&self) -> bool {
-        self.1.is_empty()
+        self.hashes.is_empty()
     }
 
     pub fn insert(&mut self, id: impl Hash) {
-        self.1.insert(self.0.hash_one(id));
+        self.hashes.insert(self.hasher.hash_one(id));
     }
 
     pub fn contains(&self, id: impl Hash) -> bool {
-        self.1.contains(&self.0.hash_one(id))
+        self.hashes.contains(&self.hasher.hash_one(id))
     }
 }

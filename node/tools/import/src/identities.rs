@@ -50,7 +50,7 @@ impl Present {
 
 /// Imports the entities, then the groups, then the groups' members and aliases. Records in `ids` the entities
 /// and groups that get new IDs.
-pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> {
+pub async fn import(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> {
     if importer.is_stored() {
         return Ok(());
     }
@@ -58,18 +58,18 @@ pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> 
     let mut present = Present::default();
     if importer.selection.overlaps("identity/group/name") {
         for list in ["identity/entity/id", "identity/group/id"] {
-            let listed = names(&importer.clients().1, list).await;
+            let listed = names(&importer.target(), list).await;
             present.all.extend(importer.or_skip(list, listed)?);
         }
     }
 
-    for (id, path, info) in selected(importer, "entity").await? {
+    for (id, path, info) in list_selected(importer, "entity").await? {
         if keep_out(importer, ids, &id, &path, &info).await? {
             continue;
         }
         let mut item = load(importer, ids, "entity", &id, path).await?;
         let is_complete = match &mut item {
-            Some(item) => entity(importer, ids, item, &mut present).await?,
+            Some(item) => import_entity(importer, ids, item, &mut present).await?,
             None => false,
         };
         if !is_complete {
@@ -79,14 +79,14 @@ pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> 
 
     // Create all groups before their memberships, since a group may be a member of another.
     let mut groups = Vec::new();
-    for (id, path, _) in selected(importer, "group").await? {
+    for (id, path, _) in list_selected(importer, "group").await? {
         let Some(mut item) = load(importer, ids, "group", &id, path).await? else {
             importer.gaps.is_everywhere = true;
             continue;
         };
 
         item.source.member_entity_ids.0.retain(|id| !importer.offboarded.entity_ids.contains(id));
-        let entity_ids = members(&item.source.member_entity_ids, ids, &present);
+        let entity_ids = members_here(&item.source.member_entity_ids, ids, &present);
         let has_only_new = entity_ids.iter().all(|id| present.created.contains(id));
         let mut new = item.fields.clone();
         new["member_entity_ids"] = entity_ids.into();
@@ -106,9 +106,9 @@ pub async fn all(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failure> 
 
     for item in &groups {
         let is_complete = if item.source.is_external_group() {
-            item.source.alias.name.is_none() || alias(importer, ids, item, &item.source.alias).await?
+            item.source.alias.name.is_none() || import_alias(importer, ids, item, &item.source.alias).await?
         } else {
-            memberships(importer, ids, item, &present).await?
+            import_memberships(importer, ids, item, &present).await?
         };
         importer.gaps.is_everywhere |= !is_complete;
     }
@@ -140,14 +140,18 @@ async fn keep_out(
 }
 
 /// Returns the ID, the path by name and the summary of each selected entity or group of the source.
-async fn selected(importer: &mut Importer, class: &str) -> Result<Vec<(String, String, Identity)>, Failure> {
+async fn list_selected(
+    importer: &mut Importer,
+    class: &str,
+) -> Result<Vec<(String, String, Identity)>, Failure> {
     let folder = format!("identity/{class}/name");
     if !importer.selection.overlaps(&folder) {
         return Ok(Vec::new());
     }
+    // This marks the folder as found, so that selecting an empty one is no error.
     importer.selection.selects(&folder);
 
-    let listed = match read(&importer.clients().0, Request::list(format!("identity/{class}/id"))).await {
+    let listed = match read(&importer.source(), Request::list(format!("identity/{class}/id"))).await {
         Ok(listed) => listed.unwrap_or_default(),
         // `Ids::load` has already reported this failure.
         Err(ImportError::Item(_)) => Value::Null,
@@ -159,6 +163,7 @@ async fn selected(importer: &mut Importer, class: &str) -> Result<Vec<(String, S
     Ok(all.filter(|(_, path, _)| importer.selection.selects(path)).collect())
 }
 
+/// Reads an entity or a group from both servers. Returns `None` if the source's cannot be read.
 async fn load(
     importer: &mut Importer,
     ids: &Ids,
@@ -183,34 +188,10 @@ async fn write(
     ids: &mut Ids,
     item: &mut Item,
     kind: &'static str,
-    mut new: Value,
+    new: Value,
 ) -> Result<Outcome, Failure> {
     if item.target.is_none() {
-        let class = item.class;
-        // Check the name first, because the ordinary route would update an item that has it.
-        if matches!(read(&importer.clients().1, Request::get(&item.path)).await, Ok(Some(_))) {
-            importer.skip(format!(
-                "{}: another {class} has this name here: rename one of them, and import again",
-                item.path
-            ));
-            return Ok(Outcome::Refused);
-        }
-
-        let plain = if item.source.is_external_group() { item.fields.clone() } else { new.clone() };
-        let plain = Request::post(format!("identity/{class}"), plain);
-        new["id"] = item.id.as_str().into();
-        let import = Request::post(format!("identity/import/{class}"), new);
-        let path = format!("identity/{class}/id/{}", item.id);
-        let Some(created) = importer.create(kind, &item.path, &path, import, plain).await? else {
-            return Ok(Outcome::Refused);
-        };
-
-        let id = lenient::<Identity>(&created).id;
-        if !id.is_empty() && id != item.id {
-            let changed = if class == "group" { &mut ids.groups } else { &mut ids.entities };
-            changed.insert(std::mem::replace(&mut item.id, id.clone()), id);
-        }
-        return Ok(Outcome::Same);
+        return create(importer, ids, item, kind, new).await;
     }
 
     let Item { class, path, id, .. } = &*item;
@@ -222,6 +203,42 @@ async fn write(
         ));
     }
     importer.put(kind, &format!("identity/{class}/id/{id}"), item.fields.clone()).await
+}
+
+/// Creates an entity or a group. If it gets another ID than at the source, records that in `ids` and in `item`.
+async fn create(
+    importer: &mut Importer,
+    ids: &mut Ids,
+    item: &mut Item,
+    kind: &'static str,
+    mut new: Value,
+) -> Result<Outcome, Failure> {
+    let class = item.class;
+    // Check the name first, because the ordinary route would update an item that has it.
+    if matches!(read(&importer.target(), Request::get(&item.path)).await, Ok(Some(_))) {
+        importer.skip(format!(
+            "{}: another {class} has this name here: rename one of them, and import again",
+            item.path
+        ));
+        return Ok(Outcome::Refused);
+    }
+
+    // The ordinary route takes no members for an external group.
+    let plain = if item.source.is_external_group() { item.fields.clone() } else { new.clone() };
+    let plain = Request::post(format!("identity/{class}"), plain);
+    new["id"] = item.id.as_str().into();
+    let import = Request::post(format!("identity/import/{class}"), new);
+    let path = format!("identity/{class}/id/{}", item.id);
+    let Some(created) = importer.create(kind, &item.path, &path, import, plain).await? else {
+        return Ok(Outcome::Refused);
+    };
+
+    let id = lenient::<Identity>(&created).id;
+    if !id.is_empty() && id != item.id {
+        let changed = if class == "group" { &mut ids.groups } else { &mut ids.entities };
+        changed.insert(std::mem::replace(&mut item.id, id.clone()), id);
+    }
+    Ok(Outcome::Same)
 }
 
 /// Whether an item may lack a restriction at the target.
@@ -245,7 +262,7 @@ fn is_gap(outcome: Outcome, item: &Item) -> bool {
 
 /// Imports an entity with its aliases. Returns whether its logins lead to an entity with the same
 /// restrictions at the target.
-async fn entity(
+async fn import_entity(
     importer: &mut Importer,
     ids: &mut Ids,
     item: &mut Item,
@@ -260,14 +277,19 @@ async fn entity(
     present.add(item);
     let mut is_complete = !is_gap(outcome, item) && !importer.gaps.names_policy(&item.source.policies);
     for source in &item.source.aliases {
-        is_complete &= alias(importer, ids, item, source).await?;
+        is_complete &= import_alias(importer, ids, item, source).await?;
     }
     Ok(is_complete)
 }
 
 /// Imports an alias, and returns whether it now belongs to its owner. An alias is imported even if its mount
 /// is not, because templates in policies read it.
-async fn alias(importer: &mut Importer, ids: &Ids, owner: &Item, source: &Alias) -> Result<bool, Failure> {
+async fn import_alias(
+    importer: &mut Importer,
+    ids: &Ids,
+    owner: &Item,
+    source: &Alias,
+) -> Result<bool, Failure> {
     let accessor = ids.translate(source.accessor());
     let class = owner.class;
     let name = json!(source.name);
@@ -324,21 +346,21 @@ async fn alias(importer: &mut Importer, ids: &Ids, owner: &Item, source: &Alias)
 }
 
 /// Returns the target's IDs of a group's members, leaving out the members that the target lacks.
-fn members(source_ids: &[String], ids: &Ids, present: &Present) -> Vec<String> {
+fn members_here(source_ids: &[String], ids: &Ids, present: &Present) -> Vec<String> {
     source_ids.iter().map(|id| ids.translate(id).to_owned()).filter(|id| present.all.contains(id)).collect()
 }
 
 /// Sets the members of an internal group. Returns whether the group now has all of its members that exist at
 /// the target.
-async fn memberships(
+async fn import_memberships(
     importer: &mut Importer,
     ids: &Ids,
     group: &Item,
     present: &Present,
 ) -> Result<bool, Failure> {
     let source = &group.source;
-    let entities = members(&source.member_entity_ids, ids, present);
-    let groups = members(&source.member_group_ids, ids, present);
+    let entities = members_here(&source.member_entity_ids, ids, present);
+    let groups = members_here(&source.member_group_ids, ids, present);
     let missing =
         source.member_entity_ids.len() + source.member_group_ids.len() - entities.len() - groups.len();
     if missing > 0 {

@@ -23,6 +23,7 @@ static WORD: LazyLock<Regex> =
 /// Maps IDs at the source to IDs at the target.
 pub type IdMap = BTreeMap<String, String>;
 
+/// The IDs that differ between the two servers.
 #[derive(Default)]
 pub struct Ids {
     pub accessors: IdMap,
@@ -32,14 +33,15 @@ pub struct Ids {
 }
 
 impl Ids {
+    /// Finds the items that both servers have under the same name, but with different IDs.
     pub async fn load(importer: &mut Importer) -> Result<Self, Failure> {
         let mut ids = Self::default();
         if !importer.is_stored() && !NEEDED_BY.iter().any(|path| importer.selection.overlaps(path)) {
             return Ok(ids);
         }
 
-        let [source, target] = both(importer, AUTH.path, Request::get).await?;
-        ids.accessors = changed(mount_places(&source), mount_places(&target));
+        let [source, target] = read_both(importer, AUTH.path, Request::get).await?;
+        ids.accessors = pair_by_name(mount_places(&source), mount_places(&target));
 
         // From storage, entities and groups are imported with their IDs or not at all.
         if importer.is_stored() {
@@ -47,13 +49,13 @@ impl Ids {
         }
 
         let [source, target] =
-            both(importer, "identity/group/id", Request::list).await?.each_ref().map(lenient);
-        ids.groups = changed(names(&source), names(&target));
+            read_both(importer, "identity/group/id", Request::list).await?.each_ref().map(lenient);
+        ids.groups = pair_by_name(names(&source), names(&target));
 
         let [source, target] =
-            both(importer, "identity/entity/id", Request::list).await?.each_ref().map(lenient);
-        ids.entities = changed(names(&source), names(&target));
-        ids.aliases = changed(aliases(&source, &ids), aliases(&target, &ids));
+            read_both(importer, "identity/entity/id", Request::list).await?.each_ref().map(lenient);
+        ids.entities = pair_by_name(names(&source), names(&target));
+        ids.aliases = pair_by_name(aliases(&source, &ids), aliases(&target, &ids));
         Ok(ids)
     }
 
@@ -71,12 +73,12 @@ impl Ids {
 
 /// Reads a path of the source and of the target. If that fails, the IDs in policies cannot be translated, which
 /// counts as a gap.
-async fn both(
+async fn read_both(
     importer: &mut Importer,
     path: &str,
     request: fn(String) -> Request,
 ) -> Result<[Value; 2], Failure> {
-    let (from, to) = importer.clients();
+    let (from, to) = importer.servers();
     let source = read(&from, request(path.to_owned())).await;
     let target = read(&to, request(path.to_owned())).await;
     importer.gaps.is_everywhere |= source.is_err() || target.is_err();
@@ -108,11 +110,13 @@ fn aliases(entities: &IdentityList, ids: &Ids) -> impl Iterator<Item = (String, 
 
 /// Maps the source's IDs to the target's, for items that have the same name but different IDs. Items are
 /// given as ID and name. An ID that both servers have is the same item, whatever its names are.
-fn changed(
+fn pair_by_name(
     source: impl Iterator<Item = (String, String)>,
     target: impl Iterator<Item = (String, String)>,
 ) -> IdMap {
-    let (source, target): (BTreeMap<_, _>, BTreeMap<_, _>) = (source.collect(), target.collect());
+    let source = BTreeMap::from_iter(source);
+    let target = BTreeMap::from_iter(target);
+
     let mut only_target: BTreeMap<_, _> =
         target.iter().filter(|(id, _)| !source.contains_key(*id)).map(|(id, name)| (name, id)).collect();
     let only_source = source.iter().filter(|(id, _)| !target.contains_key(*id));
@@ -131,6 +135,6 @@ mod tests {
         let source =
             items(&[("1", "same"), ("2", "other id"), ("3", "new"), ("4", "renamed"), ("5", "taken")]);
         let target = items(&[("1", "same"), ("x", "other id"), ("4", "taken"), ("y", "renamed")]);
-        assert_eq!(changed(source, target), IdMap::from([("2".to_owned(), "x".to_owned())]));
+        assert_eq!(pair_by_name(source, target), IdMap::from([("2".to_owned(), "x".to_owned())]));
     }
 }

@@ -57,8 +57,9 @@ impl Job {
         importer.finish(shown, work)
     }
 
+    /// Imports from a stored source. `shown` names the source in the report.
     pub async fn import_storage(self, store: Store, shown: &str) -> Result<Report, Failure> {
-        let mut importer = self.importer_of(store).await?;
+        let mut importer = self.storage_importer(store).await?;
         let gone = mount_paths::check(&mut importer).await?;
         let work = Box::pin(from_storage(&mut importer, gone)).await;
         importer.finish(shown, work)
@@ -71,9 +72,9 @@ impl Job {
         Box::pin(verify::run(from, self.to, self.selection, snapshot_ms)).await
     }
 
-    async fn importer_of(self, store: Store) -> Result<Importer, Failure> {
+    async fn storage_importer(self, store: Store) -> Result<Importer, Failure> {
         let journal = Journal::load(self.to.clone(), Arc::new(Source::new(store))).await?;
-        let mut importer = Importer::of_storage(journal, self.to, self.selection);
+        let mut importer = Importer::from_storage(journal, self.to, self.selection);
         importer.overwrites = self.overwrites;
         importer.is_dry_run = self.dry_run.is_some();
         importer.refusals = self.dry_run;
@@ -85,7 +86,7 @@ impl Job {
 /// imported, since a selected part may need the rest.
 pub async fn refusals_of_storage(store: Store, node: Client) -> Result<Refusals, Failure> {
     let job = Job { to: node, selection: Selection::new(&[])?, overwrites: false, dry_run: None };
-    let mut importer = job.importer_of(store).await?;
+    let mut importer = job.storage_importer(store).await?;
     importer.refusals = Some(Refusals::new());
     let gone = mount_paths::check(&mut importer).await?;
     Box::pin(from_storage(&mut importer, gone)).await?;
@@ -117,7 +118,7 @@ pub async fn refusals_of_server(
 }
 
 async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> Result<(), Failure> {
-    if let Some(journal) = importer.journal.as_mut().filter(|_| !importer.is_dry_run) {
+    if let Some(journal) = importer.writable_journal() {
         journal.begin().await?;
     }
 
@@ -125,7 +126,7 @@ async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> 
     import_all(importer).await?;
 
     // The server's settings come last, because quotas would slow the import down.
-    settings::all(importer).await?;
+    settings::import(importer).await?;
 
     if let Some(journal) = &mut importer.journal {
         journal.drop_intents().await?;
@@ -151,9 +152,10 @@ async fn from_server(importer: &mut Importer, from: &Client) -> Result<(), Failu
     // Report the holders even after a failure, because the people imported so far can log in.
     let reported = report_holders(importer).await;
     imported.and(reported)?;
-    remainder::all(importer).await
+    remainder::report_server(importer).await
 }
 
+/// Fails if both clients lead to the same cluster, or if the source does not accept its token.
 pub async fn check_servers(from: &Client, to: &Client) -> Result<(), Failure> {
     let source: SealStatus = lenient(from.send(Request::get("sys/seal-status")).await?.body());
     let target: SealStatus = lenient(to.send(Request::get("sys/seal-status")).await?.body());
@@ -166,6 +168,7 @@ pub async fn check_servers(from: &Client, to: &Client) -> Result<(), Failure> {
     check_token(from).await
 }
 
+/// Fails if the source does not accept the token, or cannot be reached.
 pub async fn check_token(from: &Client) -> Result<(), Failure> {
     // Every valid token may read this, whatever its policies are.
     match from.send(Request::get("sys/internal/ui/mounts")).await {
@@ -177,45 +180,46 @@ pub async fn check_token(from: &Client) -> Result<(), Failure> {
     }
 }
 
+/// Runs the steps that both kinds of source share.
 async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
     importer.offboarded = Offboarded::load(&importer.to).await?;
     namespaces::load_claims(importer).await?;
 
-    let auth_mounts = mounts::all(importer, mounts::AUTH).await?;
-    let engines = mounts::all(importer, mounts::ENGINES).await?;
+    let auth_mounts = mounts::import(importer, mounts::AUTH).await?;
+    let engines = mounts::import(importer, mounts::ENGINES).await?;
 
     let mut ids = Ids::load(importer).await?;
-    identities::all(importer, &mut ids).await?;
+    identities::import(importer, &mut ids).await?;
     // Policies must be rewritten for the IDs that were just generated.
     if importer.has_new_ids {
         ids = Ids::load(importer).await?;
     }
 
     let only_paths = namespaces::own_paths(importer, [&engines, &auth_mounts]);
-    policies::all(importer, &ids, only_paths.as_deref()).await?;
+    policies::import(importer, &ids, only_paths.as_deref()).await?;
     namespaces::claim(importer).await?;
     namespaces::report_reach(importer, [&engines, &auth_mounts]).await?;
 
-    identity_batches::all(importer, &ids).await?;
-    mfa::all(importer, &ids).await?;
+    identity_batches::import(importer, &ids).await?;
+    mfa::import(importer, &ids).await?;
     for mount in &auth_mounts {
-        logins::all(importer, mount).await?;
+        logins::import(importer, mount).await?;
     }
-    oidc::all(importer, &ids).await?;
+    oidc::import(importer, &ids).await?;
 
     for mount in &engines {
         match mount.kind.as_str() {
-            "database" => database::all(importer, mount).await?,
-            "aws" | "kubernetes" => cloud_engines::all(importer, mount).await?,
-            "rabbitmq" => rabbitmq::all(importer, mount).await?,
-            "pki" => authorities::pki(importer, mount).await?,
-            "ssh" => authorities::ssh(importer, mount).await?,
-            "transit" => transit::all(importer, mount).await?,
-            "totp" => engine_items::totp_keys(importer, mount).await?,
-            _ => secrets::all(importer, mount).await?,
+            "database" => database::import(importer, mount).await?,
+            "aws" | "kubernetes" => cloud_engines::import(importer, mount).await?,
+            "rabbitmq" => rabbitmq::import(importer, mount).await?,
+            "pki" => authorities::import_pki(importer, mount).await?,
+            "ssh" => authorities::import_ssh(importer, mount).await?,
+            "transit" => transit::import(importer, mount).await?,
+            "totp" => engine_items::import_totp_keys(importer, mount).await?,
+            _ => secrets::import(importer, mount).await?,
         }
     }
 
-    tokens::all(importer).await?;
+    tokens::import(importer).await?;
     engine_items::note_hold(importer).await
 }

@@ -58,11 +58,11 @@ pub fn unix_ms(time: &str) -> Option<i64> {
 pub fn body<const COUNT: usize>(members: [(&str, &Value); COUNT]) -> Value {
     let mut body = Map::new();
     for (name, value) in members {
-        match value {
-            Value::Null if name == "policies" => body.insert(name.to_owned(), json!([])),
-            Value::Null => None,
-            value => body.insert(name.to_owned(), value.clone()),
-        };
+        if !value.is_null() {
+            body.insert(name.to_owned(), value.clone());
+        } else if name == "policies" {
+            body.insert(name.to_owned(), json!([]));
+        }
     }
     Value::Object(body)
 }
@@ -127,6 +127,7 @@ pub fn differing<'v>(target: &'v Value, body: &'v Value) -> impl Iterator<Item =
             texts(list).map(|name| name.trim().to_lowercase()).filter(|name| !name.is_empty()),
         )
     };
+
     let is_same = move |name: &str, value: &Value| {
         if name.ends_with("policies") && value.is_array() && target[name].is_array() {
             return lower_case(value) == lower_case(&target[name]);

@@ -21,8 +21,10 @@ const SECRETS: [&str; 3] = ["password", "secret_key", "service_account_token"];
 /// Maximum number of batch tokens' leases whose parents are looked up in one scan of the index.
 const WAITING_MAX: usize = 10_000;
 
-pub async fn all(importer: &mut Importer, source: &TokenStore) -> Result<(), Failure> {
-    let (mut batches, mut waiting) = (Batches::new("leases", "sys/import/leases"), BTreeMap::new());
+pub async fn import(importer: &mut Importer, source: &TokenStore) -> Result<(), Failure> {
+    let mut batches = Batches::new("leases", "sys/import/leases");
+    // The leases of batch tokens wait here, by their IDs, until their owners are looked up.
+    let mut waiting = BTreeMap::new();
     for key in source.store.keys(LEASES) {
         let key = key?;
         let id = &key[LEASES.len()..];
@@ -50,18 +52,18 @@ pub async fn all(importer: &mut Importer, source: &TokenStore) -> Result<(), Fai
         }
 
         if waiting.len() == WAITING_MAX {
-            push_of_batch_tokens(importer, &mut batches, source, std::mem::take(&mut waiting)).await?;
+            push_batch_token_leases(importer, &mut batches, source, std::mem::take(&mut waiting)).await?;
         }
     }
 
-    push_of_batch_tokens(importer, &mut batches, source, waiting).await?;
+    push_batch_token_leases(importer, &mut batches, source, waiting).await?;
     batches.finish(importer).await?;
     Ok(())
 }
 
 /// Sends the leases of batch tokens. Such a lease ends with the batch token's parent, which only the index
 /// names.
-async fn push_of_batch_tokens(
+async fn push_batch_token_leases(
     importer: &mut Importer,
     batches: &mut Batches,
     source: &TokenStore,
@@ -74,7 +76,8 @@ async fn push_of_batch_tokens(
     for entry in source.store.scan(BY_TOKEN) {
         let entry = entry?;
         if let Some(item) = items.get_mut(&*String::from_utf8_lossy(&entry.value)) {
-            set_owner(item, source.named(entry.key[BY_TOKEN.len()..].split('/').next().unwrap_or_default())?);
+            let token_name = entry.key[BY_TOKEN.len()..].split('/').next().unwrap_or_default();
+            set_owner(item, source.by_name(token_name)?);
         }
     }
 
@@ -87,14 +90,13 @@ async fn push_of_batch_tokens(
 /// Returns why a lease is not imported, or `None` if it is to be sent.
 fn fate(source: &TokenStore, id: &str, lease: &Lease) -> Option<Fate> {
     let mount = source.store.mounts().iter().find(|mount| !mount.is_auth && id.starts_with(&mount.path));
-    Some(match mount.map(|mount| mount.kind.as_str()) {
-        Some("kv" | "generic") => Fate::Needless("the lease of a KV secret, whose end changes nothing"),
-        Some("ssh") => Fate::Needless("a one-time password does not come along"),
-        Some("database" | "rabbitmq" | "aws" | "kubernetes" | "pki") if time_ms(&lease.expire_time) > 0 => {
-            return None;
-        }
-        _ => Fate::Left("a lease that no engine here can revoke: revoke it on the old server"),
-    })
+    let has_expiry = time_ms(&lease.expire_time) > 0;
+    match mount.map(|mount| mount.kind.as_str()) {
+        Some("database" | "rabbitmq" | "aws" | "kubernetes" | "pki") if has_expiry => None,
+        Some("kv" | "generic") => Some(Fate::Needless("the lease of a KV secret, whose end changes nothing")),
+        Some("ssh") => Some(Fate::Needless("a one-time password does not come along")),
+        _ => Some(Fate::Left("a lease that no engine here can revoke: revoke it on the old server")),
+    }
 }
 
 /// Builds the item for a lease. `response` is the data that the lease's holder was given.
@@ -118,6 +120,7 @@ fn item(id: &str, lease: &Lease, response: &Value) -> Item {
     Item { path: id.to_owned(), id: key.clone(), body, keys: vec![key], removal }
 }
 
+/// Makes a lease end with the token that holds it.
 fn set_owner(item: &mut Item, owner: Option<Token>) {
     let Some(owner) = owner else { return };
     // A root token never leaves this machine, so its hashed name is sent instead. That matches no token at

@@ -12,6 +12,7 @@ pub use crate::selection::NOT_SELECTED;
 use crate::selection::Selection;
 use crate::stored::{Class, Fate, Source};
 
+/// The remedy for keys whose item has a line of its own in the report.
 pub const NAMED: &str = "parts of what is listed as not imported";
 const UNKNOWN: &str =
     "unknown to this program: find out there what it belongs to, and set that up here by hand";
@@ -37,12 +38,13 @@ impl Ledger {
     pub fn note(&mut self, store: &Store, key: &str, fate: Fate) -> Result<(), Failure> {
         let Some(position) = store.position(key)?.map(|position| position as usize) else { return Ok(()) };
         self.noted.resize(store.count() as usize, 0);
+
         let before = self.fate_at(position);
         if before < Some(fate) {
-            let index = self.fates.iter().position(|known| *known == fate).unwrap_or_else(|| {
+            let index = self.fates.iter().position(|known| *known == fate).unwrap_or(self.fates.len());
+            if index == self.fates.len() {
                 self.fates.push(fate);
-                self.fates.len() - 1
-            });
+            }
             self.noted[position] = u8::try_from(index + 1).expect("the program has fewer reasons than this");
             self.noted_count += u64::from(before.is_none());
         }
@@ -56,12 +58,13 @@ impl Ledger {
     /// Sums up the fates. It goes through all keys once, so that the sums equal the store's count even if the
     /// import has not noted every key.
     pub fn balance(&self, source: &Source, selection: &Selection) -> Result<Balance, Failure> {
-        let (mut rows, mut progress) = (BTreeMap::<(Fate, String), (u64, String)>::new(), Progress::new());
+        let mut rows = BTreeMap::<(Fate, String), (u64, String)>::new();
+        let mut progress = Progress::new();
         for (position, key) in source.store.keys("").enumerate() {
             let key = key?;
             let (mount, below) =
                 source.owner(&key).map_or(("", &*key), |owner| (&*owner.path, &key[owner.prefix.len()..]));
-            let of_item = |path: &str| match (self.settled.contains(path), selection.overlaps(path)) {
+            let item_fate = |path: &str| match (self.settled.contains(path), selection.overlaps(path)) {
                 (true, _) => Fate::Brought,
                 (false, true) => Fate::Left(NAMED),
                 (false, false) => Fate::Left(NOT_SELECTED),
@@ -69,11 +72,12 @@ impl Ledger {
 
             let fate = match self.fate_at(position) {
                 Some(fate) => fate,
-                None if !mount.is_empty() && !self.settled.contains(mount) => of_item(mount),
+                None if !mount.is_empty() && !self.settled.contains(mount) => item_fate(mount),
                 None => match source.classify(&key) {
-                    Class::Item(path) => {
-                        path.strip_prefix('/').map_or_else(|| of_item(&format!("{mount}{path}")), of_item)
-                    }
+                    Class::Item(path) => match path.strip_prefix('/') {
+                        Some(absolute) => item_fate(absolute),
+                        None => item_fate(&format!("{mount}{path}")),
+                    },
                     Class::Needless(why) => Fate::Needless(why),
                     _ if !selection.covers(mount) => Fate::Left(NOT_SELECTED),
                     Class::Left(remedy) => Fate::Left(remedy),
@@ -81,19 +85,24 @@ impl Ledger {
                 },
             };
 
-            rows.entry((fate, mount.to_owned())).or_insert_with(|| (0, below.to_owned())).0 += 1;
+            let (count, _example) =
+                rows.entry((fate, mount.to_owned())).or_insert_with(|| (0, below.to_owned()));
+            *count += 1;
             progress
                 .show(|| format!("Accounting for the stored keys: {position} of {}", source.store.count()));
         }
 
         for other in source.store.other_namespaces() {
             let name = if other.path.is_empty() { "root" } else { &other.path };
-            rows.entry((Fate::Left(NAMESPACE), format!("the namespace {name}"))).or_default().0 += other.keys;
+            let (count, _example) =
+                rows.entry((Fate::Left(NAMESPACE), format!("the namespace {name}"))).or_default();
+            *count += other.keys;
         }
         Ok(Balance(rows))
     }
 }
 
+/// Returns a fate's name in the report, and its reason or remedy.
 fn words(fate: Fate) -> (&'static str, &'static str) {
     match fate {
         Fate::Brought => ("brought", ""),

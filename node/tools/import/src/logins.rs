@@ -135,51 +135,54 @@ struct DistributionPoint {
     url: Value,
 }
 
-fn paths_of(method: &str) -> Option<&'static MethodPaths> {
+fn method_paths(method: &str) -> Option<&'static MethodPaths> {
     ALL.iter().find(|paths| paths.methods.contains(&method))
 }
 
-pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
-    let Some(paths) = paths_of(&mount.kind) else { return Ok(()) };
+pub async fn import(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+    let Some(paths) = method_paths(&mount.kind) else { return Ok(()) };
     let stored = importer.folder(&mount.path);
     if stored.as_ref().map_or(Ok(false), has_own_mfa)? {
         importer.gaps.accessors.insert(mount.accessor.clone());
     }
 
     if matches!(mount.kind.as_str(), "ldap" | "github") {
-        return without_roles(importer, mount, paths).await;
+        return import_directory(importer, mount, paths).await;
     }
 
     let mut has_gap = has_gap(&importer.gaps, mount);
     for path in paths.settings {
         // Missing settings are a gap only for these methods. The others allow no logins without their
         // settings.
-        has_gap |=
-            !settings(importer, mount, path).await? && matches!(mount.kind.as_str(), "aws" | "cert" | "gcp");
+        let is_reliable = import_settings(importer, mount, path).await?;
+        has_gap |= !is_reliable && matches!(mount.kind.as_str(), "aws" | "cert" | "gcp");
     }
     if mount.kind == "cert" {
-        has_gap |= !crls(importer, mount).await? && importer.is_stored();
+        let has_all_crls = import_crls(importer, mount).await?;
+        has_gap |= !has_all_crls && importer.is_stored();
     }
 
-    let (count, sound) = entries(importer, mount, paths.entries[0], has_gap).await?;
+    let (count, sound) = import_entries(importer, mount, paths.entries[0], has_gap).await?;
     if mount.kind == "userpass" && count > 0 {
         note_self_service(importer, mount).await?;
     }
 
-    match stored {
-        _ if mount.kind != "approle" => {}
-        Some(folder) => secret_ids::all(importer, &folder, &sound).await?,
-        None if count == 0 => {}
-        None => importer.skip(format!(
-            "{0}: secret IDs cannot be read: create new secret IDs for its clients, or register those that they have \
-             with conclave write {0}role/NAME/custom-secret-id secret_id=-",
-            mount.path
-        )),
+    if mount.kind == "approle" {
+        if let Some(folder) = stored {
+            secret_ids::import(importer, &folder, &sound).await?;
+        } else if count > 0 {
+            importer.skip(format!(
+                "{0}: secret IDs cannot be read: create new secret IDs for its clients, or register those that they have \
+                 with conclave write {0}role/NAME/custom-secret-id secret_id=-",
+                mount.path
+            ));
+        }
     }
 
-    remainder::name(importer, &mount.path, paths.not_imported).await
+    remainder::report(importer, &mount.path, paths.not_imported).await
 }
 
+/// Reports that the target's default policy lets users change their own password, if it does.
 async fn note_self_service(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let default = importer.read_target_as::<Policy>("sys/policies/acl/default").await?.unwrap_or_default();
     if policy_text::paths(default.text()).iter().any(|path| path == "auth/+/change-password") {
@@ -194,7 +197,7 @@ async fn note_self_service(importer: &mut Importer, mount: &Mount) -> Result<(),
 
 /// Whether each user or role of the mount has exactly one alias, so that it can be left out without affecting
 /// the others.
-fn is_judged_by_name(mount: &Mount) -> bool {
+fn has_one_alias_per_entry(mount: &Mount) -> bool {
     matches!(mount.kind.as_str(), "approle" | "userpass")
 }
 
@@ -215,14 +218,16 @@ fn hold_back_mapping(importer: &mut Importer, mount: &Mount, path: &str, source:
 /// Returns the maximum TTL of a role or user, if the TTL in `member` exceeds it. Vault stores such a TTL, and
 /// caps it at each login.
 pub fn capped_ttl<'v>(item: &'v Value, member: &str) -> Option<&'v Value> {
-    item.get("token_max_ttl").filter(|max| max.as_u64() > Some(0) && item[member].as_u64() > max.as_u64())
+    let max = item.get("token_max_ttl")?;
+    let max_s = max.as_u64()?;
+    (max_s > 0 && item[member].as_u64()? > max_s).then_some(max)
 }
 
 /// Whether any login at the mount could get more rights than it has at the source.
 fn has_gap(gaps: &Gaps, mount: &Mount) -> bool {
     gaps.is_everywhere
         || gaps.accessors.contains(&mount.accessor)
-        || (!is_judged_by_name(mount)
+        || (!has_one_alias_per_entry(mount)
             && gaps.open_aliases.iter().any(|(accessor, _)| *accessor == mount.accessor))
 }
 
@@ -231,18 +236,21 @@ fn lacks_policy(gaps: &Gaps, source: &Value) -> bool {
     lacking_policy(gaps, source).is_some()
 }
 
+/// Returns the first policy that an item grants and that means something else at the target.
 fn lacking_policy<'g>(gaps: &'g Gaps, source: &Value) -> Option<&'g String> {
     let grants: Grants = lenient(source);
     let has_default = grants.token_policies.is_array() && !grants.token_no_default_policy;
     let lists =
         [&grants.token_policies, &grants.policies, &grants.allowed_policies, &grants.value].map(to_list);
-    lists
-        .iter()
-        .flat_map(texts)
-        .chain(has_default.then_some("default"))
-        .find_map(|name| gaps.policies.get(&name.trim().to_lowercase()))
+
+    let mut names = Vec::from_iter(lists.iter().flat_map(texts));
+    if has_default {
+        names.push("default");
+    }
+    names.into_iter().find_map(|name| gaps.policies.get(&name.trim().to_lowercase()))
 }
 
+/// Reports that `what` was not imported because its logins would lack a restriction, and names the causes.
 fn report_withheld(importer: &mut Importer, mount: &Mount, what: &str) {
     let otherwise = if importer.is_stored() {
         ". With -only, select sys/policies, identity and the whole mount too".to_owned()
@@ -250,7 +258,8 @@ fn report_withheld(importer: &mut Importer, mount: &Mount, what: &str) {
         format!(", or import them all the same with -only={}", mount.path.trim_end_matches('/'))
     };
 
-    let aliases = if is_judged_by_name(mount) { &importer.gaps.aliases } else { &importer.gaps.open_aliases };
+    let aliases =
+        if has_one_alias_per_entry(mount) { &importer.gaps.aliases } else { &importer.gaps.open_aliases };
     let own = aliases.iter().filter(|(accessor, _)| *accessor == mount.accessor);
     let owners = own.map(|(_, name)| format!("the entity or group of {name:?}"));
     let roles = importer.gaps.roles.iter().filter(|path| path.starts_with(&mount.path)).cloned();
@@ -267,27 +276,21 @@ fn report_withheld(importer: &mut Importer, mount: &Mount, what: &str) {
 
 /// Imports the roles, users or groups of a folder. Returns their number, and the paths of the ones that the
 /// target now has with all restrictions.
-async fn entries(
+async fn import_entries(
     importer: &mut Importer,
     mount: &Mount,
     folder: &str,
     has_gap: bool,
 ) -> Result<(usize, BTreeSet<String>), Failure> {
     let folder = format!("{}{folder}", mount.path);
-    let mut names = importer.names(&folder).await?;
+    let mut names = importer.selected_names(&folder).await?;
     if folder.ends_with("/users") {
-        let gone = Vec::from_iter(
-            names.extract_if(.., |name| importer.offboarded.has_login(&mount.accessor_here, name)),
-        );
-        for path in gone.iter().map(|name| format!("{folder}/{name}")) {
-            // A user of the same name may have been created at the target, and the sweep must not delete
-            // them.
-            importer.offer(&path, &path);
-            importer.skip_one_of_many("offboarded people", offboarded::line(&path));
-        }
+        skip_offboarded(importer, mount, &folder, &mut names);
     }
 
-    let (mut withheld, mut sound, mut with_batch_tokens) = (0, BTreeSet::new(), Vec::new());
+    let mut withheld = 0;
+    let mut sound = BTreeSet::new();
+    let mut with_batch_tokens = Vec::new();
     for name in &names {
         let path = format!("{folder}/{name}");
         let Some(mut source) = importer.read_source(&path).await? else {
@@ -299,24 +302,25 @@ async fn entries(
         let target = importer.read_target(&path).await?;
         let is_held_back = hold_back_mapping(importer, mount, &path, &mut source);
 
-        let (gaps, is_new) = (&importer.gaps, target.is_none());
+        let gaps = &importer.gaps;
+        let is_new = target.is_none();
         let is_restricted = has_gap
             || (!is_held_back && lacks_policy(gaps, &source))
-            || (is_judged_by_name(mount) && gaps.aliases.contains(&alias));
+            || (has_one_alias_per_entry(mount) && gaps.aliases.contains(&alias));
         // An entry that the target has is still updated, since the source may have taken rights away. But it
         // must not newly get a policy that means something else.
         let may_stay =
             target.is_some_and(|target| !lacks_policy(gaps, &source) || lacks_policy(gaps, &target));
         let outcome = if !is_restricted || may_stay {
-            entry(importer, &mount.kind, &path, &source, is_new).await?
+            import_entry(importer, &mount.kind, &path, &source, is_new).await?
         } else {
             withheld += 1;
             if importer.is_stored() {
-                let lacking = lacking_policy(gaps, &source).map_or(
-                    if has_gap { "all that restricts it" } else { "all of its entity and its groups" }
-                        .to_owned(),
-                    |name| format!("the policy {name:?}"),
-                );
+                let lacking = match lacking_policy(gaps, &source) {
+                    Some(name) => format!("the policy {name:?}"),
+                    None if has_gap => "all that restricts it".to_owned(),
+                    None => "all of its entity and its groups".to_owned(),
+                };
                 importer.skip_one_of_many(
                     "roles and users",
                     format!("{path}: it stays out until {lacking} is here"),
@@ -347,12 +351,32 @@ async fn entries(
     Ok((names.len(), sound))
 }
 
+/// Removes the users who were offboarded at the target from `names`, and reports them.
+fn skip_offboarded(importer: &mut Importer, mount: &Mount, folder: &str, names: &mut Vec<String>) {
+    let gone = Vec::from_iter(
+        names.extract_if(.., |name| importer.offboarded.has_login(&mount.accessor_here, name)),
+    );
+    for name in gone {
+        let path = format!("{folder}/{name}");
+        // A user of the same name may have been created at the target, and the sweep must not delete them.
+        importer.offer(&path, &path);
+        importer.skip_one_of_many("offboarded people", offboarded::line(&path));
+    }
+}
+
 /// Imports an LDAP or GitHub mount. Its settings alone let people in, and a group may bring a policy that
 /// denies. So the settings come last.
-async fn without_roles(importer: &mut Importer, mount: &Mount, paths: &MethodPaths) -> Result<(), Failure> {
+async fn import_directory(
+    importer: &mut Importer,
+    mount: &Mount,
+    paths: &MethodPaths,
+) -> Result<(), Failure> {
     let path = format!("{}config", mount.path);
     let source = importer.read_source(&path).await?;
+    // The mount is open if the target has settings, so that people can log in already.
     let is_open = importer.read_target(&path).await?.is_some_and(|target| !is_unset(&target));
+
+    // This setting decides how the names of users and groups are stored, so it must precede them.
     if !is_open
         && source.as_ref().is_some_and(|source| lenient::<DirectorySettings>(source).case_sensitive_names)
     {
@@ -363,21 +387,30 @@ async fn without_roles(importer: &mut Importer, mount: &Mount, paths: &MethodPat
 
     let mut has_gap = has_gap(&importer.gaps, mount) || !importer.selection.covers(&mount.path);
     for folder in paths.entries {
-        let (count, sound) = entries(importer, mount, folder, false).await?;
+        let (count, sound) = import_entries(importer, mount, folder, false).await?;
         has_gap |= sound.len() < count;
     }
 
-    match source {
-        Some(_) if is_open => return settings(importer, mount, "config").await.map(drop),
-        None if is_open => return Ok(()),
-        None => {}
-        Some(source) if has_gap || lacks_policy(&importer.gaps, &source) => report_withheld(importer, mount, &path),
-        Some(_) if lacks_enforcements(importer).await? => importer.skip(format!(
-            "{path}: its logins may need a second factor there: write the enforcements here, or import from a snapshot"
-        )),
-        Some(_) if settings(importer, mount, "config").await? => return Ok(()),
-        Some(_) => {}
+    if is_open {
+        if source.is_some() {
+            import_settings(importer, mount, "config").await?;
+        }
+        return Ok(());
     }
+
+    if let Some(source) = source {
+        if has_gap || lacks_policy(&importer.gaps, &source) {
+            report_withheld(importer, mount, &path);
+        } else if lacks_enforcements(importer).await? {
+            importer.skip(format!(
+                "{path}: its logins may need a second factor there: write the enforcements here, or import from a snapshot"
+            ));
+        } else if import_settings(importer, mount, "config").await? {
+            return Ok(());
+        }
+    }
+
+    // The mount stays closed, which later steps must know.
     importer.gaps.accessors.insert(mount.accessor.clone());
     Ok(())
 }
@@ -385,10 +418,13 @@ async fn without_roles(importer: &mut Importer, mount: &Mount, paths: &MethodPat
 /// Whether the source may have MFA enforcements that the target lacks. MFA is not imported from a running
 /// server, which does not return the secrets of devices.
 async fn lacks_enforcements(importer: &mut Importer) -> Result<bool, Failure> {
-    let (from, to) = importer.clients();
-    let (source, target) = (names(&from, ENFORCEMENTS).await, names(&to, ENFORCEMENTS).await);
-    let (is_unknown, target) = (source.is_err(), target.unwrap_or_default());
-    Ok(importer.or_skip(ENFORCEMENTS, source)?.iter().any(|name| !target.contains(name)) || is_unknown)
+    let (from, to) = importer.servers();
+    let source = names(&from, ENFORCEMENTS).await;
+    let target = names(&to, ENFORCEMENTS).await.unwrap_or_default();
+
+    let is_unknown = source.is_err();
+    let source = importer.or_skip(ENFORCEMENTS, source)?;
+    Ok(is_unknown || source.iter().any(|name| !target.contains(name)))
 }
 
 /// Whether these are the settings of a mount that nobody has set up.
@@ -402,9 +438,9 @@ fn is_unset(settings: &Value) -> bool {
 }
 
 /// Imports the settings at `below`. Returns whether roles can rely on the target's settings.
-async fn settings(importer: &mut Importer, mount: &Mount, below: &str) -> Result<bool, Failure> {
+async fn import_settings(importer: &mut Importer, mount: &Mount, below: &str) -> Result<bool, Failure> {
     let path = format!("{}{below}", mount.path);
-    let Some(fields) = importer.selected(&path).await? else {
+    let Some(fields) = importer.read_if_selected(&path).await? else {
         let Some(folder) = importer.folder(&path) else { return Ok(true) };
         return Ok(folder.get(below)?.is_none()
             || (was_brought(importer, &path) && !importer.selection.covers(&path)));
@@ -421,17 +457,20 @@ async fn settings(importer: &mut Importer, mount: &Mount, below: &str) -> Result
         return Ok(false);
     }
 
-    let secret = SECRET_SETTINGS.iter().find(|(sign, name)| {
-        fields.get(*sign).is_some_and(|value| value != &json!(false)) && !fields.contains_key(*name)
+    let secret = SECRET_SETTINGS.iter().find(|(indicator, name)| {
+        fields.get(*indicator).is_some_and(|value| value != &json!(false)) && !fields.contains_key(*name)
     });
-    if let Some((_, name)) = secret.filter(|_| !importer.is_stored()) {
+    if !importer.is_stored()
+        && let Some((_, name)) = secret
+    {
         importer.skip(format!(
             "{path}: its {name} cannot be read: read the settings there, and write them here with {name}=-"
         ));
         return Ok(true);
     }
 
-    let (body, has_roles) = (Value::Object(fields), !matches!(mount.kind.as_str(), "ldap" | "github"));
+    let body = Value::Object(fields);
+    let has_roles = !matches!(mount.kind.as_str(), "ldap" | "github");
     let fills_in = importer.is_stored() || !has_roles;
     let is_default = |target: &Value| {
         mount.is_new
@@ -446,22 +485,22 @@ async fn settings(importer: &mut Importer, mount: &Mount, below: &str) -> Result
 }
 
 /// Imports the revocation lists of a `cert` mount. Returns whether the target has all of them.
-async fn crls(importer: &mut Importer, mount: &Mount) -> Result<bool, Failure> {
+async fn import_crls(importer: &mut Importer, mount: &Mount) -> Result<bool, Failure> {
     let folder = format!("{}crls", mount.path);
-    let listed = names(&importer.clients().0, &folder).await;
+    let listed = names(&importer.source(), &folder).await;
 
     let mut is_complete = true;
     for name in importer.or_skip(&folder, listed)? {
-        is_complete &= crl(importer, &format!("{folder}/{name}")).await?;
+        is_complete &= import_crl(importer, &format!("{folder}/{name}")).await?;
     }
     Ok(is_complete)
 }
 
 /// Imports one revocation list. Returns whether the target has it.
-async fn crl(importer: &mut Importer, path: &str) -> Result<bool, Failure> {
+async fn import_crl(importer: &mut Importer, path: &str) -> Result<bool, Failure> {
     // Offer the list, so that the sweep does not delete it from the target if it can no longer be imported.
     importer.offer(path, path);
-    let Some(crl) = importer.selected(path).await?.as_ref().map(lenient::<Crl>) else {
+    let Some(crl) = importer.read_if_selected(path).await?.as_ref().map(lenient::<Crl>) else {
         return Ok(routed::read_target(importer, path).await?.is_some());
     };
     if !is_empty(&crl.cdp.url) {
@@ -488,7 +527,7 @@ async fn crl(importer: &mut Importer, path: &str) -> Result<bool, Failure> {
 }
 
 /// Imports a role or a user.
-async fn entry(
+async fn import_entry(
     importer: &mut Importer,
     method: &str,
     path: &str,
@@ -499,7 +538,9 @@ async fn entry(
     let role: Role = lenient(source);
     let mut body = set_members(source);
     for member in ["ttl", "token_ttl"] {
-        body.extend(capped_ttl(source, member).map(|max| (member.to_owned(), max.clone())));
+        if let Some(max) = capped_ttl(source, member) {
+            body.insert(member.to_owned(), max.clone());
+        }
     }
     if capped_ttl(source, "token_ttl").is_some() {
         importer
@@ -538,7 +579,7 @@ async fn entry(
 
     // Mute the cluster's warnings: it is no news that a new role gets the rights of its entity.
     let writer = importer.mute(is_new);
-    let has_id = role_id(importer, method, path, &role, is_new).await;
+    let has_id = import_role_id(importer, method, path, &role, is_new).await;
     importer.writer = writer;
     if has_id? {
         return Ok(outcome);
@@ -555,7 +596,7 @@ async fn entry(
 
 /// Imports a role's ID, which is the name of its alias. This overwrites the ID that the target has generated
 /// for a new role. Returns whether the role has the source's ID, or has had it.
-async fn role_id(
+async fn import_role_id(
     importer: &mut Importer,
     method: &str,
     path: &str,

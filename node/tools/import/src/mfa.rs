@@ -2,36 +2,45 @@
 //! a second factor at the source never goes without one at the target.
 
 use conclave_client::Request;
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
 
 use crate::batches::{Batches, Item};
 use crate::ids::Ids;
 use crate::importer::{Importer, Outcome};
-use crate::json::texts;
+use crate::json::{lenient, texts};
 use crate::removal::Removal;
 use crate::routed::{Routed, was_brought};
 use crate::stored::mfa::{Enforcement, Method, SEEDS, Totp, enforcements, methods};
 use crate::stored::{Folder, identity};
 
-pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
-    let Some(folder) = importer.folder("identity/") else { return Ok(()) };
-    let (methods, rules) = (methods(&folder.store)?, enforcements(&folder.store)?);
+/// The stored secret of a TOTP device.
+#[derive(Response)]
+struct Seed {
+    key: Value,
+}
 
-    for one in &methods {
-        if one.totp.is_some() || rules.iter().any(|rule| usable(rule, &methods).contains(&&one.id)) {
-            method(importer, one).await?;
+pub async fn import(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
+    let Some(folder) = importer.folder("identity/") else { return Ok(()) };
+    let methods = methods(&folder.store)?;
+    let rules = enforcements(&folder.store)?;
+
+    for method in &methods {
+        let is_needed = || rules.iter().any(|rule| usable_method_ids(rule, &methods).contains(&&method.id));
+        if method.totp.is_some() || is_needed() {
+            import_method(importer, method).await?;
         }
     }
     if !methods.is_empty() {
-        seeds(importer, &folder, &methods).await?;
+        import_seeds(importer, &folder, &methods).await?;
     }
 
     for rule in &rules {
         let path = rule.path();
-        let has_come =
-            importer.selection.selects(&path) && enforcement(importer, ids, rule, &methods).await?;
-        if !has_come && !is_covered(importer, ids, rule).await? {
+        let is_imported =
+            importer.selection.selects(&path) && import_enforcement(importer, ids, rule, &methods).await?;
+        if !is_imported && !is_covered(importer, ids, rule).await? {
             keep_out(importer, &folder, rule, "it is missing or narrower here: import it too");
             importer.gaps.is_everywhere |= !rule.entity_ids.is_empty() || !rule.group_ids.is_empty();
         }
@@ -58,7 +67,7 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
 /// Returns the IDs of the methods that an enforcement gets at the target: its TOTP methods. Any one method
 /// satisfies an enforcement, so leaving some out only makes it stricter. If none is TOTP, all are returned,
 /// and are imported as TOTP methods without devices.
-fn usable<'e>(rule: &'e Enforcement, methods: &[Method]) -> Vec<&'e String> {
+fn usable_method_ids<'e>(rule: &'e Enforcement, methods: &[Method]) -> Vec<&'e String> {
     let is_totp = |id: &&String| methods.iter().any(|method| method.id == **id && method.totp.is_some());
     let totp = Vec::from_iter(rule.method_ids.iter().filter(is_totp));
     if totp.is_empty() { rule.method_ids.iter().collect() } else { totp }
@@ -70,11 +79,12 @@ async fn is_covered(importer: &mut Importer, ids: &Ids, rule: &Enforcement) -> R
     let Some(target) = importer.read_target(&rule.path()).await? else {
         return Ok(was_brought(importer, &rule.path()));
     };
-    Ok(selectors(ids, rule)
-        .iter()
-        .all(|(name, wanted)| wanted.iter().all(|one| texts(&target[name]).any(|own| own == *one))))
+    Ok(selectors(ids, rule).iter().all(|(name, wanted)| {
+        wanted.iter().all(|value| texts(&target[name]).any(|present| present == *value))
+    }))
 }
 
+/// Returns the lists by which an enforcement selects logins, with their names in the API and the target's IDs.
 fn selectors<'a>(ids: &'a Ids, rule: &'a Enforcement) -> [(&'static str, Vec<&'a str>); 4] {
     let all = [
         ("auth_method_accessors", &rule.accessors),
@@ -93,6 +103,7 @@ fn selected_mounts(folder: &Folder, rule: &Enforcement) -> Vec<String> {
     selected.map(|mount| mount.accessor.clone()).collect()
 }
 
+/// Records the mounts of an enforcement that the target lacks as gaps, so that their logins are not imported.
 fn keep_out(importer: &mut Importer, folder: &Folder, rule: &Enforcement, why: &str) {
     importer.gaps.accessors.extend(selected_mounts(folder, rule));
     if importer.selection.overlaps("auth") {
@@ -100,26 +111,31 @@ fn keep_out(importer: &mut Importer, folder: &Folder, rule: &Enforcement, why: &
     }
 }
 
-async fn method(importer: &mut Importer, method: &Method) -> Result<(), Failure> {
+async fn import_method(importer: &mut Importer, method: &Method) -> Result<(), Failure> {
     let path = method.path();
     if !importer.selection.selects(&path) {
         return Ok(());
     }
+
+    // A request calls the name `method_name`, and a response calls it `name`.
     let mut source = method.totp.as_ref().map_or_else(|| json!({ "issuer": "Conclave" }), Totp::fields);
     let mut body = source.clone();
-    (source["name"], body["method_name"]) = (method.name.as_str().into(), method.name.as_str().into());
+    source["name"] = method.name.as_str().into();
+    body["method_name"] = method.name.as_str().into();
+
     let request = Request::post(format!("identity/import/mfa-method/{}", method.id), body);
     Routed::new("MFA methods", &path, &source, request).put(importer).await.map(drop)
 }
 
 /// Imports an enforcement. Returns whether its logins now need a second factor at the target.
-async fn enforcement(
+async fn import_enforcement(
     importer: &mut Importer,
     ids: &Ids,
     rule: &Enforcement,
     methods: &[Method],
 ) -> Result<bool, Failure> {
-    let (path, method_ids) = (rule.path(), usable(rule, methods));
+    let path = rule.path();
+    let method_ids = usable_method_ids(rule, methods);
     if let Some(other) =
         methods.iter().find(|method| method.totp.is_none() && rule.method_ids.contains(&method.id))
     {
@@ -138,7 +154,7 @@ async fn enforcement(
 
 /// Imports the secrets of TOTP devices. It goes by the entities' enrolments, because the key of a destroyed
 /// secret may still be stored.
-async fn seeds(importer: &mut Importer, folder: &Folder, methods: &[Method]) -> Result<(), Failure> {
+async fn import_seeds(importer: &mut Importer, folder: &Folder, methods: &[Method]) -> Result<(), Failure> {
     let mut batches = Batches::new("second factors", "identity/import/mfa-secrets").overwritable();
     for bucket in identity::entities(folder) {
         for entity in bucket?.1 {
@@ -146,11 +162,13 @@ async fn seeds(importer: &mut Importer, folder: &Folder, methods: &[Method]) -> 
                 let Some(enrolment) = entity.enrolments.get(&method.id) else { continue };
                 let key = format!("{SEEDS}{}/{}", method.id, entity.id);
                 let Some(stored) = folder.store.json(&key)? else { continue };
-                let owner = json!({ "method_id": method.id, "entity_id": entity.id });
+
                 let mut body = enrolment.scheme.fields();
-                for (name, from) in [("key", &stored), ("method_id", &owner), ("entity_id", &owner)] {
-                    body[name] = from[name].clone();
-                }
+                body["key"] = lenient::<Seed>(&stored).key;
+                body["method_id"] = method.id.as_str().into();
+                body["entity_id"] = entity.id.as_str().into();
+
+                let owner = json!({ "method_id": method.id, "entity_id": entity.id });
                 let removal = Removal::Post("identity/mfa/method/totp/admin-destroy".to_owned(), owner);
                 let path = format!("{}/{}", method.path(), entity.name);
                 batches

@@ -14,6 +14,7 @@ use crate::server::Server;
 
 /// A mount of an earlier import that the source no longer has.
 pub struct Gone {
+    /// The mount's ID in the journal.
     id: u128,
     note: Note,
     /// The mount's path at the target, if an import has created the mount.
@@ -45,10 +46,10 @@ async fn all_mounts(server: &Server) -> Result<MountEntries, Failure> {
 
 /// Fails if a mount at the target is in the way, and otherwise returns the mounts to remove. Changes nothing.
 pub async fn check(importer: &mut Importer) -> Result<Vec<Gone>, Failure> {
-    let (from, to) = importer.clients();
+    let (from, to) = importer.servers();
     let sources = all_mounts(&from).await?;
     let mut targets = all_mounts(&to).await?;
-    let gone = gone(importer, &targets).await?;
+    let gone = find_gone(importer, &targets).await?;
     targets.retain(|path, _| gone.iter().all(|mount| mount.created.as_ref() != Some(path)));
 
     let mut lines = Vec::new();
@@ -58,7 +59,7 @@ pub async fn check(importer: &mut Importer) -> Result<Vec<Gone>, Failure> {
             importer.settle(path);
             continue;
         }
-        if !importer.selection.overlaps(path) || (Table::of(path).obstacle)(kind).is_some() {
+        if !importer.selection.overlaps(path) || (Table::containing(path).obstacle)(kind).is_some() {
             continue;
         }
 
@@ -102,8 +103,10 @@ async fn is_unused(to: &Server, path: &str, mount: &MountEntry) -> Result<bool, 
     Ok(matches!(mount.kind.as_str(), "kv" | "generic") && names(to, &folder).await?.is_empty())
 }
 
-async fn gone(importer: &mut Importer, targets: &MountEntries) -> Result<Vec<Gone>, Failure> {
-    let (Some(journal), mut gone) = (&importer.journal, Vec::new()) else { return Ok(Vec::new()) };
+/// Returns the selected mounts of earlier imports that the source no longer has, and that may be removed.
+async fn find_gone(importer: &mut Importer, targets: &MountEntries) -> Result<Vec<Gone>, Failure> {
+    let Some(journal) = &importer.journal else { return Ok(Vec::new()) };
+    let mut gone = Vec::new();
     for (id, note) in &journal.singles {
         if let Removal::Mount(accessor) = &note.removal
             && journal.source.folders().all(|folder| folder.uuid != note.mount.0)
@@ -137,22 +140,19 @@ async fn gone(importer: &mut Importer, targets: &MountEntries) -> Result<Vec<Gon
     Ok(gone)
 }
 
+/// Disables the mounts that an import has created, and sweeps the items that were imported into them.
 pub async fn remove(importer: &mut Importer, gone: Vec<Gone>) -> Result<(), Failure> {
     for Gone { id, note, created, is_shared } in gone {
         if let Some(path) = created {
-            let table = Table::of(&path);
-            let request = Request::delete(format!(
-                "{}/{}",
-                table.path,
-                path[table.prefix.len()..].trim_end_matches('/')
-            ));
+            let table = Table::containing(&path);
+            let name = path[table.prefix.len()..].trim_end_matches('/');
+            let request = Request::delete(format!("{}/{name}", table.path));
             let disabled = importer.attempt(request.long_running()).await;
-            if !importer.or_skip(
-                &format!("the mount {path} is gone there, but is still here"),
-                disabled.map(|()| true),
-            )? {
+            let item = format!("the mount {path} is gone there, but is still here");
+            if !importer.or_skip(&item, disabled.map(|()| true))? {
                 continue;
             }
+
             importer.note(format!(
                 "{path}: it is gone there, and goes with all that was written to it here. While it is in the trash, 'conclave trash \
                  restore {path}' brings it back"
@@ -171,7 +171,7 @@ pub async fn remove(importer: &mut Importer, gone: Vec<Gone>) -> Result<(), Fail
         };
         importer.sweep_by(true, &choose).await?;
 
-        if let Some(journal) = importer.journal.as_mut().filter(|_| !importer.is_dry_run) {
+        if let Some(journal) = importer.writable_journal() {
             journal.write(SINGLE, vec![(id, None)]).await?;
         }
     }

@@ -13,6 +13,9 @@ use crate::stored;
 
 /// Types of mounts that every server has built in. Their data is imported or reported elsewhere.
 pub const BUILT_IN: [&str; 4] = ["agent_registry", "cubbyhole", "identity", "system"];
+/// Types of secrets engines that can be imported.
+const ENGINE_TYPES: [&str; 10] =
+    ["kv", "generic", "aws", "kubernetes", "database", "rabbitmq", "pki", "ssh", "transit", "totp"];
 const LOCKOUT: &str = "user_lockout_config";
 
 /// One of the two lists of mounts.
@@ -28,7 +31,8 @@ pub struct Table {
 }
 
 impl Table {
-    pub fn of(path: &str) -> Self {
+    /// Returns the table that lists the mount with this full path.
+    pub fn containing(path: &str) -> Self {
         if path.starts_with(AUTH.prefix) { AUTH } else { ENGINES }
     }
 }
@@ -45,6 +49,7 @@ pub struct Mount {
     pub kind: String,
     /// The mount's accessor at the source.
     pub accessor: String,
+    /// The mount's accessor at the target.
     pub accessor_here: String,
     pub is_versioned: bool,
     /// Whether this import has created the mount, or an interrupted import from the same storage has.
@@ -52,7 +57,7 @@ pub struct Mount {
 }
 
 /// Creates the selected mounts that are missing, and returns all whose data can be imported.
-pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Failure> {
+pub async fn import(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Failure> {
     if !table.prefix.is_empty() && !importer.selection.overlaps(table.prefix) {
         return Ok(Vec::new());
     }
@@ -78,7 +83,8 @@ pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Fa
             continue;
         }
 
-        let is_complete = importer.selection.selects(&mount.path);
+        // If only some items of an existing mount are selected, its settings stay as they are.
+        let is_whole_selected = importer.selection.selects(&mount.path);
         let obstacle = (table.obstacle)(&mount.kind)
             .map(str::to_owned)
             .or_else(|| {
@@ -97,14 +103,14 @@ pub async fn all(importer: &mut Importer, table: Table) -> Result<Vec<Mount>, Fa
         }
         mount.is_new |= target.is_some_and(|target| target.accessor == source.accessor)
             && importer.journal.as_ref().is_some_and(|journal| journal.is_fresh(&mount.path));
-        if mount.is_new || is_complete {
+        if mount.is_new || is_whole_selected {
             tune(importer, &path, &mount, source, target).await?;
         }
         if let Some(target) = target
-            && is_complete
+            && is_whole_selected
             && mount.kind != "token"
         {
-            describe(importer, &path, &source.description, &target.description).await?;
+            import_description(importer, &path, &source.description, &target.description).await?;
         }
         mounts.push(mount);
     }
@@ -122,13 +128,13 @@ async fn establish(
 ) -> Result<bool, Failure> {
     let there = json!({ "accessor": mount.accessor });
     let here = target.map(MountEntry::journal_item);
-    let change = importer.change(&mount.path, &there, here.as_ref()).await?;
+    let change = importer.detect_change(&mount.path, &there, here.as_ref()).await?;
     if matches!(change, Change::New | Change::Changed) {
-        importer.intend(&mount.path, Removal::Mount(mount.accessor.clone())).await?;
+        importer.record_intent(&mount.path, Removal::Mount(mount.accessor.clone())).await?;
         if mount.is_new && !create(importer, table, path, mount, source).await? {
             return Ok(false);
         }
-        importer.done(&mount.path, &there, here.as_ref().unwrap_or(&there)).await?;
+        importer.record_written(&mount.path, &there, here.as_ref().unwrap_or(&there)).await?;
     }
 
     for name in source.unknown_config.iter() {
@@ -157,15 +163,15 @@ pub fn conflict(name: &str, source: &MountEntry, target_mounts: &MountEntries) -
             "it has got versions there: run conclave kv enable-versioning {name}, and import again with -overwrite"
         ));
     }
-    (kind(target) != kind(source)).then(|| {
-        format!(
-            "the mount at this path here is {}, not {}: move that one away, and import again",
-            kind(target),
-            kind(source)
-        )
-    })
+
+    let [here, there] = [target, source].map(kind);
+    if here == there {
+        return None;
+    }
+    Some(format!("the mount at this path here is {here}, not {there}: move that one away, and import again"))
 }
 
+/// Creates a mount, with its accessor if the token may choose it. Returns whether that worked.
 async fn create(
     importer: &mut Importer,
     table: Table,
@@ -190,7 +196,7 @@ async fn create(
 }
 
 /// Copies the source's description to a mount that the target had already, unless that mount has its own.
-async fn describe(
+async fn import_description(
     importer: &mut Importer,
     path: &str,
     source: &Value,
@@ -228,8 +234,11 @@ async fn tune(
     let item = format!("{}(settings)", mount.path);
     let wanted = Value::from(config.clone());
     let current = target.map_or(&Value::Null, |target| &target.config);
-    let change =
-        if mount.is_new { Change::New } else { importer.change(&item, &wanted, Some(current)).await? };
+    let change = if mount.is_new {
+        Change::New
+    } else {
+        importer.detect_change(&item, &wanted, Some(current)).await?
+    };
     match (change, &importer.journal) {
         (Change::New, _) if target.is_none() => config.retain(|name, _| name == LOCKOUT),
         (Change::New, _) => {}
@@ -241,7 +250,8 @@ async fn tune(
     // Every server has the token mount, so its existence does not show that somebody has configured it.
     let is_default = (mount.kind == "token" || importer.is_stored())
         && object(current).iter().all(|(name, value)| name == "token_type" || is_empty(value));
-    if !(is_same || mount.is_new || is_default || importer.overwrites || change == Change::Changed) {
+    let may_write = mount.is_new || is_default || importer.overwrites || change == Change::Changed;
+    if !is_same && !may_write {
         importer.skip(format!("{path}/tune: {DIFFERS}"));
         return Ok(());
     }
@@ -254,36 +264,30 @@ async fn tune(
         *lockout = renamed.collect::<Map<_, _>>().into();
     }
 
-    importer.intend(&item, Removal::None).await?;
+    importer.record_intent(&item, Removal::None).await?;
     let request = Request::post(format!("{path}/tune"), config.into());
     let is_tuned = is_same || importer.send("settings of mounts", &mount.path, request).await?;
     if is_tuned && importer.is_stored() && !importer.is_dry_run {
         let tuned = importer.read_target(path).await?.unwrap_or_default();
-        importer.done(&item, &wanted, &lenient::<MountEntry>(&tuned).config).await?;
+        importer.record_written(&item, &wanted, &lenient::<MountEntry>(&tuned).config).await?;
     }
     Ok(())
 }
 
 /// Returns why a secrets engine of this type cannot be imported, or `None` if it can.
 fn engine_obstacle(kind: &str) -> Option<&'static str> {
-    (!matches!(
-        kind,
-        "kv" | "generic"
-            | "aws"
-            | "kubernetes"
-            | "database"
-            | "rabbitmq"
-            | "pki"
-            | "ssh"
-            | "transit"
-            | "totp"
-    ))
-    .then_some("this server has no such secrets engine: keep using the other server for it")
+    if ENGINE_TYPES.contains(&kind) {
+        return None;
+    }
+    Some("this server has no such secrets engine: keep using the other server for it")
 }
 
 /// Returns why an auth mount of this type cannot be imported, or `None` if it can.
 pub fn login_obstacle(method: &str) -> Option<&'static str> {
-    (method != "token" && !stored::logins::AREA.types.contains(&method)).then_some(
+    if method == "token" || stored::logins::AREA.types.contains(&method) {
+        return None;
+    }
+    Some(
         "this server has no such login method: give its users another one. Their entities and external groups are \
          imported as they are now, and no longer follow this mount",
     )

@@ -32,7 +32,7 @@ struct PolicyDryRun {
 
 /// Loads the policies and mounts that imports of other namespaces have claimed.
 pub async fn load_claims(importer: &mut Importer) -> Result<(), Failure> {
-    let (from, to) = importer.clients();
+    let (from, to) = importer.servers();
     let sources = match names(&to, JOURNALS).await {
         Err(ImportError::Item(_)) => {
             importer.note(format!(
@@ -70,14 +70,21 @@ pub async fn load_claims(importer: &mut Importer) -> Result<(), Failure> {
 /// Records in the journal which policies and mounts belong to this namespace. This must happen before anybody
 /// can log in with them.
 pub async fn claim(importer: &mut Importer) -> Result<(), Failure> {
-    let is_due = importer.namespace().is_some() && !importer.is_dry_run;
-    let Some(journal) = importer.journal.as_mut().filter(|_| is_due) else { return Ok(()) };
+    if importer.namespace().is_none() {
+        return Ok(());
+    }
+    let Some(journal) = importer.writable_journal() else { return Ok(()) };
+
     let is_claimed =
         |path: &&String| path.starts_with(POLICIES) || (path.ends_with('/') && *path != "auth/token/");
     let paths = journal.singles.values().map(|note| &note.path).filter(is_claimed);
     let mut claims: BTreeSet<String> = paths.filter(|path| journal.knows(path)).cloned().collect();
+
+    // Every login gets the default policy.
     let has_logins = journal.singles.values().any(|note| note.path.starts_with("auth/"));
-    claims.extend(has_logins.then(|| format!("{POLICIES}default")));
+    if has_logins {
+        claims.insert(format!("{POLICIES}default"));
+    }
     journal.claim(claims).await
 }
 
@@ -85,7 +92,9 @@ pub async fn claim(importer: &mut Importer) -> Result<(), Failure> {
 /// auth and system paths are left out, because writing a user, role, entity or policy could give any right in
 /// the cluster.
 pub fn own_paths(importer: &Importer, mounts: [&[Mount]; 2]) -> Option<Vec<String>> {
-    let journal = importer.journal.as_ref().filter(|_| importer.namespace().is_some())?;
+    importer.namespace()?;
+    let journal = importer.journal.as_ref()?;
+
     let mut paths = Vec::new();
     for folder in journal.source.folders().filter(|folder| !BUILT_IN.contains(&folder.kind.as_str())) {
         let path = &folder.path;
@@ -131,7 +140,7 @@ pub async fn is_taken(importer: &mut Importer, path: &str, exists: bool) -> Resu
 async fn has_holders(importer: &Importer, path: &str) -> Result<bool, Failure> {
     let body = json!({ "policy": r#"path "*" { capabilities = ["deny"] }"#, "limit": 1 });
     let request = Request::post(path.replacen("/acl/", "/dry-run/", 1), body);
-    match read_as::<PolicyDryRun>(&importer.clients().1, request).await {
+    match read_as::<PolicyDryRun>(&importer.target(), request).await {
         Err(ImportError::Item(_)) => Ok(true),
         found => Ok(found?.is_none_or(|dry_run| dry_run.holders != Some(0))),
     }
@@ -150,7 +159,7 @@ pub async fn report_reach(importer: &mut Importer, mounts: [&[Mount]; 2]) -> Res
         return Ok(());
     }
 
-    let listed = names(&importer.clients().1, POLICIES).await;
+    let listed = names(&importer.target(), POLICIES).await;
     for name in importer.or_skip(POLICIES, listed)? {
         let path = format!("{POLICIES}{name}");
         let is_own = importer.namespace().is_some()

@@ -56,9 +56,9 @@ struct Leader {
     leader_address: Option<String>,
 }
 
-pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
+pub async fn import(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     let path = format!("{BASE}/config");
-    if let Some(source) = importer.selected(&path).await?.as_ref().map(lenient::<IssuerSetting>)
+    if let Some(source) = importer.read_if_selected(&path).await?.as_ref().map(lenient::<IssuerSetting>)
         && (!source.is_blank() || importer.is_stored())
     {
         let is_default = |target: &Value| lenient::<IssuerSetting>(target).is_blank();
@@ -70,32 +70,32 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     }
 
     // Each kind of item comes after the kinds that it refers to.
-    for (name, path, source) in items(importer, "key").await? {
-        key(importer, &name, &path, source).await?;
+    for (name, path, source) in read_items(importer, "key").await? {
+        import_key(importer, &name, &path, source).await?;
     }
 
-    let roles = items(importer, "role").await?;
+    let roles = read_items(importer, "role").await?;
     let has_roles = !roles.is_empty();
-    for (kind, list) in [("OIDC roles", roles), ("OIDC scopes", items(importer, "scope").await?)] {
+    for (kind, list) in [("OIDC roles", roles), ("OIDC scopes", read_items(importer, "scope").await?)] {
         for (_, path, mut source) in list {
             source["template"] = ids.replace(&lenient::<ClaimsTemplate>(&source).template).into();
             importer.put(kind, &path, source).await?;
         }
     }
 
-    for (_, path, source) in items(importer, "assignment").await? {
+    for (_, path, source) in read_items(importer, "assignment").await? {
         let Assignment { entity_ids, group_ids } = lenient(&source);
         let translate = |list: &[String]| Vec::from_iter(list.iter().map(|id| ids.translate(id).to_owned()));
         let body = json!({ "entity_ids": translate(&entity_ids), "group_ids": translate(&group_ids) });
         importer.put("OIDC assignments", &path, body).await?;
     }
 
-    let clients = items(importer, "client").await?;
-    for (name, path, source) in items(importer, "provider").await? {
+    let clients = read_items(importer, "client").await?;
+    for (name, path, source) in read_items(importer, "provider").await? {
         if importer.is_stored() {
-            stored_provider(importer, &name, &path, source, !clients.is_empty()).await?;
+            import_stored_provider(importer, &name, &path, source, !clients.is_empty()).await?;
         } else {
-            provider(importer, &name, &path, source, !clients.is_empty()).await?;
+            import_provider(importer, &name, &path, source, !clients.is_empty()).await?;
         }
     }
 
@@ -113,15 +113,15 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     }
 
     for (name, path, source) in clients {
-        client(importer, &name, &path, source).await?;
+        import_client(importer, &name, &path, source).await?;
     }
     Ok(())
 }
 
 /// Returns the name, the path and the data of each selected item of one kind.
-async fn items(importer: &mut Importer, kind: &str) -> Result<Vec<(String, String, Value)>, Failure> {
+async fn read_items(importer: &mut Importer, kind: &str) -> Result<Vec<(String, String, Value)>, Failure> {
     let mut items = Vec::new();
-    for name in importer.names(&format!("{BASE}/{kind}")).await? {
+    for name in importer.selected_names(&format!("{BASE}/{kind}")).await? {
         let path = format!("{BASE}/{kind}/{name}");
         if let Some(source) = importer.read_source(&path).await?.filter(Value::is_object) {
             items.push((name, path, source));
@@ -130,7 +130,8 @@ async fn items(importer: &mut Importer, kind: &str) -> Result<Vec<(String, Strin
     Ok(items)
 }
 
-async fn key(importer: &mut Importer, name: &str, path: &str, source: Value) -> Result<(), Failure> {
+/// Imports a key: its settings, and from storage also its key pairs.
+async fn import_key(importer: &mut Importer, name: &str, path: &str, source: Value) -> Result<(), Failure> {
     let built_in = json!({
         "algorithm": "RS256", "allowed_client_ids": ["*"], "rotation_period": 86_400, "verification_ttl": 86_400,
     });
@@ -158,7 +159,7 @@ async fn key(importer: &mut Importer, name: &str, path: &str, source: Value) -> 
 
 /// Imports a provider from storage. Storage has the issuer as it was written, while a response appends a path
 /// to it, or shows a node's address if none is set.
-async fn stored_provider(
+async fn import_stored_provider(
     importer: &mut Importer,
     name: &str,
     path: &str,
@@ -183,10 +184,12 @@ async fn stored_provider(
     let outcome =
         Routed { is_default, ..Routed::new("OIDC providers", path, &shown, request) }.put(importer).await?;
 
-    match address {
-        _ if outcome != Outcome::Same || !is_used || !is_first => {}
-        "" => note_no_issuer(importer, path),
-        _ => note_issuer(importer, path, address),
+    if outcome == Outcome::Same && is_used && is_first {
+        if address.is_empty() {
+            note_no_issuer(importer, path);
+        } else {
+            note_issuer(importer, path, address);
+        }
     }
     Ok(())
 }
@@ -205,7 +208,8 @@ fn note_issuer(importer: &mut Importer, path: &str, address: &str) {
     ));
 }
 
-async fn provider(
+/// Imports a provider from a running server. `is_used` says that the source has clients.
+async fn import_provider(
     importer: &mut Importer,
     name: &str,
     path: &str,
@@ -216,7 +220,7 @@ async fn provider(
     let address = setting.url().split_once(ISSUER_PATH).map_or("", |(address, _)| address);
 
     // A response does not say whether the issuer was set. If it was not, it is the server's own address.
-    let Some(from) = importer.clients().0.client().cloned() else { return Ok(()) };
+    let Some(from) = importer.source().client().cloned() else { return Ok(()) };
     let leader = from.send(Request::get("sys/leader")).await;
     let is_own = from.addresses().iter().any(|own| own.trim_end_matches('/') == address)
         || leader
@@ -239,19 +243,20 @@ async fn provider(
         body["issuer"] = address.into();
     }
 
-    match importer.read_target(path).await? {
-        Some(target) if has_members(&target, &shown) => {}
-        Some(target)
-            if !(importer.overwrites
-                || (name == DEFAULT && has_members(&target, &built_in) && is_unused(importer).await?)) =>
-        {
+    if let Some(target) = importer.read_target(path).await? {
+        if has_members(&target, &shown) {
+            return Ok(());
+        }
+        let is_built_in = name == DEFAULT && has_members(&target, &built_in);
+        let may_replace = importer.overwrites || (is_built_in && is_unused(importer).await?);
+        if !may_replace {
             importer.skip(format!("{path}: {DIFFERS}"));
+            return Ok(());
         }
-        _ => {
-            if importer.write("OIDC providers", path, body).await? && !is_own {
-                note_issuer(importer, path, address);
-            }
-        }
+    }
+
+    if importer.write("OIDC providers", path, body).await? && !is_own {
+        note_issuer(importer, path, address);
     }
     Ok(())
 }
@@ -259,11 +264,17 @@ async fn provider(
 /// Whether the target has no OIDC clients yet, so that no service depends on its default provider.
 async fn is_unused(importer: &mut Importer) -> Result<bool, Failure> {
     let path = format!("{BASE}/client");
-    let listed = read(&importer.clients().1, Request::list(&path)).await;
+    let listed = read(&importer.target(), Request::list(&path)).await;
     importer.or_skip(&path, listed.map(|clients| clients.is_none()))
 }
 
-async fn client(importer: &mut Importer, name: &str, path: &str, source: Value) -> Result<(), Failure> {
+/// Imports a client with its ID and secret.
+async fn import_client(
+    importer: &mut Importer,
+    name: &str,
+    path: &str,
+    source: Value,
+) -> Result<(), Failure> {
     let kind = "OIDC clients";
     let credentials = pick(&source, &["client_id", "client_secret"]);
     if importer.read_target(path).await?.is_some_and(|target| has_members(&target, &credentials)) {

@@ -29,27 +29,31 @@ const READ_ONLY_FIELDS: [&str; 3] = ["modified", "name", "version"];
 
 /// Imports all selected policies. If the source is a namespace, `only_paths` lists the paths that its
 /// policies are confined to.
-pub async fn all(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String]>) -> Result<(), Failure> {
+pub async fn import(
+    importer: &mut Importer,
+    ids: &Ids,
+    only_paths: Option<&[String]>,
+) -> Result<(), Failure> {
     if importer.is_stored() {
-        stored(importer, ids, only_paths).await?;
+        import_stored(importer, ids, only_paths).await?;
     } else if importer.selection.overlaps(ACL_POLICIES) {
-        let listed = names(&importer.clients().0, ACL_POLICIES).await;
+        let listed = names(&importer.source(), ACL_POLICIES).await;
         importer.gaps.is_everywhere |= listed.is_err();
         for name in importer.or_skip(ACL_POLICIES, listed)? {
             let path = format!("{ACL_POLICIES}/{name}");
-            // A policy with an invalid name is no general gap: its holders are refused or held back one by
-            // one.
-            if importer.selection.selects(&path)
-                && !FIXED.contains(&name.as_str())
-                && !acl(importer, &path, ids, None).await?
-                && policy_name::is_valid(&name)
-            {
+            if !importer.selection.selects(&path) || FIXED.contains(&name.as_str()) {
+                continue;
+            }
+
+            // A policy with an invalid name is no general gap: its holders are refused or held back one by one.
+            let is_sound = import_acl(importer, &path, ids, None).await?;
+            if !is_sound && policy_name::is_valid(&name) {
                 importer.gaps.is_everywhere = true;
             }
         }
     }
 
-    for name in importer.names(PASSWORD_POLICIES).await? {
+    for name in importer.selected_names(PASSWORD_POLICIES).await? {
         let path = format!("{PASSWORD_POLICIES}/{name}");
         if let Some(source) = importer.read_source(&path).await? {
             importer.put(KIND, &path, writable(&source)).await?;
@@ -60,28 +64,34 @@ pub async fn all(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String
 
 /// Imports the selected ACL policies from storage, and records as gaps all policy names that would give a
 /// token other rights at the target than at the source.
-async fn stored(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String]>) -> Result<(), Failure> {
-    let (from, to) = importer.clients();
+async fn import_stored(
+    importer: &mut Importer,
+    ids: &Ids,
+    only_paths: Option<&[String]>,
+) -> Result<(), Failure> {
+    let (from, to) = importer.servers();
     let there = BTreeSet::from_iter(names(&from, ACL_POLICIES).await?);
 
     // First delete the policies that are gone at the source. They must grant nothing to the tokens that are
     // imported now.
     importer.selection.selects(ACL_POLICIES);
-    there.iter().for_each(|name| importer.offer(ACL_POLICIES, &format!("{ACL_POLICIES}/{name}")));
+    for name in &there {
+        importer.offer(ACL_POLICIES, &format!("{ACL_POLICIES}/{name}"));
+    }
     importer.sweep_singles(ACL_POLICIES).await?;
 
     let here = BTreeSet::from_iter(names(&to, ACL_POLICIES).await?);
     for name in there.union(&here).filter(|name| !FIXED.contains(&name.as_str())) {
         let path = format!("{ACL_POLICIES}/{name}");
         let is_sound = if there.contains(name) && importer.selection.selects(&path) {
-            acl(importer, &path, ids, only_paths).await?
+            import_acl(importer, &path, ids, only_paths).await?
         } else if there.contains(name) {
             let source: Policy = read_as(&from, Request::get(&path)).await.ok().flatten().unwrap_or_default();
             let target = importer.read_target_as::<Policy>(&path).await?;
             keeps_default(importer, &path, source.text()).await?
                 || target.is_some_and(|target| {
                     policy_text::rewrite(source.text(), ids)
-                        .is_some_and(|own| target.policy == Some(confined(&own.text, only_paths)))
+                        .is_some_and(|own| target.policy == Some(confine_to_namespace(&own.text, only_paths)))
                 })
         } else {
             // Only the target has this policy. In a namespace that is harmless, because such a name is
@@ -99,6 +109,7 @@ async fn stored(importer: &mut Importer, ids: &Ids, only_paths: Option<&[String]
     Ok(())
 }
 
+/// Returns the members of a policy that a request may have.
 fn writable(policy: &Value) -> Value {
     let mut body = set_members(policy);
     body.retain(|name, _| !READ_ONLY_FIELDS.contains(&name.as_str()));
@@ -107,7 +118,7 @@ fn writable(policy: &Value) -> Value {
 
 /// Imports an ACL policy. Returns whether the target denies everything that the policy denies. For a stored
 /// source, the target's policy must also stem from this one.
-async fn acl(
+async fn import_acl(
     importer: &mut Importer,
     path: &str,
     ids: &Ids,
@@ -128,7 +139,7 @@ async fn acl(
 
     let names_lost_alias =
         importer.gaps.without_aliases.iter().any(|accessor| original.contains(accessor.as_str()));
-    if names_lost_alias && !policy_text::has_denies_of("", original) {
+    if names_lost_alias && !policy_text::denies_as_much_as("", original) {
         importer.skip(format!(
             "{path}: it denies paths, and names aliases that only a token with sudo can import"
         ));
@@ -142,7 +153,7 @@ async fn acl(
         ));
         return Ok(false);
     };
-    let wanted = confined(&rewritten.text, only_paths);
+    let wanted = confine_to_namespace(&rewritten.text, only_paths);
     let mut body = writable(&source);
     body["policy"] = wanted.as_str().into();
 
@@ -150,7 +161,7 @@ async fn acl(
     let target = importer.read_target(path).await?.unwrap_or_default();
     let here: Policy = lenient(&target);
     let present = here.text();
-    let has_denies = policy_text::has_denies_of(present, &rewritten.text);
+    let has_denies = policy_text::denies_as_much_as(present, &rewritten.text);
     // A policy in one of these three states may be overwritten, because the server or an earlier import has
     // written it, and no operator.
     let is_missing = present.is_empty() || present.starts_with(PLACEHOLDER);
@@ -161,9 +172,11 @@ async fn acl(
         importer.gaps.policies.insert(path.trim_start_matches(namespaces::POLICIES).to_owned());
         return Ok(!importer.is_stored());
     }
-    let change = match present.starts_with(PLACEHOLDER) {
-        true => Change::New,
-        false => importer.change(path, &body, target.is_object().then_some(&target)).await?,
+
+    let change = if present.starts_with(PLACEHOLDER) {
+        Change::New
+    } else {
+        importer.detect_change(path, &body, target.is_object().then_some(&target)).await?
     };
     let is_same = change == Change::New && has_members(&target, &body);
     match change {
@@ -177,11 +190,10 @@ async fn acl(
         Change::New | Change::Changed => {}
     }
 
-    importer
-        .intend(path, if path == DEFAULT { Removal::None } else { Removal::Delete(path.to_owned()) })
-        .await?;
+    let removal = if path == DEFAULT { Removal::None } else { Removal::Delete(path.to_owned()) };
+    importer.record_intent(path, removal).await?;
     if is_same {
-        return importer.done(path, &body, &target).await.map(|()| true);
+        return importer.record_written(path, &body, &target).await.map(|()| true);
     }
 
     let mut request = body.clone();
@@ -193,7 +205,9 @@ async fn acl(
         // A placeholder also replaces the version of an earlier import, which may allow what the source no
         // longer does.
         Err(ImportError::Item(cause)) if is_missing || (change == Change::Changed && path != DEFAULT) => {
-            return Ok(placeholder(importer, path, &rewritten.text, &cause).await? && !importer.is_stored());
+            return Ok(
+                write_placeholder(importer, path, &rewritten.text, &cause).await? && !importer.is_stored()
+            );
         }
         Err(error) => {
             return importer.or_skip(path, Err(error)).map(|()| has_denies && !importer.is_stored());
@@ -202,7 +216,7 @@ async fn acl(
 
     if importer.is_stored() {
         let written = importer.read_target(path).await?.unwrap_or_default();
-        importer.done(path, &body, &written).await?;
+        importer.record_written(path, &body, &written).await?;
     }
     note_changes(importer, path, original, &rewritten, only_paths);
     if is_default {
@@ -223,6 +237,7 @@ fn note_missing_defaults(importer: &mut Importer, own: &str, imported: &str) {
     }
 }
 
+/// Reports how a policy was rewritten for the target.
 fn note_changes(
     importer: &mut Importer,
     path: &str,
@@ -264,7 +279,8 @@ fn note_changes(
     }
 }
 
-fn confined(text: &str, only_paths: Option<&[String]>) -> String {
+/// Confines a policy to `only_paths` if the source is a namespace.
+fn confine_to_namespace(text: &str, only_paths: Option<&[String]>) -> String {
     only_paths.map_or_else(|| text.to_owned(), |only| policy_text::confine(text, only))
 }
 
@@ -278,7 +294,7 @@ async fn keeps_default(importer: &mut Importer, path: &str, source: &str) -> Res
     // If the OIDC provider has clients, its rule may have been removed on purpose, so the policy does not
     // count as merely old.
     let is_old = policy_text::is_old_default(source)
-        && names(&importer.clients().0, "identity/oidc/client").await.is_ok_and(|clients| clients.is_empty());
+        && names(&importer.source(), "identity/oidc/client").await.is_ok_and(|clients| clients.is_empty());
     if !is_old && !policy_text::is_unchanged_default(source) {
         return Ok(false);
     }
@@ -292,7 +308,7 @@ async fn keeps_default(importer: &mut Importer, path: &str, source: &str) -> Res
 
 /// Writes a stand-in for a policy that the target has refused, and reports the refusal. Returns whether the
 /// stand-in was written.
-async fn placeholder(
+async fn write_placeholder(
     importer: &mut Importer,
     path: &str,
     refused: &str,

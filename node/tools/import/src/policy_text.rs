@@ -78,6 +78,7 @@ static ASSIGNMENT: LazyLock<Regex> = LazyLock::new(|| {
 #[derive(Default)]
 struct Block {
     label: String,
+    /// The keys and values directly inside the block, in lower case.
     words: BTreeSet<String>,
 }
 
@@ -91,8 +92,12 @@ impl Block {
     }
 }
 
+/// Returns the blocks of a policy that are rules.
 fn rules(text: &str) -> Vec<Block> {
-    let (mut open, mut rules, mut last) = (Vec::<Block>::new(), Vec::new(), String::new());
+    let mut rules = Vec::new();
+    let mut open = Vec::<Block>::new();
+    // The last word or string, which is the label if a block follows.
+    let mut last = String::new();
     for token in TOKEN.find_iter(text).map(|token| token.as_str()) {
         match token {
             "{" => open.push(Block { label: last.trim_start_matches('/').to_owned(), ..Block::default() }),
@@ -161,12 +166,11 @@ pub fn grants_below(text: &str, mount: &str) -> bool {
 /// Adds `only_paths` to a policy, unless the policy plainly grants nothing beyond them.
 pub fn confine(text: &str, only_paths: &[String]) -> String {
     // Heredocs, interpolations and escapes could hide a rule from the tokenizer.
-    let is_plain = !["<<", "${", "\\"].iter().any(|sign| text.contains(sign))
-        && rules(text).len()
-            == TOKEN
-                .find_iter(text)
-                .filter(|token| RULE_KEYS.contains(&&*token.as_str().trim_matches('"').to_lowercase()))
-                .count();
+    let has_special_syntax = ["<<", "${", "\\"].iter().any(|syntax| text.contains(syntax));
+    let rule_keys = TOKEN
+        .find_iter(text)
+        .filter(|token| RULE_KEYS.contains(&&*token.as_str().trim_matches('"').to_lowercase()));
+    let is_plain = !has_special_syntax && rules(text).len() == rule_keys.count();
     if is_plain && beyond(text, only_paths).is_empty() {
         return text.to_owned();
     }
@@ -204,7 +208,9 @@ pub struct Rewritten {
 /// the paths with the former IDs are denied too, for all holders of the policy.
 pub fn rewrite(text: &str, ids: &Ids) -> Option<Rewritten> {
     let text = replace_ids(&without_repeated_keys(&without_recover(text)), ids);
-    let (mut has_moved_paths, mut denied) = (false, BTreeSet::new());
+
+    let mut has_moved_paths = false;
+    let mut denied = BTreeSet::new();
     for rule in rules(&text).iter().filter(|rule| !names_identities(&rule.label)) {
         let mut paths = vec![rule.label.clone()];
         for template in TEMPLATE.captures_iter(&rule.label) {
@@ -216,11 +222,13 @@ pub fn rewrite(text: &str, ids: &Ids) -> Option<Rewritten> {
             if paths.len() * changed.len() > PATHS_MAX {
                 return None;
             }
+
             let whole = &template[0];
             let former: Vec<String> =
                 paths.iter().flat_map(|path| changed.keys().map(move |id| path.replace(whole, id))).collect();
             paths.extend(former);
         }
+        // The first path is the rule's own, which the policy has already.
         denied.extend(paths.into_iter().skip(1));
     }
     Some(Rewritten { text: with_denied(text, &denied)?, has_moved_paths })
@@ -239,6 +247,7 @@ pub fn without_repeated_keys(text: &str) -> String {
     // For each key of the current rule: the index of its piece, and its list so far.
     let mut assigned = BTreeMap::<&str, (usize, Vec<&str>)>::new();
     let mut depth = 0;
+    // The text before this offset is in `pieces`.
     let mut copied = 0;
     for token in TOKEN.find_iter(text) {
         match token.as_str() {
@@ -249,13 +258,8 @@ pub fn without_repeated_keys(text: &str) -> String {
                 pieces.push(text[copied..token.start()].to_owned());
                 copied = token.end() + value[0].len();
                 let mut piece = text[token.start()..copied].to_owned();
-                let mut list = Vec::from_iter(
-                    value
-                        .get(1)
-                        .into_iter()
-                        .flat_map(|list| TOKEN.find_iter(list.as_str()))
-                        .map(|item| item.as_str()),
-                );
+                let items = value.get(1).map_or("", |list| list.as_str());
+                let mut list = Vec::from_iter(TOKEN.find_iter(items).map(|item| item.as_str()));
 
                 if let Some((place, earlier)) = assigned.remove(key) {
                     pieces[place].clear();
@@ -276,6 +280,7 @@ pub fn without_repeated_keys(text: &str) -> String {
     pieces.concat() + &text[copied..]
 }
 
+/// Replaces the changed IDs in the strings of a policy. In a path of secrets, only templates are changed.
 fn replace_ids(text: &str, ids: &Ids) -> String {
     let replaced = TOKEN.replace_all(text, |token: &Captures<'_>| match token[0].strip_prefix('"') {
         Some(string) if string.contains('/') && !names_identities(string) => {
@@ -331,11 +336,14 @@ fn with_denied(mut text: String, paths: &BTreeSet<String>) -> Option<String> {
 /// it overrides, by a deny or by a longer path, would then apply.
 pub fn placeholder(text: &str) -> Option<String> {
     let paths = BTreeSet::from_iter(paths(text));
-    with_denied(PLACEHOLDER.to_owned(), &paths).filter(|_| !paths.is_empty())
+    if paths.is_empty() {
+        return None;
+    }
+    with_denied(PLACEHOLDER.to_owned(), &paths)
 }
 
 /// Whether `text` denies every path that `other` denies.
-pub fn has_denies_of(text: &str, other: &str) -> bool {
+pub fn denies_as_much_as(text: &str, other: &str) -> bool {
     let denied =
         |text| rules(text).into_iter().filter(Block::denies).map(|rule| rule.label).collect::<BTreeSet<_>>();
     denied(text).is_superset(&denied(other))
@@ -352,6 +360,7 @@ pub fn is_old_default(text: &str) -> bool {
     is_default_without(text, Some("identity/oidc/")) || is_default_without(text, Some("identity/"))
 }
 
+/// Whether `text` has exactly the default rules, apart from optional ones and those below `folder`.
 fn is_default_without(text: &str, folder: Option<&str>) -> bool {
     let capabilities = |rule: &Block| {
         rule.words
@@ -474,7 +483,7 @@ mod tests {
         "#;
         let placeholder = placeholder(text).unwrap();
         assert_eq!(denied(&placeholder), ["kv/a \"b\"", "kv/c"]);
-        assert!(has_denies_of(&placeholder, text) && !has_denies_of(text, &placeholder));
+        assert!(denies_as_much_as(&placeholder, text) && !denies_as_much_as(text, &placeholder));
     }
 
     #[test]

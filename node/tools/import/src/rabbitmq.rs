@@ -11,15 +11,15 @@ use crate::removal::Removal;
 use crate::stored::engines::rabbitmq as stored;
 use crate::{engine_items, remainder};
 
-pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+pub async fn import(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let base = mount.path.as_str();
     let path = format!("{base}config/lease");
-    if let Some(source) = importer.selected(&path).await?.filter(Value::is_object) {
+    if let Some(source) = importer.read_if_selected(&path).await?.filter(Value::is_object) {
         importer.put("settings of mounts", &path, source).await?;
     }
 
-    for name in importer.names(&format!("{base}roles")).await? {
-        role(importer, &format!("{base}roles/{name}")).await?;
+    for name in importer.selected_names(&format!("{base}roles")).await? {
+        import_role(importer, &format!("{base}roles/{name}")).await?;
     }
 
     if let Some(folder) = importer.folder(base) {
@@ -33,19 +33,22 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
             "{base}config/connection: it cannot be read: write it here as it was written there"
         ));
     }
-    remainder::leases(importer, mount).await
+    remainder::report_leases(importer, mount).await
 }
 
-async fn role(importer: &mut Importer, path: &str) -> Result<(), Failure> {
+async fn import_role(importer: &mut Importer, path: &str) -> Result<(), Failure> {
     let Some(source) = importer.read_source(path).await? else { return Ok(()) };
     let target = importer.read_target(path).await?;
+
     let is_same = target.as_ref().is_some_and(|target| has_members(target, &source));
-    match importer.change(path, &source, target.as_ref()).await? {
+    match importer.detect_change(path, &source, target.as_ref()).await? {
         Change::New if target.is_some() && !is_same && !importer.overwrites => {
             importer.skip(format!("{path}: {DIFFERS}"));
             return Ok(());
         }
-        Change::New | Change::Changed => importer.intend(path, Removal::Delete(path.to_owned())).await?,
+        Change::New | Change::Changed => {
+            importer.record_intent(path, Removal::Delete(path.to_owned())).await?
+        }
         Change::Unchanged | Change::Conflict | Change::DeletedHere => return Ok(()),
     }
 
@@ -57,7 +60,7 @@ async fn role(importer: &mut Importer, path: &str) -> Result<(), Failure> {
 
     if is_same || importer.write("RabbitMQ roles", path, body.into()).await? {
         let here = importer.read_target(path).await?.unwrap_or_default();
-        importer.done(path, &source, &here).await?;
+        importer.record_written(path, &source, &here).await?;
     }
     Ok(())
 }

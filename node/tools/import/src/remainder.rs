@@ -50,10 +50,10 @@ const ALL: &[NotImported] = &[
         "audit devices name files and addresses of the other server: enable them here with 'conclave audit enable'",
     ),
     NotImported::read("sys/config/auditing/request-headers", added_audit_headers, SAME_WAY),
-    NotImported::read("sys/config/cors", |data| set(data, &["allowed_origins"]), SAME_WAY),
+    NotImported::read("sys/config/cors", |data| set_fields(data, &["allowed_origins"]), SAME_WAY),
     NotImported::read(
         "sys/config/control-group",
-        |data| set(data, &["max_ttl"]),
+        |data| set_fields(data, &["max_ttl"]),
         "this server has no control groups: use login MFA",
     ),
     NotImported::list(
@@ -79,12 +79,12 @@ const ALL: &[NotImported] = &[
     NotImported::list("sys/policies/rgp", SENTINEL),
     NotImported::read(
         "sys/quotas/config",
-        |data| set(data, &["enable_rate_limit_audit_logging", "enable_rate_limit_response_headers"]),
+        |data| set_fields(data, &["enable_rate_limit_audit_logging", "enable_rate_limit_response_headers"]),
         SAME_WAY,
     ),
     NotImported::list("sys/quotas/lease-count", SAME_WAY),
     NotImported::list("sys/quotas/rate-limit", SAME_WAY),
-    NotImported::read("sys/rotate/config", |data| set(data, &["interval"]), SAME_WAY),
+    NotImported::read("sys/rotate/config", |data| set_fields(data, &["interval"]), SAME_WAY),
     NotImported::list(
         "sys/storage/raft/snapshot-auto/config",
         "set up backup schedules here: they have their own destinations and keys",
@@ -100,7 +100,7 @@ const ALL: &[NotImported] = &[
 ];
 
 /// Returns the names in `fields` that are set in `data`.
-fn set(data: &Value, fields: &[&str]) -> Vec<String> {
+fn set_fields(data: &Value, fields: &[&str]) -> Vec<String> {
     fields.iter().filter(|field| !is_empty(&data[field])).map(|field| (*field).to_owned()).collect()
 }
 
@@ -125,26 +125,28 @@ fn external_plugins(catalog: &Value) -> Vec<String> {
     plugins.filter(|plugin| !plugin.builtin).map(|plugin| plugin.name).collect()
 }
 
-pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
+/// Reports the tokens and the server-wide data that a running source has.
+pub async fn report_server(importer: &mut Importer) -> Result<(), Failure> {
     if importer.selection.selects("auth/token") {
         importer.skip(
             "auth/token: tokens cannot be read, nor their cubbyholes and wrapped responses: clients log in again, and \
              tokens that were made by hand are made anew with conclave token create",
         );
     }
-    name(importer, "", ALL).await
+    report(importer, "", ALL).await
 }
 
-pub async fn totp_keys(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+/// Reports the keys of a TOTP mount, whose secrets a running source does not return.
+pub async fn report_totp_keys(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let keys = NotImported::list(
         "keys",
         "the secrets of TOTP keys cannot be read: write each key here with its url, or generate it anew and enrol its user again",
     );
-    name(importer, &mount.path, &[keys]).await
+    report(importer, &mount.path, &[keys]).await
 }
 
 /// Reports the leases of a mount whose engine creates users in another system.
-pub async fn leases(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+pub async fn report_leases(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let leases = NotImported::list(
         "sys/leases/lookup",
         "the users that the other server has created are dropped only by its leases: keep it running until they have expired, or \
@@ -157,7 +159,7 @@ pub async fn leases(importer: &mut Importer, mount: &Mount) -> Result<(), Failur
 }
 
 /// Reports each selected kind of data that the source has below `base`.
-pub async fn name(importer: &mut Importer, base: &str, kinds: &[NotImported]) -> Result<(), Failure> {
+pub async fn report(importer: &mut Importer, base: &str, kinds: &[NotImported]) -> Result<(), Failure> {
     for kind in kinds {
         let path = format!("{base}{}", kind.path);
         if importer.selection.selects(&path) {
@@ -170,7 +172,7 @@ pub async fn name(importer: &mut Importer, base: &str, kinds: &[NotImported]) ->
 /// Reports a kind of data if the source has any at `path`, or if that cannot be determined.
 async fn probe(importer: &mut Importer, path: &str, kind: &NotImported) -> Result<(), Failure> {
     // For a stored source, the ledger reports everything that is left behind.
-    let Some(from) = importer.clients().0.client().cloned() else { return Ok(()) };
+    let Some(from) = importer.source().client().cloned() else { return Ok(()) };
 
     let found = match from.send((kind.request)(path.to_owned())).await {
         Ok(answer) => (kind.found)(answer.data()),

@@ -5,9 +5,12 @@ use serde_json::Value;
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Removal {
+    /// The item stays, and is not reported.
     #[default]
     None,
+    /// A `DELETE` request is sent to this path.
     Delete(String),
+    /// A `POST` request is sent to this path, with this body.
     Post(String, Value),
     /// The item stays, and is reported with this advice.
     Keep(String),

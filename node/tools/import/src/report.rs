@@ -26,12 +26,12 @@ pub(crate) fn line(item: &str, cause: &str) -> String {
 pub(crate) fn split_line(line: &str) -> Option<(&str, &str)> {
     let mut depth = 0_usize;
     let mut is_quoted = false;
-    let mut signs = line.char_indices();
-    while let Some((at, sign)) = signs.next() {
-        match sign {
+    let mut characters = line.char_indices();
+    while let Some((at, character)) = characters.next() {
+        match character {
             '"' => is_quoted = !is_quoted,
             '\\' if is_quoted => {
-                signs.next();
+                characters.next();
             }
             _ if is_quoted => {}
             '(' => depth += 1,

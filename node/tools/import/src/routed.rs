@@ -11,10 +11,12 @@ use crate::removal::Removal;
 use crate::server::read_if_present;
 
 pub struct Routed<'a> {
+    /// The label under which the report counts the item.
     pub kind: &'static str,
     pub path: &'a str,
     /// The source's item, in the shape of a read's response.
     pub source: &'a Value,
+    /// The request that writes the item.
     pub request: Request,
     /// Whether the target's item may be replaced without `-overwrite`.
     pub is_default: bool,
@@ -32,7 +34,8 @@ impl<'a> Routed<'a> {
         let Self { kind, path, source, request, is_default, only_creates } = self;
         let before = read_target(importer, path).await?;
         let is_same = before.as_ref().is_some_and(|target| has_members(target, source));
-        let change = importer.change(path, source, before.as_ref()).await?;
+
+        let change = importer.detect_change(path, source, before.as_ref()).await?;
         match change {
             Change::Unchanged => return Ok(Outcome::Same),
             Change::Conflict => return Ok(Outcome::Differs),
@@ -41,7 +44,9 @@ impl<'a> Routed<'a> {
                 importer.skip(format!("{path}: {DIFFERS}"));
                 return Ok(Outcome::Differs);
             }
-            Change::New | Change::Changed => importer.intend(path, Removal::Delete(path.to_owned())).await?,
+            Change::New | Change::Changed => {
+                importer.record_intent(path, Removal::Delete(path.to_owned())).await?
+            }
         }
 
         if change == Change::Changed || !is_same {
@@ -55,13 +60,14 @@ impl<'a> Routed<'a> {
         }
 
         let after = read_target(importer, path).await?.unwrap_or_default();
-        importer.done(path, source, &after).await?;
+        importer.record_written(path, source, &after).await?;
         Ok(Outcome::Same)
     }
 }
 
+/// Reads an item of the target, through a route that may refuse to read an unknown item.
 pub async fn read_target(importer: &mut Importer, path: &str) -> Result<Option<Value>, Failure> {
-    let found = read_if_present(&importer.clients().1, Request::get(path)).await;
+    let found = read_if_present(&importer.target(), Request::get(path)).await;
     importer.or_skip(path, found)
 }
 

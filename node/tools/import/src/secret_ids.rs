@@ -44,7 +44,11 @@ struct SecretId {
 
 /// Imports the secret IDs of one mount. `sound` has the paths of the roles that the target has with all their
 /// restrictions. Only their secret IDs are sent.
-pub async fn all(importer: &mut Importer, folder: &Folder, sound: &BTreeSet<String>) -> Result<(), Failure> {
+pub async fn import(
+    importer: &mut Importer,
+    folder: &Folder,
+    sound: &BTreeSet<String>,
+) -> Result<(), Failure> {
     let mut batches = Batches::new("secret IDs", "sys/import/secret-ids");
     let salt = folder.get("salt")?.unwrap_or_default();
     let salted =

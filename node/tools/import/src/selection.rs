@@ -32,7 +32,8 @@ impl Selection {
     pub fn selects(&mut self, path: &str) -> bool {
         let mut is_selected = self.0.is_empty();
         for (_, is_found) in self.0.iter_mut().filter(|(selected, _)| is_within(path, selected)) {
-            (*is_found, is_selected) = (true, true);
+            *is_found = true;
+            is_selected = true;
         }
         is_selected
     }
@@ -55,6 +56,7 @@ impl Selection {
             || self.0.keys().any(|selected| is_within(path, selected) || is_within(selected, path))
     }
 
+    /// Fails if a selected path has matched nothing at the source.
     pub fn expect_all_found(&self) -> Result<(), Failure> {
         let missing: Vec<&str> =
             self.0.iter().filter(|(_, is_found)| !**is_found).map(|(path, _)| path.as_str()).collect();

@@ -24,6 +24,7 @@ pub enum Server {
 }
 
 impl Server {
+    /// Returns the client of a running server, or `None` for a stored source.
     pub fn client(&self) -> Option<&Client> {
         match self {
             Self::Live(client) => Some(client),
@@ -48,12 +49,12 @@ impl Writer {
 
     pub async fn send(&self, request: Request) -> Result<Answer, Error> {
         let answer = send(&self.client, request.header(HEADER_IMPORT, "true")).await?;
+
         let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
         for warning in answer.warnings().iter().filter_map(|warning| warning.strip_prefix(WARNING_IMPORT)) {
             let has_room = warnings.len() < Self::WARNINGS_MAX;
-            warnings.insert(
-                if has_room { warning } else { "The cluster has sent more warnings than these" }.to_owned(),
-            );
+            let line = if has_room { warning } else { "The cluster has sent more warnings than these" };
+            warnings.insert(line.to_owned());
         }
         Ok(answer)
     }
@@ -100,7 +101,9 @@ pub async fn read_if_present(server: &Server, request: Request) -> Result<Option
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reading {
     Plain,
+    /// An internal error of the server fails only the item.
     BlamingItem,
+    /// The refusal of an unknown item means that it is not found.
     IfPresent,
 }
 
@@ -113,6 +116,7 @@ async fn read_with(
         Server::Live(client) => client,
         Server::Stored(source) => return source.answer(&request),
     };
+
     match send(client, request).await {
         Ok(answer) => Ok(Some(answer.data().clone())),
         Err(error) if error.is_missing() => Ok(None),

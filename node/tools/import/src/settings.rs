@@ -35,14 +35,14 @@ struct QuotaConfig {
     absolute_rate_limit_exempt_paths: Texts,
 }
 
-pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
-    if let Some(headers) = importer.selected(HEADERS).await? {
+pub async fn import(importer: &mut Importer) -> Result<(), Failure> {
+    if let Some(headers) = importer.read_if_selected(HEADERS).await? {
         let mut is_complete = true;
         for (name, body) in
             object(&headers).iter().filter(|(name, _)| !DEFAULT_AUDIT_HEADERS.contains(&name.as_str()))
         {
             is_complete &=
-                setting(importer, &format!("{HEADERS}/{name}"), body, &|data| data.get(name).cloned())
+                import_setting(importer, &format!("{HEADERS}/{name}"), body, &|data| data.get(name).cloned())
                     .await?;
         }
         if is_complete {
@@ -50,29 +50,31 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
         }
     }
 
-    match importer.selected(CORS).await? {
+    match importer.read_if_selected(CORS).await? {
         Some(cors) if is_empty(&lenient::<StoredCors>(&cors).enabled) => importer.settle(CORS),
         Some(cors) => {
             let mut body = set_members(&cors);
             body.remove("enabled");
-            setting(importer, CORS, &body.into(), &|data| lenient::<Feature>(&data).enabled.then_some(data))
-                .await?;
+            import_setting(importer, CORS, &body.into(), &|data| {
+                lenient::<Feature>(&data).enabled.then_some(data)
+            })
+            .await?;
         }
         None => {}
     }
 
-    if let Some(config) = importer.selected(UI_HEADERS).await? {
+    if let Some(config) = importer.read_if_selected(UI_HEADERS).await? {
         let Headers { headers } = lenient(&config);
         let names = Vec::from_iter(headers.keys().map(String::as_str));
         importer.skip(format!("{UI_HEADERS} ({}): {NO_UI}", names.join(", ")));
     }
 
-    if let Some(config) = importer.selected(AUTOPILOT).await? {
+    if let Some(config) = importer.read_if_selected(AUTOPILOT).await? {
         let unset = json!({ "min_quorum": 0, "dead_server_last_contact_threshold": "24h0m0s", "server_stabilization_time": "0s" });
         importer.put_over(|target| has_members(target, &unset), KIND, AUTOPILOT, config).await?;
     }
 
-    if let Some(config) = importer.selected(QUOTAS).await? {
+    if let Some(config) = importer.read_if_selected(QUOTAS).await? {
         let config: QuotaConfig = lenient(&config);
         let exempt_paths =
             [config.rate_limit_exempt_paths.0, config.absolute_rate_limit_exempt_paths.0].concat();
@@ -82,7 +84,7 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
             "rate_limit_exempt_paths": exempt_paths,
         });
 
-        let limits = read(&importer.clients().1, Request::list("sys/quotas/rate-limit")).await;
+        let limits = read(&importer.target(), Request::list("sys/quotas/rate-limit")).await;
         let has_limits = matches!(limits, Ok(Some(_)));
         let is_default = |target: &Value| {
             let target: QuotaConfig = lenient(target);
@@ -94,10 +96,13 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
     }
 
     for folder in ["sys/quotas/lease-count", "sys/quotas/rate-limit"] {
-        let names = importer.names(folder).await?;
+        let names = importer.selected_names(folder).await?;
         // Only one quota may have a given path, so the old name of a renamed quota must be deleted first.
-        names.iter().for_each(|name| importer.offer(folder, &format!("{folder}/{name}")));
+        for name in &names {
+            importer.offer(folder, &format!("{folder}/{name}"));
+        }
         importer.sweep_singles(folder).await?;
+
         for name in names {
             let path = format!("{folder}/{name}");
             if let Some(source) = importer.read_source(&path).await? {
@@ -110,20 +115,20 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
 
 /// Imports an item that does not read back as it is written. `shown` extracts the item from a response.
 /// Returns whether the target has the item now.
-async fn setting(
+async fn import_setting(
     importer: &mut Importer,
     path: &str,
     body: &Value,
     shown: &dyn Fn(Value) -> Option<Value>,
 ) -> Result<bool, Failure> {
-    let (_, to) = importer.clients();
+    let (_, to) = importer.servers();
     let current = async || match read(&to, Request::get(path)).await {
         Err(ImportError::Fatal(failure)) => Err(failure),
         found => Ok(found.ok().flatten().and_then(shown)),
     };
 
     let target = current().await?;
-    match importer.change(path, body, target.as_ref()).await? {
+    match importer.detect_change(path, body, target.as_ref()).await? {
         Change::Unchanged => return Ok(true),
         Change::Conflict | Change::DeletedHere => return Ok(false),
         Change::New if !importer.overwrites && target.is_some_and(|target| !has_members(&target, body)) => {
@@ -133,10 +138,10 @@ async fn setting(
         Change::New | Change::Changed => {}
     }
 
-    importer.intend(path, Removal::Delete(path.to_owned())).await?;
+    importer.record_intent(path, Removal::Delete(path.to_owned())).await?;
     let is_written = importer.write(KIND, path, body.clone()).await?;
     if is_written {
-        importer.done(path, body, &current().await?.unwrap_or_default()).await?;
+        importer.record_written(path, body, &current().await?.unwrap_or_default()).await?;
     }
     Ok(is_written)
 }

@@ -11,8 +11,7 @@ use futures::stream::{self, StreamExt as _};
 use serde_json::json;
 
 use crate::batches::{Status, as_dry_run, deliver};
-use crate::error::ImportError;
-use crate::error::reason;
+use crate::error::{ImportError, reason};
 use crate::importer::journal::{BATCHED, Journal, Note, SINGLE};
 use crate::importer::{Importer, read, read_item};
 use crate::removal::Removal;
@@ -36,17 +35,18 @@ enum Swept {
 impl Importer {
     /// Sweeps the selected items whose paths begin with `prefix`, in the mounts that both servers have.
     pub async fn sweep(&mut self, prefix: &str) -> Result<(), Failure> {
-        self.sweep_by(true, &|importer, note| importer.chosen(prefix, note)).await
+        self.sweep_by(true, &|importer, note| importer.choose_below(prefix, note)).await
     }
 
     /// Like `sweep`, but only for single items. Use it for a folder without batched items, whose journal
     /// entries take long to read.
     pub async fn sweep_singles(&mut self, prefix: &str) -> Result<(), Failure> {
-        self.sweep_by(false, &|importer, note| importer.chosen(prefix, note)).await
+        self.sweep_by(false, &|importer, note| importer.choose_below(prefix, note)).await
     }
 
-    fn chosen(&self, prefix: &str, note: Note) -> Option<Note> {
-        moved(self.journal.as_ref()?, note).filter(|note| {
+    /// The [`Choice`] of [`Importer::sweep`]. Returns the note with the present paths of its mount.
+    fn choose_below(&self, prefix: &str, note: Note) -> Option<Note> {
+        follow_mount(self.journal.as_ref()?, note).filter(|note| {
             note.path.starts_with(prefix)
                 && self.selection.covers(&note.path)
                 && self.ledger.settled.contains(&note.mount.1)
@@ -58,32 +58,56 @@ impl Importer {
         let Some(journal) = &mut self.journal else { return Ok(()) };
         journal.sort_offers();
 
-        // The entries of batched items are read from the journal, page by page.
-        let (mut page, mut swept, mut compared) =
-            ((with_batches && !journal.is_first).then(|| json!({ "group": BATCHED })), Vec::new(), 0);
+        let mut swept = Vec::new();
+        if with_batches && !journal.is_first {
+            swept = self.remove_gone_batched(choose).await?;
+        }
+        swept.extend(self.remove_gone_singles(choose).await?);
+
+        // A later sweep of this run must not report these items again.
+        if let Some(journal) = &mut self.journal {
+            for id in swept {
+                journal.offer(id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sweeps the batched items, whose entries are read from the journal page by page. Returns the IDs of the
+    /// items that it has tried to remove.
+    async fn remove_gone_batched(&mut self, choose: Choice<'_>) -> Result<Vec<u128>, Failure> {
+        let mut swept = Vec::new();
+        let mut compared = 0;
+        let mut page = Some(json!({ "group": BATCHED }));
         while let (Some(request), Some(journal)) = (page.take(), &self.journal) {
             let (entries, next) = journal.lookup(request).await?;
-            let mut gone = Vec::new();
             page = next;
             compared += entries.len();
+
+            let mut gone = Vec::new();
             for (id, entry) in &entries {
                 let is_removed = entry.fingerprint.as_deref() == Some("");
                 if !journal.is_offered(*id)
                     && !is_removed
                     && let Some(note) = choose(self, journal.open_note(*id, entry)?)
                 {
+                    swept.push(*id);
                     gone.push((*id, note));
                 }
             }
-            swept.extend(gone.iter().map(|(id, _)| *id));
+
             for (_, note, cause) in self.remove_all(BATCHED, gone).await? {
                 self.report_kept(&note, &cause);
             }
             self.progress.show(|| format!("Looking for what is gone there: {compared} compared"));
         }
+        Ok(swept)
+    }
 
-        // The entries of single items are in memory.
-        let Some(journal) = &self.journal else { return Ok(()) };
+    /// Sweeps the single items, whose entries are in memory. Returns the IDs of the items that it has tried to
+    /// remove.
+    async fn remove_gone_singles(&mut self, choose: Choice<'_>) -> Result<Vec<u128>, Failure> {
+        let Some(journal) = &self.journal else { return Ok(Vec::new()) };
         let singles = journal
             .singles
             .iter()
@@ -91,25 +115,22 @@ impl Importer {
         let mut gone =
             Vec::from_iter(singles.filter_map(|(id, note)| Some((*id, choose(self, note.clone())?))));
 
-        // Remove the newest first, because later items may depend on earlier ones. An update can reverse that
-        // dependency, so refused removals are tried once more.
+        // Remove the newest first, because later items may depend on earlier ones.
         gone.sort_by_key(|(_, note)| Reverse(note.single.as_ref().map(|single| single.order)));
+        let mut swept = Vec::new();
         let mut refused = Vec::new();
-        for one in gone {
-            swept.push(one.0);
-            refused.extend(self.remove_all(SINGLE, vec![one]).await?);
+        for (id, note) in gone {
+            swept.push(id);
+            refused.extend(self.remove_all(SINGLE, vec![(id, note)]).await?);
         }
+
+        // An update can reverse such a dependency, so refused removals are tried once more.
         for (id, note, _) in refused {
             for (_, note, cause) in self.remove_all(SINGLE, vec![(id, note)]).await? {
                 self.report_kept(&note, &cause);
             }
         }
-
-        // A later sweep of this run must not report them again.
-        if let Some(journal) = &mut self.journal {
-            swept.into_iter().for_each(|id| journal.offer(id));
-        }
-        Ok(())
+        Ok(swept)
     }
 
     fn report_kept(&mut self, note: &Note, cause: &str) {
@@ -127,8 +148,10 @@ impl Importer {
         group: &str,
         gone: Vec<(u128, Note)>,
     ) -> Result<Vec<(u128, Note, String)>, Failure> {
-        let Some(journal) = self.journal.as_mut().filter(|_| !gone.is_empty()) else { return Ok(Vec::new()) };
-        if !self.is_dry_run {
+        if gone.is_empty() || !self.is_stored() {
+            return Ok(Vec::new());
+        }
+        if let Some(journal) = self.writable_journal() {
             // This empty write fails if another import has taken over, whose items would all seem to be gone.
             journal.write(group, Vec::new()).await?;
         }
@@ -136,7 +159,8 @@ impl Importer {
         let removals = gone.iter().map(|(id, note)| self.remove(*id, note));
         let results: Vec<_> = stream::iter(Vec::from_iter(removals)).buffered(CONCURRENCY).collect().await;
 
-        let (mut ended, mut kept) = (Vec::new(), Vec::new());
+        let mut ended = Vec::new();
+        let mut kept = Vec::new();
         for ((id, note), result) in gone.into_iter().zip(results) {
             match result {
                 Ok(Swept::Remembered) => {}
@@ -144,6 +168,7 @@ impl Importer {
                     if matches!(swept, Swept::Removed) {
                         self.count_removed(&note.path);
                     }
+                    // A final entry stays, with an empty note, so that the item is never imported again.
                     ended.push((id, note.is_final.then(Note::default)));
                 }
                 Err(ImportError::Item(cause)) => kept.push((id, note, cause.to_string())),
@@ -151,14 +176,15 @@ impl Importer {
             }
         }
 
-        if let Some(journal) = self.journal.as_mut().filter(|_| !self.is_dry_run) {
+        if let Some(journal) = self.writable_journal() {
             journal.write(group, ended).await?;
         }
         Ok(kept)
     }
 
+    /// Carries out the removal in a note. A dry run only predicts the result.
     async fn remove(&self, id: u128, note: &Note) -> Result<Swept, ImportError> {
-        let (from, to) = self.clients();
+        let (from, to) = self.servers();
         let request = match &note.removal {
             Removal::None | Removal::Mount(_) => return Ok(Swept::Forgotten),
             Removal::Keep(advice) => return Err(ImportError::item(advice)),
@@ -194,12 +220,14 @@ impl Importer {
         }
     }
 
+    /// Deletes a secret through the import route, which checks that it has not changed at the target.
     async fn remove_secret(&self, id: u128, note: &Note) -> Result<Swept, ImportError> {
         let Some(journal) = &self.journal else { return Ok(Swept::Remembered) };
         let mut entry = journal.entry(BATCHED, id, None);
         entry["data"] = json!({ "path": note.path, "deleted": true });
         let body = journal.batch(self.overwrites, false);
         let body = if self.is_dry_run { as_dry_run(body) } else { body };
+
         let result = deliver(self.writer.clone(), kv::ROUTE.to_owned(), body, vec![entry])
             .await?
             .pop()
@@ -213,7 +241,7 @@ impl Importer {
 }
 
 /// Updates a note's paths to where its mount is now. Returns `None` if the source no longer has the mount.
-fn moved(journal: &Journal, mut note: Note) -> Option<Note> {
+fn follow_mount(journal: &Journal, mut note: Note) -> Option<Note> {
     let now = &journal.source.folders().find(|folder| folder.uuid == note.mount.0)?.path;
     let then = std::mem::replace(&mut note.mount.1, now.clone());
     let removal = match &mut note.removal {

@@ -55,13 +55,14 @@ const ORPHAN: Inherited = Inherited { generation: 0, ends_ms: u64::MAX, obstacle
 
 struct Tokens<'a> {
     source: &'a TokenStore,
+    /// The source's key for the HMAC in the envelope of `hvs.` tokens.
     envelope_key: String,
     /// A cache of what children inherit, by the parent's token.
     parents: HashMap<String, Inherited>,
 }
 
 /// Imports the tokens, and then the leases, which end with their tokens.
-pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
+pub async fn import(importer: &mut Importer) -> Result<(), Failure> {
     let Some(store) = importer.store() else { return Ok(()) };
     let source = TokenStore::new(store.clone())?;
     let key = store.root().get("core/index-header-hmac-key")?.unwrap_or_default();
@@ -76,7 +77,8 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
 
     // Each pass sends one generation. The first pass records one byte for each token, its generation, so that
     // later passes read only their own tokens.
-    let (mut generations, mut pass) = (Vec::new(), 0);
+    let mut generations = Vec::new();
+    let mut pass = 0;
     while pass <= generations.iter().copied().max().unwrap_or_default() {
         for (number, key) in store.keys(TOKENS).enumerate() {
             let key = key?;
@@ -84,9 +86,9 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
                 continue;
             }
 
-            let token = source.named(&key[TOKENS.len()..])?;
+            let token = source.by_name(&key[TOKENS.len()..])?;
             let token = token.ok_or_else(|| Failure::local("a listed token cannot be read: import again"))?;
-            let inherited = tokens.inherited(&importer.gaps, &token, 0)?;
+            let inherited = tokens.inherit(&importer.gaps, &token, 0)?;
             if pass == 0 {
                 generations.push(inherited.generation);
             }
@@ -100,23 +102,25 @@ pub async fn all(importer: &mut Importer) -> Result<(), Failure> {
         pass += 1;
     }
 
-    leases::all(importer, &source).await
+    leases::import(importer, &source).await
 }
 
 impl Tokens<'_> {
-    fn inherited(&mut self, gaps: &Gaps, token: &Token, depth: u8) -> Result<Inherited, ImportError> {
+    /// Returns what a token inherits from its ancestors. `depth` counts the recursive calls, to end a cycle.
+    fn inherit(&mut self, gaps: &Gaps, token: &Token, depth: u8) -> Result<Inherited, ImportError> {
         let id = token.entry.parent.as_str();
         if let Some(known) = self.parents.get(id) {
             return Ok(*known);
         }
 
-        // Vault accepts a token whose parent has no record any more.
-        let Some(parent) = (if id.is_empty() { None } else { self.source.find(id)? }) else {
+        if id.is_empty() {
             return Ok(ORPHAN);
-        };
+        }
+        // Vault accepts a token whose parent has no record any more.
+        let Some(parent) = self.source.find(id)? else { return Ok(ORPHAN) };
 
         let too_deep = Inherited { obstacle: Some(TOO_DEEP), ..ORPHAN };
-        let above = if depth > ANCESTORS_MAX { too_deep } else { self.inherited(gaps, &parent, depth + 1)? };
+        let above = if depth > ANCESTORS_MAX { too_deep } else { self.inherit(gaps, &parent, depth + 1)? };
         // This result is not cached, because the first tokens of such a long chain can be imported.
         if above.obstacle == too_deep.obstacle || above.generation == ANCESTORS_MAX {
             return Ok(too_deep);
@@ -210,7 +214,7 @@ impl Tokens<'_> {
         } else if let Some(obstacle) = obstacle {
             // The token is valid at the source, so a copy from an earlier run stays.
             importer.offer(&path, &id);
-            leave(importer, token, obstacle)
+            report_left(importer, token, obstacle)
         } else {
             let mut body = self.body(token, inherited);
             importer.translate_policies(&mut body)?;
@@ -228,7 +232,7 @@ impl Tokens<'_> {
             return Ok(Some(Item { path, id, body: leases::without_empty(body), keys, removal }));
         };
 
-        keys.iter().try_for_each(|key| importer.account(key, fate))?;
+        importer.account_all(&keys, fate)?;
         Ok(None)
     }
 
@@ -238,8 +242,11 @@ impl Tokens<'_> {
         importer: &mut Importer,
         token: &Token,
     ) -> Result<(Map<String, Value>, Vec<String>), Failure> {
-        let (mut entries, mut keys, mut bytes) = (Map::new(), Vec::new(), 0);
+        let mut entries = Map::new();
+        let mut keys = Vec::new();
         let Some(prefix) = self.source.cubbyhole(token) else { return Ok((entries, keys)) };
+
+        let mut bytes = 0;
         for entry in self.source.store.scan(&prefix) {
             let entry = entry?;
             bytes += entry.key.len() + entry.value.len();
@@ -256,6 +263,7 @@ impl Tokens<'_> {
         Ok((entries, keys))
     }
 
+    /// Builds the body of a token's item, without its cubbyhole.
     fn body(&self, token: &Token, inherited: Inherited) -> Value {
         let Token { entry, lease, record, .. } = token;
         let auth = &lease.auth;
@@ -309,10 +317,13 @@ impl Tokens<'_> {
 }
 
 /// Reports a token that is not imported, with enough detail to find the application that uses it.
-fn leave(importer: &mut Importer, token: &Token, obstacle: &str) -> Fate {
-    let policies = token.entry.policies.iter().map(|name| match importer.gaps.policies.contains(name) {
-        true => format!("{name} [missing or different here]"),
-        false => name.to_owned(),
+fn report_left(importer: &mut Importer, token: &Token, obstacle: &str) -> Fate {
+    let policies = token.entry.policies.iter().map(|name| {
+        if importer.gaps.policies.contains(name) {
+            format!("{name} [missing or different here]")
+        } else {
+            name.to_owned()
+        }
     });
     let policies = Vec::from_iter(policies).join(", ");
     let path = &token.entry.path;

@@ -14,7 +14,7 @@ use crate::json::{has_members, lenient, pick};
 use crate::mounts::Mount;
 use crate::responses::TransitKey;
 use crate::stored::Folder;
-use crate::stored::engines::item::{EngineItem, all_of};
+use crate::stored::engines::item::{EngineItem, to_items};
 use crate::stored::engines::transit::{self as stored, StoredKey};
 
 /// The members of a key that show whether it has changed.
@@ -41,19 +41,21 @@ struct Export {
     keys: Option<Object>,
 }
 
-pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+pub async fn import(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let base = mount.path.as_str();
-    let (from, _) = importer.clients();
+    let (from, _) = importer.servers();
+    // The paths of the stored keys that the target has taken, relative to the mount.
     let mut sent = BTreeSet::new();
 
     if let Some(folder) = importer.folder(base) {
         let failed = engine_items::send(importer, &folder, "transit keys", stored::keys(&folder)).await?;
-        new_versions(importer, &folder, &failed).await?;
+        import_new_versions(importer, &folder, &failed).await?;
         sent.extend(
             stored::keys(&folder).flatten().map(|item| item.path).filter(|path| !failed.contains(path)),
         );
+
         let path = format!("{base}cache-config");
-        if let Some(source) = importer.selected(&path).await? {
+        if let Some(source) = importer.read_if_selected(&path).await? {
             let is_default = |here: &Value| lenient::<CacheConfig>(here).size == Some(0);
             importer.put_over(is_default, "settings of mounts", &path, source).await?;
         }
@@ -63,12 +65,13 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     let mut is_complete = listed.is_ok();
     for name in importer.or_skip(&format!("{base}keys"), listed)? {
         let path = format!("{base}keys/{name}");
-        let is_here = importer.selection.selects(&path)
-            && if importer.is_stored() {
-                sent.contains(&format!("keys/{name}"))
-            } else {
-                key(importer, base, &name).await?
-            };
+        let is_here = if !importer.selection.selects(&path) {
+            false
+        } else if importer.is_stored() {
+            sent.contains(&format!("keys/{name}"))
+        } else {
+            import_key(importer, base, &name).await?
+        };
         is_complete &= is_here || importer.read_target(&path).await?.is_some();
     }
 
@@ -76,6 +79,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     if !mount.is_new && !importer.selection.selects(&path) {
         return Ok(());
     }
+
     let is_off_at_source =
         importer.read_source_as::<KeysConfig>(&path).await?.is_some_and(|source| source.disable_upsert);
     // If a key is missing, upserts are turned off. An encryption would otherwise create a new key under its
@@ -94,7 +98,7 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
 
 /// Imports a key from a running server, through a backup. Returns whether the target has a key of this name
 /// now.
-async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Failure> {
+async fn import_key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Failure> {
     let path = format!("{base}keys/{name}");
     let Some(source) = importer.read_source(&path).await? else { return Ok(false) };
     let target = importer.read_target(&path).await?;
@@ -111,7 +115,7 @@ async fn key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Fa
     }
 
     let outline = pick(&source, &COMPARED);
-    let (from, to) = importer.clients();
+    let (from, to) = importer.servers();
     if let Some(target) = &target {
         let here: TransitKey = lenient(target);
         let is_same_key = has_newest_version(&from, &to, base, name, &here).await;
@@ -163,7 +167,11 @@ async fn has_newest_version(from: &Server, to: &Server, base: &str, name: &str, 
 }
 
 /// Imports the new versions of keys that were not replaced because their settings were changed at the target.
-async fn new_versions(importer: &mut Importer, folder: &Folder, kept: &[String]) -> Result<(), Failure> {
+async fn import_new_versions(
+    importer: &mut Importer,
+    folder: &Folder,
+    kept: &[String],
+) -> Result<(), Failure> {
     let mut items = Vec::new();
     for key in stored::keys(folder).flatten().filter(|key| kept.contains(&key.path)).take(kept.len()) {
         let there: StoredKey =
@@ -173,5 +181,5 @@ async fn new_versions(importer: &mut Importer, folder: &Folder, kept: &[String])
             items.push(EngineItem::new(format!("{}/versions", key.path), key.fields));
         }
     }
-    engine_items::send(importer, folder, "transit keys with new versions", all_of(items)).await.map(drop)
+    engine_items::send(importer, folder, "transit keys with new versions", to_items(items)).await.map(drop)
 }

@@ -72,6 +72,7 @@ impl Causes {
     }
 }
 
+/// The lines of the reports, sorted by what they mean for the switch.
 #[derive(Default)]
 pub struct Verdict {
     blockers: Causes,
@@ -99,6 +100,7 @@ impl Verdict {
         self.blockers.0.is_empty()
     }
 
+    /// Adds the report of the comparison, and returns the final report.
     pub fn report(mut self, compared: &Report) -> Report {
         let compared: ComparisonData = lenient(&compared.data);
 

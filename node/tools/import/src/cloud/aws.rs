@@ -17,6 +17,7 @@ use crate::json::{Texts, lenient};
 
 const SERVER: &str = "AWS Secrets Manager";
 const SERVICE: &str = "secretsmanager";
+/// The labels that order versions with the same creation time, oldest first.
 const STAGES: [&str; 3] = ["AWSPREVIOUS", "AWSCURRENT", "AWSPENDING"];
 const PAGE_ITEMS: u32 = 100;
 
@@ -83,7 +84,7 @@ impl SecretsManager {
     pub async fn new(options: Options, target: &Client) -> Result<Self, Failure> {
         let variables = Variables::of_process();
         let tls = options.tls().unwrap_or_else(|| aws::tls(&variables));
-        let of_variables = aws::endpoint("SECRETS_MANAGER", &variables);
+        let configured_endpoint = aws::endpoint("SECRETS_MANAGER", &variables);
         let chain = Chain::new(
             aws::Options { region: options.region.clone(), ..Default::default() },
             variables.clone(),
@@ -100,7 +101,7 @@ impl SecretsManager {
         let region = aws::checked_region(Some(region))?;
 
         let usual = || format!("https://{}/", aws::host(SERVICE, &region, &variables));
-        let url = secure_url(&options.from.clone().or(of_variables).unwrap_or_else(usual))?;
+        let url = secure_url(&options.from.clone().or(configured_endpoint).unwrap_or_else(usual))?;
         let is_source =
             |address: &&str| Url::parse(address).is_ok_and(|address| address.origin() == url.origin());
         if options.from.is_none() && target.addresses().iter().any(is_source) {
@@ -126,6 +127,7 @@ impl SecretsManager {
         })
     }
 
+    /// Returns all items of a list. `items` is the member of each page that has them.
     async fn all<T: Response>(&self, action: &str, items: &str, body: &Value) -> Result<Vec<T>, ImportError> {
         pages((items, "NextToken"), async |next| {
             let mut body = body.clone();
@@ -139,7 +141,7 @@ impl SecretsManager {
     }
 
     /// Returns the report's lines for the secret's features in AWS that are not imported.
-    async fn left(&self, entry: &ListedSecret) -> Result<Vec<String>, ImportError> {
+    async fn features_left(&self, entry: &ListedSecret) -> Result<Vec<String>, ImportError> {
         let mut left = Vec::new();
         if entry.is_rotated {
             left.push(
@@ -199,7 +201,7 @@ impl Store for SecretsManager {
             arn_suffix: arn.rsplit('-').next().unwrap_or_default().to_owned(),
             tags: entry.tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect(),
             versions,
-            left: self.left(entry).await?,
+            left: self.features_left(entry).await?,
             ..Secret::default()
         })
     }

@@ -76,11 +76,12 @@ impl KeyVault {
             client_secret: None,
             resource_id: None,
         };
-        let (tls, chain) = (options.tls().unwrap_or_default(), Chain::new(identity, Variables::of_process()));
+        let tls = options.tls().unwrap_or_default();
+        let chain = Chain::new(identity, Variables::of_process());
         Ok(Self { url, tls, token: options.token, chain })
     }
 
-    fn url_of(&self, path: &[&str]) -> Url {
+    fn api_url(&self, path: &[&str]) -> Url {
         let mut url = below(&self.url, path.iter().copied());
         url.set_query(Some(API_VERSION));
         url
@@ -97,9 +98,10 @@ impl KeyVault {
         .await
     }
 
+    /// Returns all items of a list.
     async fn all(&self, path: &[&str]) -> Result<Vec<SecretItem>, ImportError> {
         pages(("value", "nextLink"), async |next| {
-            let mut url = self.url_of(path);
+            let mut url = self.api_url(path);
             // Only the link's query is used, so that the token goes to no other server.
             if let Some((_, query)) = next.and_then(|link| link.split_once('?')) {
                 url.set_query(Some(query));
@@ -147,7 +149,7 @@ impl Store for KeyVault {
         let is_tied =
             secret.versions.iter().filter(|version| Some(version.created_ms) == newest_ms).count() > 1;
         let current = if is_tied && entry.is_enabled() {
-            lenient(&self.get(self.url_of(&["secrets", name])).await?)
+            lenient(&self.get(self.api_url(&["secrets", name])).await?)
         } else {
             SecretItem::default()
         };
@@ -169,7 +171,7 @@ impl Store for KeyVault {
     }
 
     async fn read_value(&self, name: &str, _: &SecretItem, version: &mut Version) -> Result<(), ImportError> {
-        let answer = self.get(self.url_of(&["secrets", name, &version.id])).await?;
+        let answer = self.get(self.api_url(&["secrets", name, &version.id])).await?;
         version.text = lenient::<SecretItem>(&answer).value;
         Ok(())
     }

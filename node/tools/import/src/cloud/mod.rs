@@ -15,6 +15,7 @@ use std::path::PathBuf;
 use conclave_client::{Client, Request};
 use conclave_proto::path::SecretPath;
 use conclave_schema::{Choice, OneOf, Response};
+use conclave_toolkit::counted;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location};
 use futures::stream::{self, StreamExt as _};
@@ -27,7 +28,6 @@ use crate::json::lenient;
 use crate::report::Report;
 use crate::selection::Selection;
 use crate::server::Writer;
-use conclave_toolkit::counted;
 
 /// The arguments that name a cloud instead of a file.
 pub const NAMES: [&str; 3] = ["aws", "gcp", "azure"];
@@ -75,8 +75,12 @@ pub async fn run(cloud: &str, mut flags: Flags, client: Client) -> Result<Report
         }
     }
 
-    let (from, token, ca_cert) = (flags.from.take(), flags.token.take(), flags.ca_cert.take());
-    let options = Options { from, token, ca_cert, region: flags.region.take() };
+    let options = Options {
+        from: flags.from.take(),
+        token: flags.token.take(),
+        ca_cert: flags.ca_cert.take(),
+        region: flags.region.take(),
+    };
     match cloud {
         "aws" => copy(&aws::SecretsManager::new(options, &client).await?, &flags, client).await,
         "gcp" => copy(&gcp::SecretManager::new(options, flags.project.take())?, &flags, client).await,
@@ -107,6 +111,7 @@ async fn copy_all(
 
     let writer = &importer.writer.clone();
     let mut was_refused = false;
+    // The first pass copies the new secrets, and puts the others back into `listed` for the second.
     for only_new in [true, false] {
         let copies = std::mem::take(&mut listed).into_iter().map(|(name, entry)| async move {
             let transfer = Transfer { writer, flags, place: place(&name), name, entry };
@@ -121,13 +126,16 @@ async fn copy_all(
                 listed.push((transfer.name, transfer.entry));
             }
             was_refused |= copied.is_err();
+
             let Some((outcome, left)) = importer.or_skip(&path, copied)? else { continue };
             match outcome.known() {
                 Some(Outcome::Imported) => importer.count_written("secrets", &path),
                 Some(Outcome::Same) => importer.count("secrets as they were"),
                 _ => importer.skip(format!("{path}: {DIFFERS}")),
             }
-            left.iter().for_each(|left| importer.skip(format!("{path}: {left}")));
+            for line in left {
+                importer.skip(format!("{path}: {line}"));
+            }
         }
     }
 
@@ -173,7 +181,8 @@ impl<E> Transfer<'_, E> {
         }
 
         let mut secret = store.describe(&self.name, &self.entry).await?;
-        let (listing, left_before) = (secret.listing(), secret.left.len());
+        let listing = secret.listing();
+        let left_before = secret.left.len();
         if !only_new && self.compare(&listing).await? == Outcome::Same {
             return Ok(Some((Outcome::Same.into(), secret.left)));
         }
@@ -205,7 +214,7 @@ impl<E> Transfer<'_, E> {
         store: &impl Store<Entry = E>,
         secret: &mut Secret,
     ) -> Result<Vec<usize>, ImportError> {
-        for version in secret.versions.iter_mut().filter(|one| !one.is_unavailable) {
+        for version in secret.versions.iter_mut().filter(|version| !version.is_unavailable) {
             let name = if version.id.is_empty() { version.number.to_string() } else { version.id.clone() };
             let name = version.labels.iter().fold(name, |name, label| format!("{name} ({label})"));
             let why = match store.read_value(&self.name, &self.entry, version).await {
@@ -217,15 +226,22 @@ impl<E> Transfer<'_, E> {
             secret.left.push(format!("its version {name}: {why}"));
         }
 
-        secret.versions.sort_by_key(|one| (one.number, one.created_ms, one.rank));
-        let unread =
-            secret.versions.iter().enumerate().filter(|(_, one)| !one.is_unavailable && !one.has_value());
+        secret.versions.sort_by_key(|version| (version.number, version.created_ms, version.rank));
+        let unread = secret
+            .versions
+            .iter()
+            .enumerate()
+            .filter(|(_, version)| !version.is_unavailable && !version.has_value());
         let unread: Vec<usize> = unread.map(|(index, _)| index).collect();
+
         let has_value = secret.versions.iter().any(Version::has_value);
-        match secret.left.last().filter(|_| !has_value && !unread.is_empty()) {
-            Some(last) => Err(ImportError::item(format!("no value can be read, such as {last}"))),
-            None => Ok(unread),
+        if !has_value
+            && !unread.is_empty()
+            && let Some(last) = secret.left.last()
+        {
+            return Err(ImportError::item(format!("no value can be read, such as {last}")));
         }
+        Ok(unread)
     }
 
     /// Asks the cluster whether the secret is `new`, or the `same` as when it had this listing.

@@ -50,9 +50,10 @@ pub trait Store {
     /// Returns the names of all secrets, each with its entry in the cloud's list.
     async fn list(&self) -> Result<BTreeMap<String, Self::Entry>, ImportError>;
 
-    /// Reads everything about a secret except its values, which never change.
+    /// Reads everything about a secret except the values of its versions.
     async fn describe(&self, name: &str, entry: &Self::Entry) -> Result<Secret, ImportError>;
 
+    /// Reads the value of a version into `version`.
     async fn read_value(
         &self,
         name: &str,
@@ -123,8 +124,9 @@ impl Secret {
     /// Returns a digest of what [`Store::describe`] has returned. The times of versions are left out, because
     /// they follow from the ID or number.
     pub fn listing(&self) -> String {
-        let shown = |one: &Version| {
-            json!([one.number, one.id, one.labels, one.settings, one.is_unavailable, one.rank]).to_string()
+        let shown = |version: &Version| {
+            let Version { number, id, labels, settings, is_unavailable, rank, .. } = version;
+            json!([number, id, labels, settings, is_unavailable, rank]).to_string()
         };
         let mut all = json!(self);
         all["versions"] = json!(self.versions.iter().map(shown).collect::<BTreeSet<_>>());
@@ -133,12 +135,15 @@ impl Secret {
 
     /// Drops the values of the oldest unlabelled versions, as far as the values together exceed `bytes_max`.
     pub fn limit_values(&mut self, bytes_max: usize) {
-        let (mut bytes, mut cut) = (0, 0);
+        let mut bytes = 0;
+        let mut cut = 0;
         for version in self.versions.iter_mut().rev() {
             let Some(value) = version.text.as_ref().or(version.base64.as_ref()) else { continue };
             bytes += value.len();
             if bytes > bytes_max && version.labels.is_empty() {
-                (version.text, version.base64, cut) = (None, None, cut + 1);
+                version.text = None;
+                version.base64 = None;
+                cut += 1;
             }
         }
         if cut > 0 {
@@ -194,19 +199,21 @@ pub async fn ask(
             });
         }
 
+        // The credentials were refused. They are fetched anew once, and a second refusal ends the import.
         let expired =
             || fatal(format!("{message}: check the credentials, and renew them if they have expired"));
         forget.take().ok_or_else(expired)?.await;
     }
 }
 
+/// Sends the request that `request` builds, and retries it after throttling and faults.
 async fn send(
     server: &str,
     request: &impl AsyncFn() -> Result<Request, conclave_cloud::Error>,
 ) -> Result<Answer, ImportError> {
     static REPORTED: AtomicI64 = AtomicI64::new(0);
-    let [mut quota, mut faults] =
-        [u32::MAX, RETRIES].map(|retries| Backoff::new(retries, FIRST_PAUSE, RETRIES_LIMIT));
+    let mut quota = Backoff::new(u32::MAX, FIRST_PAUSE, RETRIES_LIMIT);
+    let mut faults = Backoff::new(RETRIES, FIRST_PAUSE, RETRIES_LIMIT);
     loop {
         let request = request().await.map_err(|error| ImportError::Fatal(error.into()))?;
         let outcome = request.answer_bytes_max(ANSWER_BYTES_MAX).retries(0).send().await;
@@ -259,11 +266,11 @@ pub fn last_segment(name: &str) -> &str {
 
 /// Converts Unix seconds or an RFC 3339 text to Unix milliseconds.
 pub fn unix_ms(time: &Value) -> u64 {
-    let of_text = || u64::try_from(time.as_str()?.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok();
+    let from_text = || u64::try_from(time.as_str()?.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok();
     // Add half a millisecond, since 0.123 may be slightly less as a float.
-    let of_seconds =
+    let from_seconds =
         || u64::try_from(Duration::try_from_secs_f64(time.as_f64()? + 0.0005).ok()?.as_millis()).ok();
-    of_text().or_else(of_seconds).unwrap_or_default()
+    from_text().or_else(from_seconds).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
-use super::{ENTITIES, GROUPS, Results, Source, alias_id, distinct, login_of, membership_id, policies};
+use super::{ENTITIES, GROUPS, Results, Source, alias_id, distinct, login_key, membership_id, policies};
 use crate::importer::Importer;
 use crate::json::{has_members, lenient};
 use crate::responses::Identity;
@@ -34,59 +34,61 @@ impl Source<'_> {
 
         // First find the groups that lack something at the target, and how the groups are nested.
         let mut children_here = BTreeMap::<String, Vec<String>>::new();
-        let (mut children, mut open) = (BTreeMap::<String, Vec<String>>::new(), Vec::new());
+        let mut children = BTreeMap::<String, Vec<String>>::new();
+        let mut incomplete = Vec::new();
         for bucket in groups(&self.folder) {
-            for one in bucket?.1 {
-                let parents = Vec::from_iter(one.parent_ids.iter().filter(|id| self.existing.contains(id)));
-                let mut is_here = !failed.contains(&one.id)
-                    && parents.iter().all(|parent| !failed.contains(&membership_id(parent, &one.id)));
-                if !importer.selection.covers(&format!("{GROUPS}{}", one.name)) {
-                    is_here = self.has_group(importer, &one, &parents).await?;
+            for group in bucket?.1 {
+                let parents = Vec::from_iter(group.parent_ids.iter().filter(|id| self.existing.contains(id)));
+                let mut is_here = !failed.contains(&group.id)
+                    && parents.iter().all(|parent| !failed.contains(&membership_id(parent, &group.id)));
+                if !importer.selection.covers(&format!("{GROUPS}{}", group.name)) {
+                    is_here = self.has_group(importer, &group, &parents).await?;
                 }
 
                 for parent in parents {
-                    children.entry(parent.clone()).or_default().push(one.id.clone());
+                    children.entry(parent.clone()).or_default().push(group.id.clone());
                     if is_here {
-                        children_here.entry(parent.clone()).or_default().push(one.id.clone());
+                        children_here.entry(parent.clone()).or_default().push(group.id.clone());
                     }
                 }
-                if !is_here || held_back.contains(&one.id) || importer.gaps.names_policy(&one.policies) {
-                    open.push(one.id);
+                if !is_here || held_back.contains(&group.id) || importer.gaps.names_policy(&group.policies) {
+                    incomplete.push(group.id);
                 }
             }
         }
 
-        let lacking = with_descendants(open, children);
+        let lacking = with_descendants(incomplete, children);
         *held_back = with_descendants(held_back.iter().cloned().collect(), children_here);
 
-        // Then find the entities and logins that these groups affect.
+        // Then find the entities and logins that these groups affect. They are "open" if nothing holds
+        // them back.
         let mut open_members = BTreeSet::new();
         let mut open_logins = BTreeSet::new();
         let mut refused_logins = BTreeSet::new();
         for bucket in groups(&self.folder) {
-            for one in bucket?.1 {
-                let is_held_back = held_back.contains(&one.id);
-                for id in &one.entity_ids {
-                    let has_failed = failed.contains(&membership_id(&one.id, id));
-                    if !has_failed && !lacking.contains(&one.id) {
+            for group in bucket?.1 {
+                let is_held_back = held_back.contains(&group.id);
+                for id in &group.entity_ids {
+                    let has_failed = failed.contains(&membership_id(&group.id, id));
+                    if !has_failed && !lacking.contains(&group.id) {
                         continue;
                     }
                     importer.gaps.entities.insert(id.clone());
                     if has_failed || !is_held_back {
                         open_members.insert(id.clone());
-                    } else if one.alias.is_some() {
+                    } else if group.alias.is_some() {
                         held_while_member.insert(id.clone());
                     } else {
                         held_back.insert(id.clone());
                     }
                 }
 
-                let Some(alias) = distinct(one.alias.as_slice()).next() else { continue };
-                let has_failed = failed.contains(&alias_id(&one.id, alias));
+                let Some(alias) = distinct(group.alias.as_slice()).next() else { continue };
+                let has_failed = failed.contains(&alias_id(&group.id, alias));
                 if is_held_back && !has_failed {
-                    refused_logins.insert(login_of(alias));
-                } else if has_failed || lacking.contains(&one.id) {
-                    open_logins.insert(login_of(alias));
+                    refused_logins.insert(login_key(alias));
+                } else if has_failed || lacking.contains(&group.id) {
+                    open_logins.insert(login_key(alias));
                 }
             }
         }
@@ -127,37 +129,39 @@ impl Source<'_> {
         let Results { failed, held_back, held_while_member } = results;
         let mut refused_logins = BTreeSet::new();
         for bucket in entities(&self.folder) {
-            for one in bucket?.1 {
-                if importer.offboarded.entity_ids.contains(&one.id) {
+            for entity in bucket?.1 {
+                if importer.offboarded.entity_ids.contains(&entity.id) {
                     continue;
                 }
-                let is_plain = self.is_plain(&one);
-                let mut is_here = !failed.contains(&one.id)
-                    && one.aliases.iter().all(|alias| !failed.contains(&alias_id(&one.id, alias)));
-                if !is_plain && !importer.selection.covers(&format!("{ENTITIES}{}", one.name)) {
+                let is_plain = self.is_plain(&entity);
+                let mut is_here = !failed.contains(&entity.id)
+                    && entity.aliases.iter().all(|alias| !failed.contains(&alias_id(&entity.id, alias)));
+                if !is_plain && !importer.selection.covers(&format!("{ENTITIES}{}", entity.name)) {
                     let target = importer
-                        .read_target(&format!("identity/entity/id/{}", one.id))
+                        .read_target(&format!("identity/entity/id/{}", entity.id))
                         .await?
                         .unwrap_or_default();
                     let here: Identity = lenient(&target);
                     let has =
                         |alias: &Alias| here.aliases.iter().any(|own| own.id.as_ref() == Some(&alias.id));
-                    let wanted = json!({ "id": one.id, "policies": policies(&one.policies), "disabled": one.disabled, "metadata": one.metadata });
-                    is_here = has_members(&target, &wanted) && distinct(&one.aliases).all(has);
+                    let wanted = json!({ "id": entity.id, "policies": policies(&entity.policies), "disabled": entity.disabled, "metadata": entity.metadata });
+                    is_here = has_members(&target, &wanted) && distinct(&entity.aliases).all(has);
                 }
 
                 let gaps = &mut importer.gaps;
-                let has_own_gap = !is_here || gaps.names_policy(&one.policies);
-                let is_held_back =
-                    held_back.contains(&one.id) || (held_while_member.contains(&one.id) && !has_own_gap);
+                let has_own_gap = !is_here || gaps.names_policy(&entity.policies);
+                let is_held_back = held_back.contains(&entity.id)
+                    || (held_while_member.contains(&entity.id) && !has_own_gap);
                 if is_held_back {
-                    let here =
-                        distinct(&one.aliases).filter(|alias| !failed.contains(&alias_id(&one.id, alias)));
-                    refused_logins.extend(here.map(login_of));
+                    let here = distinct(&entity.aliases)
+                        .filter(|alias| !failed.contains(&alias_id(&entity.id, alias)));
+                    refused_logins.extend(here.map(login_key));
                 }
-                if has_own_gap || is_held_back || gaps.entities.contains(&one.id) {
-                    gaps.aliases.extend(distinct(&one.aliases).filter(|_| !is_plain).map(login_of));
-                    gaps.entities.extend(one.merged_ids.into_iter().chain([one.id]));
+                if has_own_gap || is_held_back || gaps.entities.contains(&entity.id) {
+                    if !is_plain {
+                        gaps.aliases.extend(distinct(&entity.aliases).map(login_key));
+                    }
+                    gaps.entities.extend(entity.merged_ids.into_iter().chain([entity.id]));
                 }
             }
         }

@@ -28,6 +28,7 @@ const AMBIGUOUS: &str = "another one has the same alias, perhaps in another case
 /// The items of one kind that an entity or a group yields, each as its ID, body and removal.
 type Parts = Vec<(String, Value, Removal)>;
 
+/// A function that returns the items of one kind, for each entity or for each group.
 enum Split {
     Entity(fn(&Source<'_>, &Entity) -> Parts),
     Group(fn(&Source<'_>, &Group) -> Parts),
@@ -36,21 +37,22 @@ enum Split {
 /// Each kind of item: its label in the report, its route, and the function that yields it. Each kind depends
 /// on the ones before it.
 const KINDS: [(&str, &str, Split); 5] = [
-    ("entities", "entities", Split::Entity(entity)),
+    ("entities", "entities", Split::Entity(entity_parts)),
     (
         "aliases",
         "entity-aliases",
-        Split::Entity(|source, one| source.aliases("entity", &one.id, &one.aliases)),
+        Split::Entity(|source, entity| source.aliases("entity", &entity.id, &entity.aliases)),
     ),
-    ("groups", "groups", Split::Group(group)),
+    ("groups", "groups", Split::Group(group_parts)),
     (
         "aliases",
         "group-aliases",
-        Split::Group(|source, one| source.aliases("group", &one.id, one.alias.as_slice())),
+        Split::Group(|source, group| source.aliases("group", &group.id, group.alias.as_slice())),
     ),
-    ("memberships of groups", "members", Split::Group(memberships)),
+    ("memberships of groups", "members", Split::Group(membership_parts)),
 ];
 
+/// The stored identities, with what a first reading of all of them has shown.
 struct Source<'a> {
     folder: Folder,
     ids: &'a Ids,
@@ -74,14 +76,16 @@ struct Results {
     held_while_member: BTreeSet<String>,
 }
 
-pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
+pub async fn import(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     let Some(folder) = importer.folder("identity/") else { return Ok(()) };
     let source = Source::read(importer, folder, ids)?;
 
     // Remove what is gone at the source first, since a new entity or alias may reuse its name.
     if importer.journal.as_ref().is_some_and(|journal| !journal.is_first) && !source.existing.is_empty() {
         for items in KINDS.iter().flat_map(|(.., split)| source.items(split)) {
-            items?.iter().for_each(|item| importer.offer(&item.path, &item.id));
+            for item in items? {
+                importer.offer(&item.path, &item.id);
+            }
         }
         let is_own = |path: &str| path.starts_with(ENTITIES) || path.starts_with(GROUPS);
         importer
@@ -100,8 +104,8 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
         }
 
         // Mute the cluster's warnings: it is no news that new people get the rights of their groups.
-        let writer = importer
-            .mute(*route == "members" && results.failed.is_empty() && importer.has_only_new_identities());
+        let are_all_new = results.failed.is_empty() && importer.has_only_new_identities();
+        let writer = importer.mute(*route == "members" && are_all_new);
         for items in source.items(split) {
             for mut item in items? {
                 if hold_back(importer, &mut item) {
@@ -131,10 +135,12 @@ pub async fn all(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
 /// Holds back an entity or a group if one of its policies is missing or an alias is ambiguous. Returns
 /// whether it did.
 fn hold_back(importer: &mut Importer, item: &mut Item) -> bool {
-    let Some(policies) = item.body.get_mut("policies").filter(|_| importer.selection.covers(&item.path))
-    else {
+    let Some(policies) = item.body.get_mut("policies") else { return false };
+    if !importer.selection.covers(&item.path) {
         return false;
-    };
+    }
+
+    // `Source::policies` has marked the owners of ambiguous aliases already.
     let ambiguity = gaps::is_held_back(policies).then(|| AMBIGUOUS.to_owned());
     let Some(cause) = importer.gaps.cause_to_hold_back(policies).or(ambiguity) else { return false };
     gaps::hold_back(policies);
@@ -175,7 +181,7 @@ async fn stand_ins(
 }
 
 /// Returns the key by which the target finds an alias: the accessor, and the name in lower case.
-fn login_of(alias: &Alias) -> (String, String) {
+fn login_key(alias: &Alias) -> (String, String) {
     (alias.accessor.clone(), alias.name.to_lowercase())
 }
 
@@ -183,30 +189,38 @@ fn login_of(alias: &Alias) -> (String, String) {
 /// lower-case spellings.
 fn distinct(aliases: &[Alias]) -> impl Iterator<Item = &Alias> {
     let mut seen = BTreeSet::new();
-    aliases.iter().filter(move |alias| seen.insert(login_of(alias)))
+    aliases.iter().filter(move |alias| seen.insert(login_key(alias)))
 }
 
+/// Formats a stored time in RFC 3339, unless it is not set.
 fn time(stored: Option<Timestamp>) -> Option<String> {
     let stored = stored.filter(|stored| stored.seconds > 0)?;
     Some(jiff::Timestamp::new(stored.seconds, stored.nanos).ok()?.to_string())
 }
 
-fn entity(source: &Source<'_>, one: &Entity) -> Parts {
-    let policies = source.policies("entity", &one.policies, &one.aliases);
+fn entity_parts(source: &Source<'_>, entity: &Entity) -> Parts {
     let body = json!({
-        "id": one.id, "name": one.name, "metadata": one.metadata, "policies": policies, "disabled": one.disabled,
-        "merged_entity_ids": one.merged_ids, "creation_time": time(one.created),
+        "id": entity.id,
+        "name": entity.name,
+        "metadata": entity.metadata,
+        "policies": source.policies("entity", &entity.policies, &entity.aliases),
+        "disabled": entity.disabled,
+        "merged_entity_ids": entity.merged_ids,
+        "creation_time": time(entity.created),
     });
-    vec![(one.id.clone(), body, Removal::Delete(format!("identity/entity/id/{}", one.id)))]
+    vec![(entity.id.clone(), body, Removal::Delete(format!("identity/entity/id/{}", entity.id)))]
 }
 
-fn group(source: &Source<'_>, one: &Group) -> Parts {
-    let policies = source.policies("group", &one.policies, one.alias.as_slice());
+fn group_parts(source: &Source<'_>, group: &Group) -> Parts {
     let body = json!({
-        "id": one.id, "name": one.name, "metadata": one.metadata, "policies": policies, "type": one.kind,
-        "creation_time": time(one.created),
+        "id": group.id,
+        "name": group.name,
+        "metadata": group.metadata,
+        "policies": source.policies("group", &group.policies, group.alias.as_slice()),
+        "type": group.kind,
+        "creation_time": time(group.created),
     });
-    vec![(one.id.clone(), body, Removal::Delete(format!("identity/group/id/{}", one.id)))]
+    vec![(group.id.clone(), body, Removal::Delete(format!("identity/group/id/{}", group.id)))]
 }
 
 fn policies(names: &[String]) -> Value {
@@ -214,21 +228,19 @@ fn policies(names: &[String]) -> Value {
 }
 
 /// Returns the memberships of a group's entities, and the group's own memberships in other groups.
-fn memberships(source: &Source<'_>, one: &Group) -> Parts {
-    let pairs =
-        one.entity_ids.iter().map(|id| (&one.id, id)).chain(one.parent_ids.iter().map(|id| (id, &one.id)));
-    let pairs =
-        pairs.filter(|(group, member)| source.existing.contains(group) && source.existing.contains(member));
-    pairs
-        .map(|(group, member)| {
-            let body = json!({ "group_id": group, "member_id": member });
-            (
-                membership_id(group, member),
-                body.clone(),
-                Removal::Post("identity/import/remove-member".to_owned(), body),
-            )
-        })
-        .collect()
+fn membership_parts(source: &Source<'_>, group: &Group) -> Parts {
+    let as_parent = group.entity_ids.iter().map(|member_id| (&group.id, member_id));
+    let as_member = group.parent_ids.iter().map(|parent_id| (parent_id, &group.id));
+
+    let mut parts = Parts::new();
+    for (group_id, member_id) in as_parent.chain(as_member) {
+        if source.existing.contains(group_id) && source.existing.contains(member_id) {
+            let body = json!({ "group_id": group_id, "member_id": member_id });
+            let removal = Removal::Post("identity/import/remove-member".to_owned(), body.clone());
+            parts.push((membership_id(group_id, member_id), body, removal));
+        }
+    }
+    parts
 }
 
 fn membership_id(group: &str, member: &str) -> String {
@@ -240,32 +252,40 @@ fn alias_id(owner: &str, alias: &Alias) -> String {
 }
 
 impl<'a> Source<'a> {
+    /// Reads all groups and entities once, and reports the people who were offboarded at the target.
     fn read(importer: &mut Importer, folder: Folder, ids: &'a Ids) -> Result<Self, Failure> {
         let [existing, named, ambiguous] = Default::default();
         let mut source = Self { folder: folder.clone(), ids, existing, named, ambiguous };
         let mut seen = IdSet::default();
         for bucket in groups(&folder) {
-            for one in bucket?.1 {
-                source.existing.insert(&one.id);
-                one.entity_ids.iter().for_each(|id| source.named.insert(id));
-                source.note_aliases(&mut seen, "group", one.alias.as_slice(), false);
+            for group in bucket?.1 {
+                source.existing.insert(&group.id);
+                for id in &group.entity_ids {
+                    source.named.insert(id);
+                }
+                source.note_aliases(&mut seen, "group", group.alias.as_slice(), false);
             }
         }
 
         for rule in mfa::enforcements(&folder.store)? {
-            rule.entity_ids.iter().for_each(|id| source.named.insert(id));
+            for id in &rule.entity_ids {
+                source.named.insert(id);
+            }
         }
 
         for bucket in entities(&folder) {
-            for one in bucket?.1 {
-                source.existing.insert(&one.id);
-                source.note_aliases(&mut seen, "entity", &one.aliases, source.is_plain(&one));
-                one.merged_ids.iter().chain([&one.id]).for_each(|id| importer.stored_entities.insert(id));
-                let path = format!("{ENTITIES}{}", one.name);
+            for entity in bucket?.1 {
+                source.existing.insert(&entity.id);
+                source.note_aliases(&mut seen, "entity", &entity.aliases, source.is_plain(&entity));
+                for id in entity.merged_ids.iter().chain([&entity.id]) {
+                    importer.stored_entities.insert(id);
+                }
+
+                let path = format!("{ENTITIES}{}", entity.name);
                 let logins = Vec::from_iter(
-                    one.aliases.iter().map(|alias| (ids.translate(&alias.accessor), alias.name.as_str())),
+                    entity.aliases.iter().map(|alias| (ids.translate(&alias.accessor), alias.name.as_str())),
                 );
-                if let Some(line) = importer.offboarded.recognise(&path, &one.id, &logins)
+                if let Some(line) = importer.offboarded.recognise(&path, &entity.id, &logins)
                     && importer.selection.selects(&path)
                 {
                     importer.skip_one_of_many("offboarded people", line);
@@ -278,7 +298,7 @@ impl<'a> Source<'a> {
     /// Records the aliases that were seen before as ambiguous. An alias that only plain entities share is
     /// not, because it does not matter which of them a login gets.
     fn note_aliases(&mut self, seen: &mut IdSet, class: &str, aliases: &[Alias], is_plain: bool) {
-        for login in distinct(aliases).map(|alias| (class, login_of(alias))) {
+        for login in distinct(aliases).map(|alias| (class, login_key(alias))) {
             if seen.contains((&login, false)) || (!is_plain && seen.contains((&login, true))) {
                 self.ambiguous.insert(&login);
             }
@@ -287,15 +307,16 @@ impl<'a> Source<'a> {
     }
 
     /// Whether the entity is *plain*: a login that got a new entity instead would gain nothing.
-    fn is_plain(&self, one: &Entity) -> bool {
-        let has_notes =
-            !one.metadata.is_empty() || one.aliases.iter().any(|alias| !alias.custom_metadata.is_empty());
-        !(one.disabled || has_notes || self.named.contains(&one.id)) && one.policies.is_empty()
+    fn is_plain(&self, entity: &Entity) -> bool {
+        let has_metadata = !entity.metadata.is_empty()
+            || entity.aliases.iter().any(|alias| !alias.custom_metadata.is_empty());
+        entity.policies.is_empty() && !entity.disabled && !has_metadata && !self.named.contains(&entity.id)
     }
 
+    /// Returns the policies of an entity or a group, with [`HELD_BACK`] if one of its aliases is ambiguous.
     fn policies(&self, class: &str, names: &[String], aliases: &[Alias]) -> Value {
         let mut list = policies(names);
-        if aliases.iter().any(|alias| self.ambiguous.contains((class, login_of(alias)))) {
+        if aliases.iter().any(|alias| self.ambiguous.contains((class, login_key(alias)))) {
             gaps::hold_back(&mut list);
         }
         list
@@ -314,7 +335,7 @@ impl<'a> Source<'a> {
 
     /// Returns the items of one kind, one storage bucket at a time.
     fn items(&self, split: &Split) -> Box<dyn Iterator<Item = Result<Vec<Item>, Failure>> + '_> {
-        fn complete(parts: Parts, path: String, keys: &[String]) -> impl Iterator<Item = Item> {
+        fn to_items(parts: Parts, path: String, keys: &[String]) -> impl Iterator<Item = Item> {
             parts.into_iter().map(move |(id, body, removal)| Item {
                 // Memberships and aliases get their own paths, so that the report does not seem to mean the
                 // entity or group itself.
@@ -335,14 +356,16 @@ impl<'a> Source<'a> {
                 let (keys, all) = bucket?;
                 Ok(all
                     .iter()
-                    .flat_map(|one| complete(split(self, one), format!("{ENTITIES}{}", one.name), &keys))
+                    .flat_map(|entity| {
+                        to_items(split(self, entity), format!("{ENTITIES}{}", entity.name), &keys)
+                    })
                     .collect())
             })),
             Split::Group(split) => Box::new(groups(&self.folder).map(move |bucket| {
                 let (keys, all) = bucket?;
                 Ok(all
                     .iter()
-                    .flat_map(|one| complete(split(self, one), format!("{GROUPS}{}", one.name), &keys))
+                    .flat_map(|group| to_items(split(self, group), format!("{GROUPS}{}", group.name), &keys))
                     .collect())
             })),
         }

@@ -6,13 +6,14 @@ use crate::error::{Cause, ImportError};
 use crate::refusals::Refused;
 
 impl Importer {
-    /// Whether requests that change the source are allowed. They are not in either pass of a dry run.
+    /// Whether requests that change the source are allowed. Neither pass of a dry run allows them.
     pub fn may_change_source(&self) -> bool {
         self.refusals.is_none()
     }
 
-    /// Returns the result of a write. In a dry run, the write fails if it has failed at the throwaway node.
-    pub fn result_of<T>(
+    /// Passes the result of a write from the first pass of a dry run to the second, where the write fails if it
+    /// has failed at the throwaway node. A real import gets `result` back.
+    pub fn rehearse_result<T>(
         &mut self,
         path: &str,
         item: &str,
@@ -35,8 +36,8 @@ impl Importer {
         }
     }
 
-    /// Returns `is_seen`, and keeps it for a dry run. In a dry run, returns whether the same was seen at the
-    /// throwaway node.
+    /// Passes an observation from the first pass of a dry run to the second, which gets the throwaway node's
+    /// answer. The first pass and a real import get `is_seen` back.
     pub fn observe(&mut self, refused: Refused, is_seen: bool) -> bool {
         if self.is_dry_run {
             return self.take_refusal(&refused).is_some();
@@ -64,7 +65,11 @@ impl Importer {
         }
     }
 
+    /// In the second pass of a dry run, returns and forgets a refusal of the throwaway node.
     pub fn take_refusal(&mut self, refused: &Refused) -> Option<Cause> {
-        self.refusals.as_mut().filter(|_| self.is_dry_run)?.remove(refused)
+        if !self.is_dry_run {
+            return None;
+        }
+        self.refusals.as_mut()?.remove(refused)
     }
 }

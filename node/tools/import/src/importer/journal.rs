@@ -63,6 +63,7 @@ pub struct Note {
     pub single: Option<Single>,
 }
 
+/// What the journal knows about an item that is imported singly.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Single {
     /// The run that has brought the item, and the item's position among the single items.
@@ -71,9 +72,11 @@ pub struct Single {
     is_pending: bool,
     /// The item's fingerprint at the source. Empty if no write has finished yet.
     there: String,
-    /// The names of the item's members. `here` is their fingerprint at the target after the write.
+    /// The names of the members that were written.
     members: Vec<String>,
+    /// The fingerprint of `members` at the target after the write.
     here: String,
+    /// The fingerprint of the [`PASSWORDS`] at the source.
     passwords: String,
     /// Whether an import has removed the item, and a restore has brought this entry back. If the item is then
     /// missing, no operator has deleted it.
@@ -85,7 +88,9 @@ pub struct Single {
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct State {
+    /// The Raft index of the imported state, if the storage has one.
     index: Option<u64>,
+    /// When the imported state was saved, in Unix milliseconds.
     taken_ms: i64,
     /// The last run that has finished.
     finished: u64,
@@ -98,7 +103,10 @@ struct State {
 
 impl State {
     fn is_older_than(&self, other: &Self) -> bool {
-        self.index.zip(other.index).map_or(self.taken_ms < other.taken_ms, |(own, other)| own < other)
+        match (self.index, other.index) {
+            (Some(own), Some(other)) => own < other,
+            _ => self.taken_ms < other.taken_ms,
+        }
     }
 }
 
@@ -145,18 +153,22 @@ struct Deletion {
 pub struct Journal {
     pub source: Arc<Source>,
     client: Client,
+    /// The journal's name in the cluster, which is a keyed hash of the source's namespace.
     pub name: String,
+    /// The number of the current run. The cluster refuses writes with an earlier number.
     run: u64,
     state: State,
     /// Whether no run came before this one. Then nothing can be gone at the source.
     pub is_first: bool,
     mac: hmac::Key,
     cipher: LessSafeKey,
+    /// The notes of the single items, by their IDs.
     pub singles: BTreeMap<u128, Note>,
     /// The intents of this run whose writes have not succeeded, each with the entry that it has replaced.
     open: BTreeMap<u128, Option<Note>>,
     /// The low 64 bits of the IDs of all items that the source still has.
     offered: Vec<u64>,
+    /// The IDs of items that the source still has, but that the sweep must remove.
     withdrawn: BTreeSet<u128>,
 }
 
@@ -164,13 +176,13 @@ impl Journal {
     /// Loads the journal of this source from the cluster, and changes nothing. Fails if a later state of the
     /// source was imported already.
     pub async fn load(client: Client, source: Arc<Source>) -> Result<Self, Failure> {
-        let (store, origin) = (&source.store, source.store.origin());
+        let store = &source.store;
+        let origin = store.origin();
         let mac = hmac::Key::new(hmac::HMAC_SHA256, &store.fingerprint_key());
         let cipher =
             UnboundKey::new(&AES_256_GCM, hmac::sign(&mac, b"notes").as_ref()).expect("it has 32 bytes");
-        let name = hex::encode(
-            &hmac::sign(&mac, format!("name {}", store.namespace().id).as_bytes()).as_ref()[..12],
-        );
+        let name_hash = hmac::sign(&mac, format!("name {}", store.namespace().id).as_bytes());
+        let name = hex::encode(&name_hash.as_ref()[..12]);
 
         let head: Head = match send(&client, Request::get(format!("{JOURNALS}/{name}"))).await {
             Ok(answer) => lenient(answer.data()),
@@ -223,10 +235,14 @@ impl Journal {
     }
 
     async fn load_singles(&mut self) -> Result<(), Failure> {
-        let mut page = (!self.is_first).then(|| json!({ "group": SINGLE }));
+        if self.is_first {
+            return Ok(());
+        }
+
+        let mut page = Some(json!({ "group": SINGLE }));
         while let Some(request) = page {
-            let entries;
-            (entries, page) = self.lookup(request).await?;
+            let (entries, next) = self.lookup(request).await?;
+            page = next;
             for (id, entry) in entries {
                 let mut note = self.open_note(id, &entry)?;
                 if let Some(single) = &mut note.single {
@@ -246,16 +262,19 @@ impl Journal {
         self.load_singles().await
     }
 
+    /// Records that this run has finished.
     pub async fn finish(&mut self) -> Result<(), Failure> {
         self.state.finished = self.run;
         self.advance().await
     }
 
+    /// Records the paths of the policies and mounts that belong to this namespace.
     pub async fn claim(&mut self, claims: BTreeSet<String>) -> Result<(), Failure> {
         self.state.claims = claims;
         self.advance().await
     }
 
+    /// Writes the state, which makes the cluster count one more run.
     async fn advance(&mut self) -> Result<(), Failure> {
         self.post("", json!({ "run": self.run, "state": self.state })).await?;
         self.run += 1;
@@ -294,7 +313,11 @@ impl Journal {
         let items = Vec::from_iter(notes.iter().map(|(id, note)| self.entry(group, *id, note.as_ref())));
         self.post("/entries", json!({ "run": self.run, "items": items })).await?;
 
-        for (id, note) in notes.into_iter().filter(|_| group == SINGLE) {
+        // Only the notes of single items are also kept in memory.
+        if group != SINGLE {
+            return Ok(());
+        }
+        for (id, note) in notes {
             match note {
                 Some(note) => self.singles.insert(id, note),
                 None => self.singles.remove(&id),
@@ -320,6 +343,7 @@ impl Journal {
         Value::from_iter([("id", format!("{group}/{id:x}")), ("note", sealed.unwrap_or_default())])
     }
 
+    /// Decrypts the note of an entry. The item's ID is authenticated with it, so that notes cannot be swapped.
     pub fn open_note(&self, id: u128, entry: &Entry) -> Result<Note, Failure> {
         let open = || {
             let mut bytes = BASE64.decode(&entry.note).ok()?;
@@ -351,15 +375,17 @@ impl Journal {
         format!("{:x}", self.hash(json.as_bytes()))
     }
 
-    fn fingerprint_of<'n>(&self, item: &Value, members: impl Iterator<Item = &'n str>) -> String {
-        let shown = members.map(|name| match &item[name] {
+    /// Returns the fingerprint of some members of an item. All empty values count as equal, and so do lists in
+    /// any order.
+    fn fingerprint_members<'n>(&self, item: &Value, members: impl Iterator<Item = &'n str>) -> String {
+        let values = members.map(|name| match &item[name] {
             value if is_empty(value) => Value::Null,
             Value::Array(list) => {
                 BTreeSet::from_iter(list.iter().map(Value::to_string)).into_iter().collect()
             }
             value => value.clone(),
         });
-        self.fingerprint(&Value::from_iter(shown).to_string())
+        self.fingerprint(&Value::from_iter(values).to_string())
     }
 
     /// Returns the journal's ID for an item. The ID stays the same when the mount moves, and changes when
@@ -370,11 +396,13 @@ impl Journal {
         self.hash(format!("id {uuid} {}", name.strip_prefix(mount).unwrap_or(name)).as_bytes())
     }
 
+    /// Builds the note for the item at `path`.
     pub fn note(&self, path: &str, removal: Removal) -> Note {
         let mount = self.source.folder(path).map(|folder| (folder.uuid.clone(), folder.path.clone()));
         Note { path: path.to_owned(), mount: mount.unwrap_or_default(), removal, ..Note::default() }
     }
 
+    /// Marks an item as still present at the source, so that the sweep keeps it.
     pub fn offer(&mut self, id: u128) {
         if !self.is_first {
             self.offered.push(id as u64);
@@ -382,7 +410,7 @@ impl Journal {
         self.withdrawn.remove(&id);
     }
 
-    /// Must be called before [`Self::is_offered`].
+    /// Sorts the offered IDs, which [`Self::is_offered`] relies on.
     pub fn sort_offers(&mut self) {
         self.offered.sort_unstable();
     }
@@ -395,6 +423,7 @@ impl Journal {
         self.singles.get(&self.id(path, path))?.single.as_ref()
     }
 
+    /// Whether this or an earlier import has finished writing the single item at `path`.
     pub fn knows(&self, path: &str) -> bool {
         self.single(path).is_some_and(|single| !single.there.is_empty())
     }
@@ -409,40 +438,44 @@ impl Journal {
         self.singles.get(&self.id(path, path)).is_some_and(|note| self.is_as_noted(note, target))
     }
 
+    /// Whether `target` has the fingerprint that `note` has recorded after the write.
     pub fn is_as_noted(&self, note: &Note, target: &Value) -> bool {
         note.single.as_ref().is_some_and(|single| {
-            single.here == self.fingerprint_of(target, single.members.iter().map(String::as_str))
+            single.here == self.fingerprint_members(target, single.members.iter().map(String::as_str))
         })
     }
 
     /// Returns the request body that turns the item of the last import into `source`.
     pub fn update(&self, path: &str, source: &Value, target: &Value) -> Value {
         let mut body = object(source).clone();
-        if let Some(single) = self.single(path) {
-            if single.passwords == self.fingerprint_of(source, PASSWORDS.into_iter()) {
-                body.retain(|name, _| !PASSWORDS.contains(&name.as_str()));
-            }
+        let Some(single) = self.single(path) else { return body.into() };
 
-            // A write keeps the members that it does not name, so members that are gone at the source must be
-            // cleared.
-            for name in
-                single.members.iter().filter(|name| source[name].is_null() && !is_empty(&target[name]))
-            {
-                let zero = match &target[name] {
-                    Value::Array(_) => json!([]),
-                    Value::Object(_) => json!({}),
-                    Value::Number(_) => json!(0),
-                    Value::Bool(_) => json!(false),
-                    _ => json!(""),
-                };
-                body.insert(name.clone(), zero);
-            }
+        if single.passwords == self.fingerprint_members(source, PASSWORDS.into_iter()) {
+            body.retain(|name, _| !PASSWORDS.contains(&name.as_str()));
+        }
+
+        // A write keeps the members that it does not name, so members that are gone at the source must be
+        // cleared.
+        for name in single.members.iter().filter(|name| source[name].is_null() && !is_empty(&target[name])) {
+            let zero = match &target[name] {
+                Value::Array(_) => json!([]),
+                Value::Object(_) => json!({}),
+                Value::Number(_) => json!(0),
+                Value::Bool(_) => json!(false),
+                _ => json!(""),
+            };
+            body.insert(name.clone(), zero);
         }
         body.into()
     }
 }
 
 impl Importer {
+    /// Returns the journal, unless there is none or this is a dry run.
+    pub fn writable_journal(&mut self) -> Option<&mut Journal> {
+        if self.is_dry_run { None } else { self.journal.as_mut() }
+    }
+
     /// Whether configuration and secrets that were deleted at the target are imported again. That needs both
     /// `-overwrite` and `-only`.
     pub fn revives(&self) -> bool {
@@ -465,7 +498,7 @@ impl Importer {
     }
 
     /// Offers a single item, and compares it with the last import. `target` is the item at the target.
-    pub async fn change(
+    pub async fn detect_change(
         &mut self,
         path: &str,
         source: &Value,
@@ -488,7 +521,9 @@ impl Importer {
         let is_untouched = journal.is_untouched(path, target);
         // Writing the item clears `was_removed`, so that a later deletion at the target counts as the
         // operator's again.
-        if single.is_pending || (single.was_removed && is_untouched) || (self.overwrites && !is_untouched) {
+        let is_restored = single.was_removed && is_untouched;
+        let is_overwritten = self.overwrites && !is_untouched;
+        if single.is_pending || is_restored || is_overwritten {
             return Ok(Change::Changed);
         }
 
@@ -504,21 +539,29 @@ impl Importer {
     }
 
     /// Records the intent to write a single item. Must be called before the write.
-    pub async fn intend(&mut self, path: &str, removal: Removal) -> Result<(), Failure> {
+    pub async fn record_intent(&mut self, path: &str, removal: Removal) -> Result<(), Failure> {
         self.offer(path, path);
-        let Some(journal) = self.journal.as_mut().filter(|_| !self.is_dry_run) else { return Ok(()) };
+        let Some(journal) = self.writable_journal() else { return Ok(()) };
+
         let id = journal.id(path, path);
         let new = || Single { order: (journal.run, journal.singles.len()), ..Single::default() };
         let single = Single { is_pending: true, ..journal.single(path).cloned().unwrap_or_else(new) };
         let note = Note { single: Some(single), ..journal.note(path, removal) };
+
         journal.open.entry(id).or_insert_with(|| journal.singles.get(&id).cloned());
         journal.write(SINGLE, vec![(id, Some(note))]).await
     }
 
     /// Records that a single item was written. `target` is the item as it was read back.
-    pub async fn done(&mut self, path: &str, source: &Value, target: &Value) -> Result<(), Failure> {
+    pub async fn record_written(
+        &mut self,
+        path: &str,
+        source: &Value,
+        target: &Value,
+    ) -> Result<(), Failure> {
         self.settle(path);
-        let Some(journal) = self.journal.as_mut().filter(|_| !self.is_dry_run) else { return Ok(()) };
+        let Some(journal) = self.writable_journal() else { return Ok(()) };
+
         let id = journal.id(path, path);
         let Some(mut note) = journal.singles.get(&id).cloned() else { return Ok(()) };
         note.single = Some(Single {
@@ -527,9 +570,10 @@ impl Importer {
             was_removed: false,
             there: journal.fingerprint(&source.to_string()),
             members: object(source).keys().cloned().collect(),
-            here: journal.fingerprint_of(target, object(source).keys().map(String::as_str)),
-            passwords: journal.fingerprint_of(source, PASSWORDS.into_iter()),
+            here: journal.fingerprint_members(target, object(source).keys().map(String::as_str)),
+            passwords: journal.fingerprint_members(source, PASSWORDS.into_iter()),
         });
+
         journal.open.remove(&id);
         journal.write(SINGLE, vec![(id, Some(note))]).await
     }

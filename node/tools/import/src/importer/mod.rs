@@ -82,16 +82,20 @@ pub struct Importer {
     pub is_dry_run: bool,
     /// The refusals that pass from the throwaway node to the dry run. `None` in a real import.
     pub refusals: Option<Refusals>,
+    /// The items of a running source whose people should be held back.
     holders: Vec<odd_policies::Holder>,
     pub gaps: Gaps,
     /// The IDs of a stored source's entities, including the IDs that were merged into them.
     pub stored_entities: IdSet,
     /// Whether something was created with a new ID, because the token may not choose IDs.
     pub has_new_ids: bool,
+    /// The number of imported items of each kind.
     imported: BTreeMap<String, u64>,
     /// The paths that a dry run would have written.
     planned: BTreeSet<String>,
+    /// The report's lines for items that were imported with a difference.
     notes: Vec<String>,
+    /// The report's lines for items that were not imported.
     skipped: Vec<String>,
     deleted_versions: u64,
     removed: Vec<String>,
@@ -100,6 +104,7 @@ pub struct Importer {
     lines: BTreeMap<(List, &'static str), u64>,
 }
 
+/// The lists of the report that are limited to [`LINES_MAX`] lines of each kind.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum List {
     Planned,
@@ -147,7 +152,7 @@ impl Importer {
         }
     }
 
-    pub fn of_storage(journal: Journal, to: Client, selection: Selection) -> Self {
+    pub fn from_storage(journal: Journal, to: Client, selection: Selection) -> Self {
         Self {
             from: Server::Stored(journal.source.clone()),
             journal: Some(journal),
@@ -155,9 +160,18 @@ impl Importer {
         }
     }
 
-    /// Returns the source and the target, for concurrent requests.
-    pub fn clients(&self) -> (Server, Server) {
-        (self.from.clone(), Server::Live(self.to.clone()))
+    /// Returns the source and the target. They do not borrow the importer, so it can report while they
+    /// are read.
+    pub fn servers(&self) -> (Server, Server) {
+        (self.source(), self.target())
+    }
+
+    pub fn source(&self) -> Server {
+        self.from.clone()
+    }
+
+    pub fn target(&self) -> Server {
+        Server::Live(self.to.clone())
     }
 
     pub fn is_stored(&self) -> bool {
@@ -177,11 +191,11 @@ impl Importer {
 
     /// Whether this import from storage has found none of the source's entities or groups at the target.
     pub fn has_only_new_identities(&self) -> bool {
-        self.journal.as_ref().is_some_and(|journal| journal.is_first)
-            && !self.overwrites
-            && !["entities as they were", "groups as they were"]
-                .iter()
-                .any(|kind| self.imported.contains_key(*kind))
+        let is_first = self.journal.as_ref().is_some_and(|journal| journal.is_first);
+        let has_found_some = ["entities as they were", "groups as they were"]
+            .iter()
+            .any(|kind| self.imported.contains_key(*kind));
+        is_first && !self.overwrites && !has_found_some
     }
 
     pub fn store(&self) -> Option<Store> {
@@ -206,6 +220,11 @@ impl Importer {
         self.journal.as_ref().map_or(Ok(()), |journal| self.ledger.note(&journal.source.store, key, fate))
     }
 
+    /// Notes the same fate for several stored keys.
+    pub fn account_all(&mut self, keys: &[String], fate: Fate) -> Result<(), Failure> {
+        keys.iter().try_for_each(|key| self.account(key, fate))
+    }
+
     /// Notes that the target has an item, so that its stored keys count as imported.
     pub fn settle(&mut self, path: &str) {
         if self.is_stored() {
@@ -228,7 +247,7 @@ impl Importer {
     }
 
     pub async fn read_target(&mut self, path: &str) -> Result<Option<Value>, Failure> {
-        let found = read(&self.clients().1, Request::get(path)).await;
+        let found = read(&self.target(), Request::get(path)).await;
         self.or_skip(path, found)
     }
 
@@ -243,7 +262,7 @@ impl Importer {
     }
 
     /// Like [`Importer::read_source`], but returns `None` if the path is not selected.
-    pub async fn selected(&mut self, path: &str) -> Result<Option<Value>, Failure> {
+    pub async fn read_if_selected(&mut self, path: &str) -> Result<Option<Value>, Failure> {
         if !self.selection.selects(path) {
             return Ok(None);
         }
@@ -251,10 +270,12 @@ impl Importer {
     }
 
     /// Lists the selected names below a path of the source.
-    pub async fn names(&mut self, path: &str) -> Result<Vec<String>, Failure> {
+    pub async fn selected_names(&mut self, path: &str) -> Result<Vec<String>, Failure> {
         if !self.selection.overlaps(path) {
             return Ok(Vec::new());
         }
+
+        // This marks the folder as found, so that selecting an empty one is no error.
         self.selection.selects(path);
         let found = names(&self.from, path).await;
         let mut found = self.or_skip(path, found)?;
@@ -291,27 +312,29 @@ impl Importer {
     ) -> Result<Outcome, Failure> {
         let target = self.read_target(path).await?;
         // An interrupted run may have created a role, and not yet replaced the ID that came with it.
-        let has_new_parent = self
-            .journal
-            .as_ref()
-            .zip(path.rsplit_once('/'))
-            .is_some_and(|(journal, (parent, _))| journal.is_fresh(parent));
+        let has_new_parent = match (&self.journal, path.rsplit_once('/')) {
+            (Some(journal), Some((parent, _))) => journal.is_fresh(parent),
+            _ => false,
+        };
         let is_default = has_new_parent || target.as_ref().is_some_and(is_default);
         self.replace(target, is_default, Removal::Setting, (kind, path), body).await
     }
 
+    /// Writes `source` at `path` if the journal and the overwriting rules allow it. `target` is the item
+    /// that is there now, and `is_default` says that no operator has written it.
     async fn replace(
         &mut self,
-        target: Option<Value>,
+        mut target: Option<Value>,
         is_default: bool,
         removal: Removal,
         (kind, path): (&'static str, &str),
         source: Value,
     ) -> Result<Outcome, Failure> {
-        let change = self.change(path, &source, target.as_ref()).await?;
+        let change = self.detect_change(path, &source, target.as_ref()).await?;
         // A dry run cannot read the settings of a mount that it has not created.
-        let target =
-            target.or_else(|| self.take_refusal(&Refused::Needless(path.to_owned())).map(|_| source.clone()));
+        if target.is_none() && self.take_refusal(&Refused::Needless(path.to_owned())).is_some() {
+            target = Some(source.clone());
+        }
 
         let body = match (change, &target, &self.journal) {
             // Members that the target did not keep are still missing, so they are reported again.
@@ -324,8 +347,8 @@ impl Importer {
             (Change::Changed, Some(target), Some(journal)) => journal.update(path, &source, target),
             (_, Some(target), _) if has_members(target, &source) => {
                 self.keep_refusal(Refused::Needless(path.to_owned()), "");
-                self.intend(path, removal).await?;
-                self.done(path, &source, target).await?;
+                self.record_intent(path, removal).await?;
+                self.record_written(path, &source, target).await?;
                 return Ok(Outcome::Same);
             }
             (_, Some(_), _) if !self.overwrites && !is_default => {
@@ -335,7 +358,7 @@ impl Importer {
             _ => source.clone(),
         };
 
-        self.intend(path, removal).await?;
+        self.record_intent(path, removal).await?;
         if !self.write(kind, path, body).await? {
             // The target's role may allow what the source's no longer does, so the sweep must remove it.
             if change == Change::Changed && (path.starts_with("auth/") || path.contains("/roles/")) {
@@ -348,7 +371,7 @@ impl Importer {
             return Ok(self.rehearsed_outcome(path));
         }
         let target = self.read_target(path).await?.unwrap_or_default();
-        self.done(path, &source, &target).await?;
+        self.record_written(path, &source, &target).await?;
         Ok(self.compare(path, &source, &target))
     }
 
@@ -361,6 +384,7 @@ impl Importer {
         Ok(self.compare(path, body, &target))
     }
 
+    /// Reports the members of `body` that the target's item does not have.
     fn compare(&mut self, path: &str, body: &Value, target: &Value) -> Outcome {
         let lost: Vec<&str> = differing(target, body).filter(|name| !WRITE_ONLY.contains(name)).collect();
         if lost.is_empty() {
@@ -370,6 +394,7 @@ impl Importer {
         self.report_lost(path, &lost.join(", "))
     }
 
+    /// In a dry run, reports the members that the throwaway node has not kept.
     fn rehearsed_outcome(&mut self, path: &str) -> Outcome {
         let lost = self.take_refusal(&Refused::Members(path.to_owned()));
         lost.map_or(Outcome::Same, |lost| self.report_lost(path, &lost.to_string()))
@@ -407,7 +432,7 @@ impl Importer {
         plain: Request,
     ) -> Result<Option<Value>, Failure> {
         let sent = if self.is_dry_run { Ok(Value::Null) } else { self.send_either(import, plain).await };
-        let sent = self.result_of(path, path, sent);
+        let sent = self.rehearse_result(path, path, sent);
         let data = self.or_skip(item, sent.map(Some))?;
         if data.is_some() {
             self.count_written(kind, item);
@@ -415,6 +440,7 @@ impl Importer {
         Ok(data)
     }
 
+    /// Sends `import`, or else `plain` if the token may not choose IDs. Returns the response's data.
     async fn send_either(&mut self, import: Request, plain: Request) -> Result<Value, ImportError> {
         let mut sent = self.writer.send(import).await;
         if !self.is_stored() && sent.as_ref().is_err_and(|error| error.is_denied()) {
@@ -437,9 +463,10 @@ impl Importer {
     pub async fn attempt_for(&mut self, item: &str, request: Request) -> Result<(), ImportError> {
         let path = request.path().to_owned();
         let sent = if self.is_dry_run { Ok(()) } else { self.writer.send(request).await.map(drop) };
-        self.result_of(&path, item, sent.map_err(ImportError::from))
+        self.rehearse_result(&path, item, sent.map_err(ImportError::from))
     }
 
+    /// Counts a written item, and lists it in a dry run.
     pub fn count_written(&mut self, kind: &'static str, item: &str) {
         if self.is_dry_run {
             self.planned.insert(item.to_owned());
@@ -457,7 +484,9 @@ impl Importer {
     }
 
     pub fn count_removed(&mut self, item: &str) {
-        self.deleted_policies.extend(item.strip_prefix("sys/policies/acl/").map(str::to_owned));
+        if let Some(name) = item.strip_prefix("sys/policies/acl/") {
+            self.deleted_policies.insert(name.to_owned());
+        }
         if self.has_room(List::Removed, "items") {
             self.removed.push(item.to_owned());
         }
@@ -476,6 +505,7 @@ impl Importer {
         }
     }
 
+    /// Counts one more line of this kind for a list, and returns whether the list may show it.
     fn has_room(&mut self, list: List, kind: &'static str) -> bool {
         let count = self.lines.entry((list, kind)).or_default();
         *count += 1;
@@ -571,7 +601,8 @@ impl Importer {
         }
         if let Some(balance) = &self.balance {
             text.push_str(&balance.text());
-            (data["keys"], data["removed"]) = (balance.json(), self.removed.into());
+            data["keys"] = balance.json();
+            data["removed"] = self.removed.into();
         }
         Report::new(text, data)
     }
@@ -582,10 +613,8 @@ fn by_folder(paths: &[String]) -> Vec<String> {
     const NAMED_MAX: usize = 10;
     let mut folders = BTreeMap::<&str, Vec<String>>::new();
     for path in paths {
-        folders
-            .entry(path.trim_end_matches('/').rsplit_once('/').map_or(path.as_str(), |(folder, _)| folder))
-            .or_default()
-            .push(path.clone());
+        let folder = path.trim_end_matches('/').rsplit_once('/').map_or(path.as_str(), |(folder, _)| folder);
+        folders.entry(folder).or_default().push(path.clone());
     }
 
     let lines = folders.into_iter().flat_map(|(folder, paths)| match paths.len() {
@@ -600,6 +629,7 @@ fn counts(imported: &BTreeMap<String, u64>) -> String {
     if counts.is_empty() { "nothing".to_owned() } else { counts.join(", ") }
 }
 
+/// Lists the names below a path of a server.
 pub async fn names(server: &Server, path: &str) -> Result<Vec<String>, ImportError> {
     let listed = read(server, Request::list(path)).await?.unwrap_or_default();
     Ok(lenient::<Listing>(&listed).keys.0)

@@ -17,7 +17,9 @@ use crate::{gaps, policy_names};
 pub struct Holder {
     /// The item's path at the target.
     path: String,
+    /// The member that lists the item's policies.
     field: &'static str,
+    /// The policy that could not be imported.
     policy: String,
 }
 
@@ -67,6 +69,7 @@ pub async fn translate(importer: &mut Importer, path: &str, item: &mut Value) ->
 pub async fn report_holders(importer: &mut Importer) -> Result<(), Failure> {
     let mut reached = Ok(());
     for holder in std::mem::take(&mut importer.holders) {
+        // This stays `None` if the item cannot be read.
         let mut found = None;
         if reached.is_ok() {
             match is_held_back(importer, &holder).await {
@@ -87,8 +90,9 @@ pub async fn report_holders(importer: &mut Importer) -> Result<(), Failure> {
     reached
 }
 
+/// Whether the target's item is held back, or would be after the writes of a dry run.
 async fn is_held_back(importer: &Importer, holder: &Holder) -> Result<bool, ImportError> {
-    let target = read(&importer.clients().1, Request::get(&holder.path)).await?.unwrap_or_default();
+    let target = read(&importer.target(), Request::get(&holder.path)).await?.unwrap_or_default();
     // An entity or group is created by its name, and updated by its ID.
     let by_id = holder
         .path

@@ -59,7 +59,7 @@ enum SecretOutcome {
     Partial(String),
 }
 
-/// The two clients, and whether secrets that differ are overwritten.
+/// The two servers, and whether secrets that differ are overwritten.
 struct Servers<'a> {
     from: &'a Server,
     to: &'a Server,
@@ -87,11 +87,13 @@ pub struct LowerLimits {
 }
 
 impl LowerLimits {
-    pub fn below(config: &Value) -> Self {
+    /// Takes the configuration of the mount.
+    pub fn new(config: &Value) -> Self {
         Self { of_mount: lenient::<VersionLimit>(config).max_versions, count: 0, example: None }
     }
 
-    pub fn see(&mut self, path: &str, metadata: &Value) {
+    /// Counts a secret if its limit is lower than the mount's.
+    pub fn check(&mut self, path: &str, metadata: &Value) {
         if (1..self.of_mount).contains(&lenient::<VersionLimit>(metadata).max_versions) {
             self.count += 1;
             self.example.get_or_insert_with(|| path.to_owned());
@@ -107,7 +109,7 @@ impl LowerLimits {
     }
 }
 
-pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
+pub async fn import(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let config = format!("{}config", mount.path);
     // The configuration comes before the secrets, because it limits the number of their versions.
     if mount.is_versioned
@@ -127,16 +129,14 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     }
 
     if let Some(folder) = importer.folder(&mount.path) {
-        return from_storage::secrets(importer, &folder).await;
+        return from_storage::import(importer, &folder).await;
     }
 
-    let (from, to) = importer.clients();
-    let settings = match mount.is_versioned {
-        true => read(&from, Request::get(&config)).await.ok().flatten(),
-        false => None,
-    };
+    let (from, to) = importer.servers();
+    let settings =
+        if mount.is_versioned { read(&from, Request::get(&config)).await.ok().flatten() } else { None };
     let servers = Servers {
-        limits: RefCell::new(LowerLimits::below(&settings.unwrap_or_default())),
+        limits: RefCell::new(LowerLimits::new(&settings.unwrap_or_default())),
         from: &from,
         to: &to,
         writer: importer.writer.clone(),
@@ -149,7 +149,8 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     let mut folders = vec![String::new()];
     while !folders.is_empty() {
         let listed = stream::iter(folders.drain(..).map(|below| {
-            let (from, path) = (&from, format!("{folder}{below}"));
+            let from = &from;
+            let path = format!("{folder}{below}");
             async move { (names(from, &path).await, path, below) }
         }));
         let listed: Vec<_> = listed.buffer_unordered(CONCURRENCY).collect().await;
@@ -165,39 +166,16 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
                 let servers = &servers;
                 async move {
                     let outcome = if mount.is_versioned {
-                        versioned(servers, &mount.path, &name).await
+                        import_versioned(servers, &mount.path, &name).await
                     } else {
-                        plain(servers, &format!("{}{name}", mount.path)).await
+                        import_plain(servers, &format!("{}{name}", mount.path)).await
                     };
                     (name, outcome)
                 }
             }))
             .buffer_unordered(CONCURRENCY);
             while let Some((name, outcome)) = copied.next().await {
-                let path = format!("{}{name}", mount.path);
-                let outcome = match outcome {
-                    Ok(SecretOutcome::Same | SecretOutcome::Skipped(_)) => outcome,
-                    written => importer.result_of(&mount.path, &path, written),
-                };
-                let left = match outcome {
-                    Ok(SecretOutcome::Imported { deleted }) => {
-                        importer.count_written("secrets", &path);
-                        importer.count_deleted(deleted);
-                        continue;
-                    }
-                    Ok(SecretOutcome::Same) => {
-                        importer.count("secrets as they were");
-                        continue;
-                    }
-                    Ok(SecretOutcome::Partial(message)) => {
-                        importer.count("secrets");
-                        message
-                    }
-                    Ok(SecretOutcome::Skipped(message)) => message,
-                    Err(ImportError::Item(cause)) => cause.to_string(),
-                    Err(ImportError::Fatal(failure)) => return Err(failure),
-                };
-                importer.skip(format!("{path}: {left}"));
+                report(importer, mount, &name, outcome)?;
             }
         }
     }
@@ -206,8 +184,38 @@ pub async fn all(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> 
     Ok(())
 }
 
+/// Counts or reports the result for one secret.
+fn report(
+    importer: &mut Importer,
+    mount: &Mount,
+    name: &str,
+    outcome: Result<SecretOutcome, ImportError>,
+) -> Result<(), Failure> {
+    let path = format!("{}{name}", mount.path);
+    let outcome = match outcome {
+        Ok(SecretOutcome::Same | SecretOutcome::Skipped(_)) => outcome,
+        written => importer.rehearse_result(&mount.path, &path, written),
+    };
+
+    match outcome {
+        Ok(SecretOutcome::Imported { deleted }) => {
+            importer.count_written("secrets", &path);
+            importer.count_deleted(deleted);
+        }
+        Ok(SecretOutcome::Same) => importer.count("secrets as they were"),
+        Ok(SecretOutcome::Partial(message)) => {
+            importer.count("secrets");
+            importer.skip(format!("{path}: {message}"));
+        }
+        Ok(SecretOutcome::Skipped(message)) => importer.skip(format!("{path}: {message}")),
+        Err(ImportError::Item(cause)) => importer.skip(format!("{path}: {cause}")),
+        Err(ImportError::Fatal(failure)) => return Err(failure),
+    }
+    Ok(())
+}
+
 /// Imports an unversioned secret. If both servers have one, it is unknown which is newer.
-async fn plain(servers: &Servers<'_>, path: &str) -> Result<SecretOutcome, ImportError> {
+async fn import_plain(servers: &Servers<'_>, path: &str) -> Result<SecretOutcome, ImportError> {
     let Some(source) = read(servers.from, Request::get(path)).await? else { return Ok(SecretOutcome::Same) };
     match read(servers.to, Request::get(path)).await? {
         Some(target) if target == source => return Ok(SecretOutcome::Same),
@@ -218,12 +226,17 @@ async fn plain(servers: &Servers<'_>, path: &str) -> Result<SecretOutcome, Impor
     Ok(SecretOutcome::Imported { deleted: 0 })
 }
 
-async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<SecretOutcome, ImportError> {
+/// Imports a KV v2 secret with its metadata and its readable versions, in one request.
+async fn import_versioned(
+    servers: &Servers<'_>,
+    mount: &str,
+    name: &str,
+) -> Result<SecretOutcome, ImportError> {
     let metadata = format!("{mount}metadata/{name}");
     let Some(source_json) = read(servers.from, Request::get(&metadata)).await? else {
         return Ok(SecretOutcome::Same);
     };
-    servers.limits.borrow_mut().see(&format!("{mount}{name}"), &source_json);
+    servers.limits.borrow_mut().check(&format!("{mount}{name}"), &source_json);
 
     let source: Metadata = lenient(&source_json);
     let target = read_as::<Metadata>(servers.to, Request::get(&metadata)).await?;
@@ -236,7 +249,7 @@ async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<Sec
         }
     }
 
-    let numbers = readable(&source);
+    let numbers = readable_versions(&source);
     let destroyed = source.versions.values().filter(|state| state.is_destroyed()).count();
     let deleted = source.versions.len() - destroyed - numbers.len();
 
@@ -273,8 +286,8 @@ async fn versioned(servers: &Servers<'_>, mount: &str, name: &str) -> Result<Sec
 fn is_unchanged_since_import(target: &Metadata, source: &Metadata) -> bool {
     let oldest =
         source.versions.keys().filter_map(|number| number.parse::<u64>().ok()).min().unwrap_or(u64::MAX);
-    let readable_here = readable(target);
-    let readable_there = readable(source);
+    let readable_here = readable_versions(target);
+    let readable_there = readable_versions(source);
 
     let is_from_source = |(number, here): (&String, &VersionState)| {
         let is_gone_at_source = number.parse::<u64>().is_ok_and(|number| number < oldest);
@@ -301,12 +314,12 @@ fn is_same_secret(target: &Metadata, source: &Metadata) -> bool {
 
     has_same_settings
         && unix_ms(&target.updated_time) == unix_ms(&source.updated_time)
-        && readable(target) == readable(source)
+        && readable_versions(target) == readable_versions(source)
         && creation_times(target) == creation_times(source)
 }
 
 /// Returns the numbers of the versions that are neither deleted nor destroyed.
-fn readable(metadata: &Metadata) -> Vec<u64> {
+fn readable_versions(metadata: &Metadata) -> Vec<u64> {
     let now = Timestamp::now().as_millisecond();
     let is_readable = |state: &VersionState| {
         !state.is_destroyed() && unix_ms(&state.deletion_time).is_none_or(|deleted| deleted > now)
@@ -324,8 +337,8 @@ mod tests {
     #[test]
     fn only_a_limit_below_that_of_the_mount_is_counted() {
         for (of_mount, own, count) in [(5, 2, 1), (5, 5, 0), (5, 0, 0), (0, 2, 0)] {
-            let mut limits = LowerLimits::below(&json!({ "max_versions": of_mount }));
-            limits.see("kv/a", &json!({ "max_versions": own }));
+            let mut limits = LowerLimits::new(&json!({ "max_versions": of_mount }));
+            limits.check("kv/a", &json!({ "max_versions": own }));
             assert_eq!(limits.count, count, "{of_mount} {own}");
         }
     }
@@ -372,7 +385,7 @@ mod tests {
         target["versions"]["1"]["destroyed"] = true.into();
         target["oldest_version"] = 0.into();
         assert!(is_same_secret(&lenient(&target), &lenient(&source)));
-        assert_eq!(readable(&lenient(&source)), [2]);
+        assert_eq!(readable_versions(&lenient(&source)), [2]);
         for (pointer, value) in [
             ("/versions/2/destroyed", json!(true)),
             ("/updated_time", json!("2026-01-02T03:04:05.124Z")),

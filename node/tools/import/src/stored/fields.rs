@@ -19,26 +19,32 @@ pub struct Field {
     convert: fn(&Value) -> Value,
 }
 
+/// A row whose value is converted by a function.
 pub const fn converted(names: &'static str, api: &'static str, convert: fn(&Value) -> Value) -> Field {
     Field { names, api, convert }
 }
 
+/// A row whose value is kept under another name.
 pub const fn renamed(name: &'static str, api: &'static str) -> Field {
     converted(name, api, Value::clone)
 }
 
+/// A row whose names and values are kept.
 pub const fn same(names: &'static str) -> Field {
     renamed(names, "")
 }
 
+/// A row whose values become lists.
 pub const fn lists(names: &'static str) -> Field {
     converted(names, "", to_list)
 }
 
+/// A row whose values are converted from nanoseconds to seconds.
 pub const fn seconds(names: &'static str) -> Field {
     converted(names, "", to_seconds)
 }
 
+/// A row whose fields are known, but left out.
 pub const fn ignored(names: &'static str) -> Field {
     converted(names, "", |_| Value::Null)
 }
@@ -85,13 +91,15 @@ impl Translated {
 /// Translates a stored object by the rows of `tables`. If several rows have the same API name, the first
 /// non-empty value counts.
 pub fn translate(stored: &Value, tables: &[&[Field]]) -> Translated {
-    let (mut data, mut known) = (Map::new(), Vec::new());
+    let mut data = Map::new();
+    let mut known = Vec::new();
     for field in tables.iter().copied().flatten() {
         for name in field.names.split_whitespace() {
             known.push(name);
-            let (api, value) =
-                (if field.api.is_empty() { name } else { field.api }, (field.convert)(&stored[name]));
-            if !value.is_null() && data.get(api).is_none_or(|first| is_empty(first) && !is_empty(&value)) {
+            let api = if field.api.is_empty() { name } else { field.api };
+            let value = (field.convert)(&stored[name]);
+            let takes_precedence = data.get(api).is_none_or(|first| is_empty(first) && !is_empty(&value));
+            if !value.is_null() && takes_precedence {
                 data.insert(api.to_owned(), value);
             }
         }

@@ -169,6 +169,7 @@ pub struct Group {
     pub kind: String,
 }
 
+/// Decodes the entities or groups in a bucket.
 fn unpack<T: Message + Default>(bucket: &Entry) -> Result<Vec<T>, Failure> {
     let items = decode::<Bucket>(&bucket.key, &bucket.decompressed()?)?.items;
     // Items with `.tmp` in their ID are copies that a secondary cluster keeps.
@@ -183,7 +184,9 @@ pub fn entities(folder: &Folder) -> impl Iterator<Item = Result<(Vec<String>, Ve
         let bucket = bucket?;
         let key =
             folder.key(&format!("{LOCAL_ALIASES}{}", bucket.key.rsplit('/').next().unwrap_or_default()));
-        let (mut entities, mut keys) = (unpack::<Entity>(&bucket)?, vec![bucket.key]);
+        let mut entities = unpack::<Entity>(&bucket)?;
+        let mut keys = vec![bucket.key];
+
         if let Some(value) = folder.store.get(&key)? {
             keys.push(key.clone());
             for alias in unpack::<Entity>(&Entry { key, value })?.into_iter().flat_map(|local| local.aliases)
@@ -210,6 +213,7 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     if path == "oidc/config" {
         return folder.json(CONFIG);
     }
+
     let found = OIDC.iter().find_map(|(api, stored, fields)| Some((rebase(path, api, stored)?, *fields)));
     let Some((key, fields)) = found else { return Ok(None) };
     let Some(stored) = folder.json(&key)? else { return Ok(None) };

@@ -92,15 +92,20 @@ pub fn base(folder: &Folder) -> Option<String> {
     has_versions(&folder.entry.options).then(|| format!("{}/", folder.entry.backend_aware_uuid))
 }
 
+/// Reads the configuration of a KV v2 mount. Secrets are not read by path, but scanned.
 pub fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
-    let Some(base) = base(folder).filter(|_| path == "config") else { return Ok(None) };
+    if path != "config" {
+        return Ok(None);
+    }
+    let Some(base) = base(folder) else { return Ok(None) };
+
     let stored = folder.get(&format!("{base}config"))?.unwrap_or_default();
     let config =
         Config::decode(&stored[..]).map_err(|_| ImportError::item("it cannot be decoded: write it here"))?;
     Ok(Some(json!({
         "max_versions": config.max_versions, "cas_required": config.cas_required,
         "metadata_cas_required": config.metadata_cas_required,
-        "delete_version_after": span(config.delete_version_after.as_ref()),
+        "delete_version_after": format_duration(config.delete_version_after.as_ref()),
     })))
 }
 
@@ -120,6 +125,7 @@ fn classify(folder: &Folder, key: &str) -> Class {
     }
 }
 
-pub fn span(stored: Option<&Timestamp>) -> String {
+/// Formats a stored duration as a text such as `1h0m0s`.
+pub fn format_duration(stored: Option<&Timestamp>) -> String {
     duration::format_s(stored.map_or(0, |span| span.seconds.max(-1)))
 }

@@ -232,6 +232,7 @@ fn networks(stored: &Value) -> Value {
     list
 }
 
+/// Converts Go's zero time to null.
 pub fn time(stored: &Value) -> Value {
     if stored == ZERO_TIME { Value::Null } else { stored.clone() }
 }

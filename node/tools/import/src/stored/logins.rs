@@ -101,9 +101,10 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     }
 
     let mut data = translate(&stored, tables).strict()?;
+    // Vault also returns a token setting under its old name if a client has used that name.
     for [name, other] in OLD_NAMES {
         let is_used = !is_empty(&stored[name]) || !is_empty(&stored[other]);
-        if let Some(value) = data.get(format!("token_{name}")).filter(|_| is_used).cloned() {
+        if is_used && let Some(value) = data.get(format!("token_{name}")).cloned() {
             data[name] = value;
         }
     }
@@ -121,7 +122,9 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
             let mut endpoints = Map::new();
             for service in ["api", "iam", "crm", "compute"] {
                 let url = text(&stored[format!("{service}_custom_endpoint")]).trim_end_matches('/');
-                endpoints.extend((!url.is_empty()).then(|| (service.to_owned(), url.into())));
+                if !url.is_empty() {
+                    endpoints.insert(service.to_owned(), url.into());
+                }
             }
             data["custom_endpoint"] = endpoints.into();
         }
@@ -167,6 +170,7 @@ fn classify(folder: &Folder, key: &str) -> Class {
     if let Some(path) = rows(folder).find_map(|(_, api, stored, _)| rebase(key, stored, api)) {
         return Class::Item(path);
     }
+
     let mut parts = key.split('/');
     match (folder.kind.as_str(), parts.next().unwrap_or_default(), parts.next().unwrap_or_default()) {
         ("approle", "secret_id" | "secret_id_local", _) => Class::Needless("secret IDs of deleted roles"),

@@ -94,9 +94,10 @@ impl Totp {
     pub fn fields(&self) -> Value {
         let Self { period, algorithm, digits, skew, .. } = *self;
         let mut fields = Scheme { period, algorithm, digits, skew }.fields();
-        (fields["issuer"], fields["key_size"]) = (self.issuer.as_str().into(), self.key_size.into());
-        (fields["qr_size"], fields["max_validation_attempts"]) =
-            (self.qr_size.into(), self.attempts_max.into());
+        fields["issuer"] = self.issuer.as_str().into();
+        fields["key_size"] = self.key_size.into();
+        fields["qr_size"] = self.qr_size.into();
+        fields["max_validation_attempts"] = self.attempts_max.into();
         fields
     }
 }
@@ -140,12 +141,13 @@ pub fn enforcements(store: &Store) -> Result<Vec<Enforcement>, Failure> {
 }
 
 fn classify(folder: &Folder, below: &str) -> Class {
-    let (key, Ok(Some(value))) = (folder.key(below), folder.get(below)) else { return Class::Unknown };
+    let Ok(Some(value)) = folder.get(below) else { return Class::Unknown };
+    let key = folder.key(below);
     if key.starts_with(SEEDS) {
         Class::Needless("second factors that were destroyed")
     } else if key.starts_with(ENFORCEMENTS) {
         decode::<Enforcement>(&key, &value)
-            .map_or(Class::Unknown, |one| Class::Item(format!("/{}", one.path())))
+            .map_or(Class::Unknown, |rule| Class::Item(format!("/{}", rule.path())))
     } else if key.starts_with(METHODS) {
         match decode::<Method>(&key, &value) {
             Ok(method) if method.totp.is_some() => Class::Item(format!("/{}", method.path())),

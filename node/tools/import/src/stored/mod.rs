@@ -51,6 +51,7 @@ const SYSTEM_PARTS: [(&str, &str); 3] = [("expire/", "expire"), ("login-mfa/", "
 /// Takes a path below the mount, and returns the `data` of Vault's response.
 type Reader = fn(&Folder, &str) -> Result<Option<Value>, ImportError>;
 
+/// The translator for the keys of some types of mounts.
 pub struct Area {
     pub types: &'static [&'static str],
     pub is_auth: bool,
@@ -121,6 +122,7 @@ impl Folder {
     /// Reads a key as JSON. A value that is not JSON fails only its item, not the whole import.
     pub fn json(&self, below: &str) -> Result<Option<Value>, ImportError> {
         self.store.json(&self.key(below)).or_else(|error| {
+            // If the raw value cannot be read either, the storage itself has failed.
             self.get(below)?;
             Err(ImportError::item(format!("{error}: write it there again, or here by hand")))
         })
@@ -169,6 +171,7 @@ fn folders(store: &Store) -> impl Iterator<Item = Folder> {
     all.filter(|folder| !folder.entry.tainted)
 }
 
+/// A stored source, with its mounts by their paths in the API and by their prefixes in storage.
 pub struct Source {
     pub store: Store,
     by_path: BTreeMap<String, Folder>,
@@ -231,6 +234,7 @@ impl Source {
         innermost(&self.by_path, path).or_else(|| self.by_path.get(&format!("{path}/")))
     }
 
+    /// Returns the data with which a running server would respond to a read or a list.
     pub fn answer(&self, request: &Request) -> Result<Option<Value>, ImportError> {
         let Some(folder) = self.folder(request.path()) else { return Ok(None) };
         let below = request.path().strip_prefix(&folder.path).unwrap_or_default();
@@ -238,7 +242,9 @@ impl Source {
             Some(area) if request.is_list() => (area.list)(folder, below.trim_end_matches('/')),
             Some(area) if area.is_auth => {
                 let mut found = (area.read)(folder, below)?;
-                found.iter_mut().try_for_each(|item| self.translate_policies(item, &BTreeSet::new()))?;
+                if let Some(item) = &mut found {
+                    self.translate_policies(item, &BTreeSet::new())?;
+                }
                 Ok(found)
             }
             Some(area) => (area.read)(folder, below),
@@ -266,11 +272,12 @@ impl Source {
 /// is in `foreign`. Otherwise these names would refer to the policies of others, now or after a later import.
 fn qualify_policies(store: &Store, item: &mut Value, foreign: &BTreeSet<String>) -> Result<(), ImportError> {
     let namespace = &store.namespace().path;
+    if namespace.is_empty() {
+        return Ok(());
+    }
+
     for field in ["policies", "token_policies", "allowed_policies", "value"] {
-        let Some(value) = item.get_mut(field).filter(|value| !namespace.is_empty() && !value.is_null())
-        else {
-            continue;
-        };
+        let Some(value) = item.get_mut(field).filter(|value| !value.is_null()) else { continue };
         let mut names = Vec::new();
         for name in texts(&fields::to_list(value)) {
             let stored = name.trim().to_lowercase();
@@ -283,6 +290,7 @@ fn qualify_policies(store: &Store, item: &mut Value, foreign: &BTreeSet<String>)
     Ok(())
 }
 
+/// Returns the folder with the longest key that is a prefix of `path`.
 fn innermost<'f>(folders: &'f BTreeMap<String, Folder>, path: &str) -> Option<&'f Folder> {
     path.rmatch_indices('/').find_map(|(slash, _)| folders.get(&path[..=slash]))
 }

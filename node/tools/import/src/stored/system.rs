@@ -132,6 +132,7 @@ fn read(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     }))
 }
 
+/// Returns the response of `sys/auth` or of `sys/mounts`.
 fn mounts(store: &Store, is_auth: bool) -> Value {
     let shown = |folder: Folder| {
         let entry = &folder.entry;
@@ -167,6 +168,7 @@ fn autopilot(stored: &Value) -> Value {
 
 fn quota(stored: &Value) -> Result<Value, ImportError> {
     let mut quota = translate(stored, &[QUOTA]);
+    // These fields can be ignored only while they have their usual values.
     for (name, usual) in [("group_by", "ip"), ("namespace_path", "root")] {
         if !is_empty(&stored[name]) && stored[name] != usual {
             quota.unknown.push(name.to_owned());
@@ -181,7 +183,8 @@ fn quota(stored: &Value) -> Result<Value, ImportError> {
 /// Lists the names at any depth, because they may contain slashes.
 fn list(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     let Some(below) = stored_key(&format!("{path}/")) else { return Ok(None) };
-    let (prefix, mut names) = (folder.key(&below), Vec::new());
+    let prefix = folder.key(&below);
+    let mut names = Vec::new();
     for key in folder.store.keys(&prefix) {
         let key = key?;
         if matches!(classify(folder, &key[folder.prefix.len()..]), Class::Item(_)) {
@@ -191,6 +194,7 @@ fn list(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     Ok(Some(json!({ "keys": names })))
 }
 
+/// Whether the source has an ACL policy of this name that has not expired.
 pub fn has_policy(store: &Store, name: &str) -> Result<bool, ImportError> {
     let Some(system) = store.mounts().iter().find(|mount| mount.kind == "system") else { return Ok(false) };
     Ok(store.json(&format!("{}policy/{name}", system.prefix))?.is_some_and(|policy| !has_expired(&policy)))
@@ -268,12 +272,14 @@ pub fn classify_unmounted(store: &Store, key: &str) -> Class {
         _ if key == AUTOPILOT => Class::Item("/sys/storage/raft/autopilot/configuration".to_owned()),
         ["core", "mounts" | "local-mounts"] => Class::Item("/sys/mounts".to_owned()),
         ["core", "auth" | "local-auth"] => Class::Item("/sys/auth".to_owned()),
+
         ["core", "audit" | "local-audit"] if has_no_audit_devices(store, key) => {
             Class::Needless("empty tables of audit devices")
         }
         ["core", "audit" | "local-audit", ..] => Class::Left(AUDIT_DEVICES),
         ["pki-certificate-counts", ..] => Class::Needless(STATISTICS),
         ["audit", ..] => Class::Needless("salts of the other server's audit logs"),
+
         ["core", "login", ..] => Class::Left(LOCKOUTS),
         ["core", "namespaces", ..] => Class::Needless("the list of namespaces"),
         ["core", name, ..] if name.starts_with("plugin-") => {
@@ -281,6 +287,7 @@ pub fn classify_unmounted(store: &Store, key: &str) -> Class {
         }
         ["core", name, ..] if OWN_NAMES.split(' ').any(|own| own == name) => Class::Needless(OWN),
         ["autopilot", "non-voters"] => Class::Needless(OWN),
+
         ["raftchunking" | "diagnose", ..] => Class::Needless("what remains of interrupted writes and probes"),
         ["logical" | "auth", ..] => Class::Needless("what remains of disabled mounts"),
         _ => Class::Unknown,

@@ -226,7 +226,8 @@ impl TokenStore {
         Ok(self.store.get(key)?.map(|text| serde_json::from_slice(&text).unwrap_or_default()))
     }
 
-    pub fn named(&self, name: &str) -> Result<Option<Token>, ImportError> {
+    /// Reads a token and its lease by the last segment of its storage key.
+    pub fn by_name(&self, name: &str) -> Result<Option<Token>, ImportError> {
         let Some(record) = self.json(&format!("{TOKENS}{name}"))? else { return Ok(None) };
         let entry: TokenEntry = lenient(&record);
 
@@ -243,12 +244,14 @@ impl TokenStore {
         }))
     }
 
+    /// Reads a token and its lease by the token itself. Tokens with a prefix or a namespace are stored under an
+    /// HMAC, and the others under a salted SHA-1.
     pub fn find(&self, token: &str) -> Result<Option<Token>, ImportError> {
         if self.suffix.is_empty() && !token.contains('.') {
-            return self.named(&salted(&self.salt, token));
+            return self.by_name(&salted_hash(&self.salt, token));
         }
         let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.salt), token.as_bytes());
-        self.named(&format!("h{}", hex::encode(mac)))
+        self.by_name(&format!("h{}", hex::encode(mac)))
     }
 
     /// Returns the prefix of the keys in a token's cubbyhole.
@@ -256,14 +259,14 @@ impl TokenStore {
         let mount = self.store.mounts().iter().find(|mount| mount.kind == "cubbyhole")?;
         let folder = match token.entry.cubbyhole_id.as_str() {
             // Tokens with custom IDs, and tokens from before Vault 1.0, have no cubbyhole ID.
-            "" => salted(mount.uuid.as_bytes(), &salted(&self.salt, &token.entry.id)),
+            "" => salted_hash(mount.uuid.as_bytes(), &salted_hash(&self.salt, &token.entry.id)),
             id => id.to_owned(),
         };
         Some(format!("{}{folder}/", mount.prefix))
     }
 }
 
-fn salted(salt: &[u8], id: &str) -> String {
+fn salted_hash(salt: &[u8], id: &str) -> String {
     hex::encode(digest::digest(
         &digest::SHA1_FOR_LEGACY_USE_ONLY,
         &Zeroizing::new([salt, id.as_bytes()].concat()),

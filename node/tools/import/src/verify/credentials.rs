@@ -37,7 +37,9 @@ struct Renewal {
 /// further request.
 #[derive(Default)]
 pub struct Rights {
+    /// The paths of the rules that each policy has on either server.
     paths_by_policy: Mutex<BTreeMap<String, Vec<String>>>,
+    /// The combinations of policies and entity whose rights were found to be the same.
     same: Mutex<BTreeSet<String>>,
 }
 
@@ -97,7 +99,7 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
     let compared = async {
         expect_both(&source, &target)
             .map_err(|finding| if here.imported { finding } else { finding.or_own() })?;
-        members::compare(&servers.translated(&source), &servers.translated(&target), TOKEN)?;
+        members::compare(&servers.translate_ids(&source), &servers.translate_ids(&target), TOKEN)?;
         lifetime(&there, &here)?;
         rights.compare(servers, &there).await.map_err(Finding::required)?;
         end(&source, &target, "expire_time")?;
@@ -117,6 +119,7 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
     })
 }
 
+/// Whether the entity is deleted or disabled on both servers, so that neither accepts its tokens.
 async fn is_shut_out(servers: &Servers, entity_id: &str) -> Result<bool, Finding> {
     if entity_id.is_empty() {
         return Ok(false);
@@ -230,6 +233,7 @@ impl Rights {
         Ok(())
     }
 
+    /// Returns the paths of the rules that a policy has on either server.
     async fn paths(&self, servers: &Servers, policy: &str) -> Result<Vec<String>, Finding> {
         let mut known = self.paths_by_policy.lock().await;
         if !known.contains_key(policy) {
@@ -246,17 +250,20 @@ impl Rights {
 fn sample(pattern: &str, entity: &Value) -> String {
     let mut path = String::new();
     for part in pattern.split("{{") {
-        let rest = part.split_once("}}").map_or(part, |(variable, rest)| {
-            path.push_str(value_of(variable.trim(), entity).unwrap_or("any"));
-            rest
-        });
+        let mut rest = part;
+        if let Some((variable, after)) = part.split_once("}}") {
+            path.push_str(template_value(variable.trim(), entity).unwrap_or("any"));
+            rest = after;
+        }
         path.push_str(&rest.replace(['*', '+'], "any"));
     }
     path
 }
 
-fn value_of<'v>(variable: &str, entity: &'v Value) -> Option<&'v str> {
-    let (mut owner, mut member) = (entity, variable.strip_prefix("identity.entity.")?);
+/// Returns the value of a template variable for an entity, by following the variable through its JSON.
+fn template_value<'v>(variable: &str, entity: &'v Value) -> Option<&'v str> {
+    let mut owner = entity;
+    let mut member = variable.strip_prefix("identity.entity.")?;
     if let Some((accessor, rest)) = member.strip_prefix("aliases.").and_then(|rest| rest.split_once('.')) {
         owner = entity["aliases"].as_array()?.iter().find(|alias| alias["mount_accessor"] == accessor)?;
         member = rest;

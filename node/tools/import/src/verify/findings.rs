@@ -24,6 +24,7 @@ pub type Verdict = Result<(), Finding>;
 #[derive(Debug)]
 pub enum Finding {
     Different(String),
+    /// Only the target has the item.
     OnlyHere,
     /// A server has refused the request.
     Unknown(String),
@@ -40,6 +41,7 @@ impl Finding {
         Self::Note("it has changed since the snapshot, and comes with the next one".to_owned())
     }
 
+    /// Turns `OnlyHere` into a note, for an item that a cluster may have of its own.
     pub fn or_own(self) -> Self {
         match self {
             Self::OnlyHere => Self::Note("only this cluster has it".to_owned()),
@@ -56,6 +58,7 @@ impl Finding {
     }
 }
 
+/// Returns a difference with the reason `otherwise`, unless the condition holds.
 pub fn expect(holds: bool, otherwise: &str) -> Verdict {
     if holds { Ok(()) } else { Err(Finding::Different(otherwise.to_owned())) }
 }

@@ -11,7 +11,7 @@ use crate::responses::{Alias, Identity};
 
 pub async fn entity(servers: &Servers, path: &str) -> Verdict {
     let mut names = "name disabled policies metadata".to_owned();
-    // A change of memberships leaves no time in the entity. So a rehearsal judges them only at the groups.
+    // A change of memberships leaves no time in the entity. So a rehearsal compares them only at the groups.
     if servers.snapshot_ms.is_none() {
         names.push_str(" group_ids");
     }
@@ -21,7 +21,7 @@ pub async fn entity(servers: &Servers, path: &str) -> Verdict {
 pub async fn group(servers: &Servers, path: &str) -> Verdict {
     let (source, target) =
         servers.same(Request::get(path), "name type policies metadata member_group_ids").await?;
-    let verdict = members::compare(&servers.translated(&source), &target, "member_entity_ids");
+    let verdict = members::compare(&servers.translate_ids(&source), &target, "member_entity_ids");
 
     // Logins change the members of an external group, and leave no time in it.
     if verdict.is_err() && servers.snapshot_ms.is_some() && lenient::<Identity>(&source).is_external_group() {
@@ -33,6 +33,8 @@ pub async fn group(servers: &Servers, path: &str) -> Verdict {
 pub async fn alias(servers: &Servers, path: &str) -> Verdict {
     let members = "name canonical_id mount_accessor metadata custom_metadata";
     let verdict = servers.same(Request::get(path), members).await.map(drop);
+
+    // The target keeps one alias for all spellings of a name, so a missing alias may not be a loss.
     if matches!(verdict, Err(Finding::Different(_)))
         && let (source, Value::Null) = servers.each(Request::get(servers.ids.replace(path))).await?
     {

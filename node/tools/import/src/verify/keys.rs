@@ -56,6 +56,7 @@ struct KeySet {
     keys: Vec<Value>,
 }
 
+/// Compares a transit key: its settings, and each version that can be used.
 pub async fn transit(servers: &Servers, mount: &str, name: &str) -> Verdict {
     let (source, target) = servers.same(Request::get(format!("{mount}keys/{name}")), TRANSIT).await?;
     let [key, key_here] = [&source, &target].map(lenient::<TransitKey>);
@@ -98,6 +99,7 @@ async fn is_public_only(
     key.imported_key && key.supports_signing && servers.source_refuses(sign, ErrorCode::PublicKeyOnly).await
 }
 
+/// Compares one version of a transit key, by giving each server the other's output.
 async fn transit_version(
     servers: &Servers,
     (mount, name): (&str, &str),
@@ -158,7 +160,7 @@ pub async fn issuer(servers: &Servers, mount: &str, path: &str) -> Verdict {
     revocations(servers, mount, path, &there.public.certificate).await
 }
 
-/// Judges an issuer that only the target lists. If it has a key, that is a difference: an issuer that the
+/// Compares an issuer that only the target lists. If it has a key, that is a difference: an issuer that the
 /// source has deleted would go on signing at the target.
 async fn issuer_only_here(servers: &Servers, mount: &str, path: &str) -> Verdict {
     let target: PkiIssuer = servers.target_as(Request::get(path)).await?;
@@ -200,9 +202,12 @@ pub async fn ssh_issuer(servers: &Servers, mount: &str, path: &str) -> Verdict {
     members::compare(&source, &target, "issuer_name")
 }
 
+/// Checks that the target's CRL of an issuer revokes all that the source's does, and has no lower number.
 async fn revocations(servers: &Servers, mount: &str, path: &str, issuer_pem: &str) -> Verdict {
     let (source, target) = servers.each(Request::get(format!("{path}/crl"))).await?;
-    let ((number_there, there), (number_here, here)) = (crl(&source)?, crl(&target)?);
+    let (number_there, there) = parse_crl(&source)?;
+    let (number_here, here) = parse_crl(&target)?;
+
     for serial in there.difference(&here) {
         let revoked_path = format!("{mount}cert/{serial}");
         let revoked: Certificate = servers.source_as(Request::get(&revoked_path)).await?;
@@ -243,7 +248,7 @@ fn has_other_issuer(certificate_pem: &str, issuer_pem: &str) -> Option<bool> {
 }
 
 /// Returns the CRL number and the revoked serial numbers of the CRL in a response.
-fn crl(response: &Value) -> Result<(u64, BTreeSet<String>), Finding> {
+fn parse_crl(response: &Value) -> Result<(u64, BTreeSet<String>), Finding> {
     let response: Crl = lenient(response);
     if is_empty(&response.crl) {
         return Ok((0, BTreeSet::new()));
@@ -288,6 +293,7 @@ pub async fn code(servers: &Servers, path: &str) -> Verdict {
     expect(source.code == before.code || source.code == after.code, "its codes differ")
 }
 
+/// Checks that the target publishes every key that verifies the source's ID tokens.
 pub async fn key_set(servers: &Servers, path: &str) -> Verdict {
     let (source, target) = servers.each(Request::get(path)).await?;
     let [there, here] = [&source, &target].map(|set| lenient::<KeySet>(set).keys);

@@ -38,7 +38,7 @@ pub fn compare(source: &Value, target: &Value, names: &str) -> Verdict {
 /// Returns a member in a form for comparison, without the details that have no effect.
 fn meaning(item: &Value, name: &str) -> Value {
     let value = &item[name];
-    normalized(&match name {
+    normalize(&match name {
         // Invalid names are compared as their stand-ins. If the source has a policy of such a name, that is
         // reported as a difference of its own.
         "policies" | "token_policies" | "identity_policies" => {
@@ -64,18 +64,18 @@ fn meaning(item: &Value, name: &str) -> Value {
 
 /// Normalizes a value: all empty values become null, times get this server's precision, and lists are sorted
 /// and lose their blank items.
-fn normalized(value: &Value) -> Value {
+fn normalize(value: &Value) -> Value {
     match value {
         _ if is_empty(value) => Value::Null,
         Value::String(text) => unix_ms(text).map_or_else(|| text.trim_end_matches('\n').into(), Value::from),
         // Old versions of Vault have one length for each type of SSH key, instead of a list.
-        Value::Array(list) if list.len() == 1 && list[0].is_number() => normalized(&list[0]),
+        Value::Array(list) if list.len() == 1 && list[0].is_number() => normalize(&list[0]),
         Value::Array(list) => {
-            let texts = BTreeSet::from_iter(trimmed_items(list).map(|item| normalized(&item).to_string()));
+            let texts = BTreeSet::from_iter(trimmed_items(list).map(|item| normalize(&item).to_string()));
             if texts.is_empty() { Value::Null } else { texts.into_iter().collect() }
         }
         Value::Object(members) => {
-            members.iter().map(|(name, value)| (name.clone(), normalized(value))).collect()
+            members.iter().map(|(name, value)| (name.clone(), normalize(value))).collect()
         }
         _ => value.clone(),
     }

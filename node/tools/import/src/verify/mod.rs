@@ -70,6 +70,7 @@ pub async fn run(
 }
 
 impl Verifier {
+    /// Compares the selected mounts of one table, and their items. `prefix` turns a name into a full path.
     async fn mounts(&mut self, table: &str, prefix: &str) -> Result<(), Failure> {
         if !prefix.is_empty() && !self.selection.overlaps(prefix) {
             return Ok(());
@@ -83,19 +84,21 @@ impl Verifier {
         for name in object(&source).keys().chain(object(&target).keys()).collect::<BTreeSet<_>>() {
             let path = format!("{prefix}{name}");
             let [there, here] = [&source[name], &target[name]].map(lenient::<MountEntry>);
-            let kind = format!("{prefix}{}", type_of(&there));
+            let kind = format!("{prefix}{}", canonical_type(&there));
             if !self.selection.overlaps(&path) || matches!(kind.as_str(), "cubbyhole" | "agent_registry") {
                 continue;
             }
 
-            let is_comparable = type_of(&there) == type_of(&here);
+            let is_comparable = canonical_type(&there) == canonical_type(&here);
             if self.selection.selects(&path) || !is_comparable {
                 self.findings.add("mounts", &path, mount(&source[name], &target[name]))?;
             }
-            if is_comparable {
-                self.inherited.add(&kind, &there);
+            if !is_comparable {
+                continue;
             }
-            for subject in SUBJECTS.iter().filter(|subject| is_comparable && subject.is_of(&kind)) {
+
+            self.inherited.add(&kind, &there);
+            for subject in SUBJECTS.iter().filter(|subject| subject.applies_to(&kind)) {
                 self.subject(subject, &path).await?;
             }
         }
@@ -116,6 +119,7 @@ impl Verifier {
         Ok(())
     }
 
+    /// Compares the items of one subject in a mount, walking its folders.
     async fn subject(&mut self, subject: &Subject, mount: &str) -> Result<(), Failure> {
         let Some(list) = subject.list(mount) else {
             return self.items(subject, mount, vec![String::new()]).await;
@@ -146,15 +150,19 @@ impl Verifier {
                 .map(|name| format!("{folder}{name}{rest}"))
                 .partition(|name| name.ends_with('/'));
             // OpenBao lists the folder of its wrapping key among the keys.
-            folders.extend(deeper.into_iter().filter(|_| subject.check != Check::Transit));
+            if subject.check != Check::Transit {
+                folders.extend(deeper);
+            }
             self.items(subject, mount, items).await?;
         }
         Ok(())
     }
 
+    /// Compares the selected items among `names` concurrently, and records the findings.
     async fn items(&mut self, subject: &Subject, mount: &str, mut names: Vec<String>) -> Result<(), Failure> {
         names.retain(|name| self.selection.selects(&subject.shown(mount, name)));
-        let (servers, rights) = (&self.servers, &self.rights);
+        let servers = &self.servers;
+        let rights = &self.rights;
         let mut verdicts = stream::iter(names)
             .map(|name| async move { (compare(servers, rights, subject, mount, &name).await, name) })
             .buffered(CONCURRENCY);
@@ -208,7 +216,8 @@ async fn connection(servers: &Servers, path: &str) -> Verdict {
     members::compare(&there.connection_details, &here.connection_details, "connection_url host username")
 }
 
-fn type_of(mount: &MountEntry) -> &str {
+/// Returns a mount's type as [`SUBJECTS`] names it, so that types which mean the same are equal.
+fn canonical_type(mount: &MountEntry) -> &str {
     match mount.kind.trim_start_matches("ns_") {
         "kv" | "generic" if mount.is_versioned() => "kv-v2",
         "generic" => "kv",
@@ -217,12 +226,13 @@ fn type_of(mount: &MountEntry) -> &str {
     }
 }
 
+/// Compares the type and the main settings of a mount.
 fn mount(source: &Value, target: &Value) -> Verdict {
     servers::expect_both(source, target).map_err(Finding::or_own)?;
     let described = |mount: &Value| {
         let mount: MountEntry = lenient(mount);
         let mut described = pick(&mount.config, &["default_lease_ttl", "max_lease_ttl", "token_type"]);
-        described["type"] = type_of(&mount).into();
+        described["type"] = canonical_type(&mount).into();
         described
     };
     members::compare(&described(source), &described(target), "")

@@ -18,11 +18,13 @@ struct Metadata {
     versions: Value,
 }
 
+/// Compares a KV v1 secret.
 pub async fn plain(servers: &Servers, path: &str) -> Verdict {
     let (source, target) = servers.both(Request::get(path)).await?;
     expect(source == target, "its value differs")
 }
 
+/// Compares a KV v2 secret: its metadata, and the value and state of each version.
 pub async fn versioned(servers: &Servers, mount: &str, name: &str) -> Verdict {
     let (source, target) = servers.same(Request::get(format!("{mount}metadata/{name}")), METADATA).await?;
     let [versions_there, versions_here] =

@@ -15,6 +15,7 @@ use crate::json::{lenient, text, unix_ms};
 use crate::responses::{Listing, TransitKey};
 use crate::server;
 
+/// The members in which responses show when their item was created or changed.
 const CHANGE_TIMES: [&str; 6] = [
     "issue_time",
     "last_update_time",
@@ -109,7 +110,7 @@ impl Servers {
         self.unless_changed(&source, expect_both(&source, &target))?;
         self.unless_changed(
             &source,
-            members::compare(&self.translated(&source), &self.translated(&target), names),
+            members::compare(&self.translate_ids(&source), &self.translate_ids(&target), names),
         )?;
         Ok((source, target))
     }
@@ -130,7 +131,7 @@ impl Servers {
     }
 
     /// Replaces the source's IDs in `value` with the target's, where an import could not keep them.
-    pub fn translated(&self, value: &Value) -> Value {
+    pub fn translate_ids(&self, value: &Value) -> Value {
         serde_json::from_str(&self.ids.replace(&value.to_string())).unwrap_or_else(|_| value.clone())
     }
 }
@@ -150,6 +151,7 @@ fn last_rotation_ms(key: &TransitKey) -> Option<i64> {
     }
 }
 
+/// Returns a finding unless both servers have the item.
 pub fn expect_both(source: &Value, target: &Value) -> Verdict {
     match (source.is_null(), target.is_null()) {
         (true, true) => Err(Finding::Absent),
@@ -158,6 +160,8 @@ pub fn expect_both(source: &Value, target: &Value) -> Verdict {
     }
 }
 
+/// Returns the data of a response, or null if the item does not exist. `name` stands for the server in
+/// findings.
 async fn send(client: &Client, name: &str, request: Request) -> Result<Value, Finding> {
     let error = match server::send(client, request.unwrapped()).await {
         // Key sets come without an envelope.
@@ -169,9 +173,9 @@ async fn send(client: &Client, name: &str, request: Request) -> Result<Value, Fi
     };
 
     let Some(refusal) = error.refusal() else { return Err(Finding::Unknown(format!("{name}: {error}"))) };
-    let reason = refusal.errors().join(": ").split_whitespace().collect::<Vec<_>>().join(" ");
     if refusal.code().is_absent() {
         return Ok(Value::Null);
     }
+    let reason = refusal.errors().join(": ").split_whitespace().collect::<Vec<_>>().join(" ");
     Err(Finding::Unknown(format!("{name} answers {}: {reason}", refusal.status())))
 }

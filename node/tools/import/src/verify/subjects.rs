@@ -27,6 +27,7 @@ pub enum Check {
     KeySet,
 }
 
+/// One kind of item that is compared below mounts.
 pub struct Subject {
     /// The types of mounts that have this subject, separated by spaces.
     mount_types: &'static str,
@@ -125,7 +126,7 @@ impl Subject {
         Self { may_be_own: true, ..self }
     }
 
-    pub fn is_of(&self, mount_type: &str) -> bool {
+    pub fn applies_to(&self, mount_type: &str) -> bool {
         self.mount_types.split(' ').any(|known| known == mount_type)
     }
 
@@ -146,8 +147,11 @@ impl Subject {
 
     /// Returns the path of an item or folder as the report shows it, and as `-only` selects it.
     pub fn shown(&self, mount: &str, name: &str) -> String {
-        let folder = self.pattern.split_once('*').map_or(self.pattern, |(folder, _)| folder);
-        let folder = self.list.filter(|_| self.check != Check::Versions).unwrap_or(folder);
+        let folder = match self.list {
+            // The paths of KV v2 secrets are shown without `metadata/`.
+            Some(list) if self.check != Check::Versions => list,
+            _ => self.pattern.split_once('*').map_or(self.pattern, |(folder, _)| folder),
+        };
         format!("{mount}{folder}{name}")
     }
 }

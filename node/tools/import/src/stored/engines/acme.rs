@@ -82,6 +82,7 @@ pub fn accounts(folder: &Folder) -> Items {
     })
 }
 
+/// Returns the items that say which account has ordered each certificate.
 pub fn holders(folder: &Folder) -> Items {
     item::each(folder, "acme/accounts/", |folder, key, _| {
         let held = key.split_once("/certs/").filter(|(_, serial)| !has_ended(folder, serial));
@@ -89,6 +90,7 @@ pub fn holders(folder: &Folder) -> Items {
     })
 }
 
+/// Returns the keys for external account binding that no account has used yet.
 pub fn bindings(folder: &Folder) -> Items {
     item::each(folder, "acme/eab/", |folder, id, stored| {
         Ok(Some(EngineItem::translated(folder, format!("eab/{id}"), &item::parse(stored)?, BINDING)))

@@ -62,7 +62,7 @@ fn classify(_: &Folder, key: &str) -> Class {
         Some("wal") => Class::Left(
             "a user was being created, and has no lease: let the old server delete it, and take a later snapshot",
         ),
-        _ => item::place_of(
+        _ => item::classify_by_place(
             key,
             &[("role/", "roles/"), ("config/root", "config/root"), ("config/lease", "config/lease")],
         ),
@@ -70,5 +70,5 @@ fn classify(_: &Folder, key: &str) -> Class {
 }
 
 pub fn connection(folder: &Folder) -> Items {
-    item::only(folder, "config/root", ROOT)
+    item::only_connection(folder, "config/root", ROOT)
 }

@@ -43,6 +43,7 @@ pub fn has_ended(folder: &Folder, serial: &str) -> bool {
     }
 }
 
+/// Returns the certificates that have not expired.
 pub fn issued(folder: &Folder) -> Items {
     item::each(folder, "certs/", |folder, serial, der| {
         let item = || EngineItem::new(format!("cert/{serial}"), json!({ "certificate": BASE64.encode(der) }));
@@ -50,6 +51,7 @@ pub fn issued(folder: &Folder) -> Items {
     })
 }
 
+/// Returns the revocations of the certificates that have not expired.
 pub fn revoked(folder: &Folder) -> Items {
     item::each(folder, "revoked/", |folder, serial, stored| {
         let stored = item::parse(stored)?;

@@ -32,7 +32,7 @@ const CONNECTION: &[Field] = &[
     ),
 ];
 const CREDENTIAL_TYPE: Field = converted("credential_type", "credential_type", |number| {
-    item::named(number, &["password", "rsa_private_key", "client_certificate"])
+    item::enum_name(number, &["password", "rsa_private_key", "client_certificate"])
 });
 const CREDENTIAL_CONFIG: Field = converted("credential_config", "credential_config", item::to_map);
 const ROLE: &[Field] = &[
@@ -54,7 +54,7 @@ const ROLE: &[Field] = &[
 ];
 const STATIC_ROLE: &[Field] = &[
     same("db_name username password rotation_schedule skip_import_rotation"),
-    converted("private_key", "password", decoded),
+    converted("private_key", "password", decode_key),
     seconds("rotation_period rotation_window"),
     CREDENTIAL_TYPE,
     CREDENTIAL_CONFIG,
@@ -113,30 +113,29 @@ struct StaticRole {
     last_vault_rotation: Value,
 }
 
+/// Converts stored statements to a list.
 fn statements(stored: &Value) -> Value {
     match stored {
         Value::Array(_) => stored.clone(),
-        Value::String(one) if !one.is_empty() => json!([one]),
+        Value::String(statement) if !statement.is_empty() => json!([statement]),
         _ => json!([]),
     }
 }
 
-fn decoded(key: &Value) -> Value {
+/// Decodes a private key that is stored in Base64.
+fn decode_key(key: &Value) -> Value {
     json!(String::from_utf8(BASE64.decode(text(key)).unwrap_or_default()).unwrap_or_default())
 }
 
 /// Returns a role with the members of its nested objects moved to the top level.
-fn flattened(role: &Value) -> Value {
+fn flatten(role: &Value) -> Value {
     let nested = ["statments", "statements", "static_account"].map(|name| &role[name]);
     [role].into_iter().chain(nested).flat_map(|part| object(part).clone()).collect()
 }
 
 fn read(folder: &Folder, path: &str) -> Answer {
     let Some(name) = path.strip_prefix("roles/") else { return Ok(None) };
-    folder
-        .json(&format!("role/{name}"))?
-        .map(|role| translate(&flattened(&role), &[ROLE]).strict())
-        .transpose()
+    folder.json(&format!("role/{name}"))?.map(|role| translate(&flatten(&role), &[ROLE]).strict()).transpose()
 }
 
 fn classify(folder: &Folder, key: &str) -> Class {
@@ -146,16 +145,19 @@ fn classify(folder: &Folder, key: &str) -> Class {
     {
         return Class::Needless("the note of a rotation that is over, or that a later one has replaced");
     }
-    item::place_of(key, &[("config/", "config/"), ("role/", "roles/"), ("static-role/", "static-roles/")])
+    item::classify_by_place(
+        key,
+        &[("config/", "config/"), ("role/", "roles/"), ("static-role/", "static-roles/")],
+    )
 }
 
-/// Adds the password of the newest unfinished rotation to `item`. `password_of` extracts the password from
+/// Adds the password of the newest unfinished rotation to `item`. `find_password` extracts the password from
 /// the data of a `wal/` entry, if that entry is open and belongs to the item.
 fn with_unfinished(
     folder: &Folder,
     mut item: EngineItem,
     kind: &str,
-    password_of: &dyn Fn(&Value) -> Option<Value>,
+    find_password: &dyn Fn(&Value) -> Option<Value>,
 ) -> Result<Option<EngineItem>, ImportError> {
     let mut newest = None;
     for key in folder.names("wal/")?.iter().map(|id| format!("wal/{id}")) {
@@ -163,7 +165,7 @@ fn with_unfinished(
             continue;
         };
         let created_s = entry.created_at;
-        if let Some(password) = password_of(&entry.data)
+        if let Some(password) = find_password(&entry.data)
             && newest.as_ref().is_none_or(|(newest_s, _)| created_s > *newest_s)
         {
             item.fields["next_password"] = password;
@@ -174,6 +176,7 @@ fn with_unfinished(
     Ok(Some(item))
 }
 
+/// Fails if the target does not support the database of a connection.
 fn check_plugin(connection: &DatabaseConnection) -> Result<(), ImportError> {
     match connection.plugin_name.as_str() {
         plugin if PLUGINS.iter().any(|start| plugin.starts_with(start)) => Ok(()),
@@ -204,7 +207,7 @@ pub fn connections(folder: &Folder) -> Items {
 
 pub fn static_roles(folder: &Folder) -> Items {
     item::each(folder, "static-role/", |folder, name, stored| {
-        let stored = flattened(&item::parse(stored)?);
+        let stored = flatten(&item::parse(stored)?);
         let role: StaticRole = lenient(&stored);
         let connection = folder.json(&format!("config/{}", role.db_name))?.unwrap_or_default();
         check_plugin(&lenient(&connection))?;
@@ -219,7 +222,7 @@ pub fn static_roles(folder: &Folder) -> Items {
                 && rotation.username == role.username
                 && parse_time(&rotation.last_vault_rotation) >= parse_time(&role.last_vault_rotation);
             is_open.then(|| match rotation.new_password.as_str() {
-                "" => decoded(&rotation.new_private_key),
+                "" => decode_key(&rotation.new_private_key),
                 password => json!(password),
             })
         })

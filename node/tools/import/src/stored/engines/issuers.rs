@@ -39,7 +39,7 @@ const KEY: &[Field] = &[same("private_key"), ignored("id name private_key_type p
 const ISSUER: &[Field] = &[
     same("certificate"),
     converted("not_after_behavior", "leaf_not_after_behavior", |number| {
-        item::named(number, &["err", "truncate", "permit", "always_enforce_err"])
+        item::enum_name(number, &["err", "truncate", "permit", "always_enforce_err"])
     }),
     converted("revocation_signature_algorithm", "revocation_signature_algorithm", |number| {
         json!(ALGORITHMS.iter().find(|(known, _)| number == known).map_or("", |(_, name)| *name))
@@ -115,7 +115,7 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    pub fn of(folder: &Folder) -> Result<Self, ImportError> {
+    pub fn read(folder: &Folder) -> Result<Self, ImportError> {
         let mut names = EngineItem::new("issuers".to_owned(), json!({}));
         for (key, stored, field) in [
             ("config/issuers", "default", "default"),
@@ -205,13 +205,13 @@ impl Catalog {
     /// Adds the key and certificates of an old bundle. While its CSR is not signed, a bundle has only a key.
     fn add_bundle(&mut self, folder: &Folder, bundle: &Bundle) -> Result<(), ImportError> {
         let own = &bundle.certificate;
-        let key_id = item::id_of(text(&bundle.private_key));
+        let key_id = item::derive_id(text(&bundle.private_key));
         self.add_key(folder, BUNDLE, &key_id, &json!({ "private_key": bundle.private_key }));
         self.names.fields["default_key"] = key_id.as_str().into();
-        self.names.fields["default"] = item::id_of(own).into();
+        self.names.fields["default"] = item::derive_id(own).into();
 
         for certificate in [own, &bundle.issuing_ca].into_iter().chain(bundle.ca_chain.iter()) {
-            let id = item::id_of(certificate);
+            let id = item::derive_id(certificate);
             if !certificate.is_empty() && self.names.fields.get(&id).is_none() {
                 let key_id = (certificate == own).then_some(&key_id);
                 let stored =

@@ -45,6 +45,7 @@ impl EngineItem {
         }
     }
 
+    /// Adds a storage key that the item accounts for.
     pub fn stored_at(mut self, key: impl Into<String>) -> Self {
         self.keys.push(key.into());
         self
@@ -54,7 +55,8 @@ impl EngineItem {
 /// Returns the items that `make` builds from the entries below `prefix`. `make` gets the rest of each key,
 /// and the value.
 pub fn each(folder: &Folder, prefix: &'static str, make: MakeFn) -> Items {
-    let (folder, skipped) = (folder.clone(), folder.key(prefix).len());
+    let skipped = folder.key(prefix).len();
+    let folder = folder.clone();
     Box::new(folder.scan(prefix).filter_map(move |entry| {
         let item = entry.map_err(ImportError::from).and_then(|entry| {
             let name = &entry.key[skipped..];
@@ -67,10 +69,11 @@ pub fn each(folder: &Folder, prefix: &'static str, make: MakeFn) -> Items {
     }))
 }
 
-pub fn all_of(items: Vec<EngineItem>) -> Items {
+pub fn to_items(items: Vec<EngineItem>) -> Items {
     Box::new(items.into_iter().map(Ok))
 }
 
+/// Parses a stored object. The error does not repeat the parser's message, which may quote a secret.
 pub fn parse(stored: &[u8]) -> Result<Value, ImportError> {
     serde_json::from_slice(stored)
         .ok()
@@ -90,7 +93,7 @@ pub fn list_roles(folder: &Folder, path: &str) -> Answer {
 
 /// Classifies a key by `places`, which pairs storage keys with API paths. A key that ends in a slash stands
 /// for everything below it.
-pub fn place_of(key: &str, places: &[(&str, &str)]) -> Class {
+pub fn classify_by_place(key: &str, places: &[(&str, &str)]) -> Class {
     let path = places.iter().find_map(|(stored, path)| {
         let rest = key.strip_prefix(stored).filter(|rest| rest.is_empty() || stored.ends_with('/'))?;
         Some(format!("{path}{rest}"))
@@ -99,14 +102,14 @@ pub fn place_of(key: &str, places: &[(&str, &str)]) -> Class {
 }
 
 /// Derives a UUID from the content of an item that has none at the source. It is the same in each run.
-pub fn id_of(content: &str) -> String {
+pub fn derive_id(content: &str) -> String {
     let digits = hex::encode(digest(&SHA256, content.trim().as_bytes()));
     [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..32]].join("-")
 }
 
 /// Converts the number of a Go enum, counted from 0, to its name. An unknown number stays as it is, and the
 /// target refuses it.
-pub fn named(number: &Value, names: &[&str]) -> Value {
+pub fn enum_name(number: &Value, names: &[&str]) -> Value {
     let place = if number.is_null() {
         Some(0)
     } else {
@@ -140,7 +143,7 @@ pub fn to_duration_text(ns: &Value) -> Value {
 }
 
 /// Returns the item for a mount's only connection, whose API path is also its storage key.
-pub fn only(folder: &Folder, key: &str, table: &[Field]) -> Items {
+pub fn only_connection(folder: &Folder, key: &str, table: &[Field]) -> Items {
     let item = |stored: Value| EngineItem {
         removal: Removal::Keep("revoke the leases of the mount, and disable it".to_owned()),
         ..EngineItem::translated(folder, key.to_owned(), &stored, table).stored_at(key)

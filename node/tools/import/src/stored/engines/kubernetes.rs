@@ -30,11 +30,11 @@ fn classify(_: &Folder, key: &str) -> Class {
             "objects were being created, and have no lease: let the old server delete them, and take a later snapshot",
         );
     }
-    item::place_of(key, &[("roles/", "roles/"), ("config", "config")])
+    item::classify_by_place(key, &[("roles/", "roles/"), ("config", "config")])
 }
 
 pub fn connection(folder: &Folder) -> Items {
-    item::only(
+    item::only_connection(
         folder,
         "config",
         &[same("kubernetes_host kubernetes_ca_cert service_account_jwt disable_local_ca_jwt")],

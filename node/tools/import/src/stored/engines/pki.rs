@@ -194,7 +194,7 @@ fn classify(folder: &Folder, key: &str) -> Class {
         _ if [BUNDLE, MIGRATED, "config/ca_bundle.bak", "ca"].contains(&key) => {
             Class::Needless("an earlier layout of the issuers")
         }
-        _ => item::place_of(
+        _ => item::classify_by_place(
             key,
             &[("role/", "roles/"), ("config/key/", "key/"), ("config/issuer/", "issuer/")],
         ),

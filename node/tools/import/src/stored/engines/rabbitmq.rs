@@ -9,7 +9,9 @@ pub const AREA: Area = Area {
     is_auth: false,
     read,
     list: item::list_roles,
-    classify: |_, key| item::place_of(key, &[("role/", "roles/"), (CONNECTION, CONNECTION), (LEASE, LEASE)]),
+    classify: |_, key| {
+        item::classify_by_place(key, &[("role/", "roles/"), (CONNECTION, CONNECTION), (LEASE, LEASE)])
+    },
 };
 
 const CONNECTION: &str = "config/connection";
@@ -29,7 +31,7 @@ fn read(folder: &Folder, path: &str) -> Answer {
 }
 
 pub fn connection(folder: &Folder) -> Items {
-    item::only(
+    item::only_connection(
         folder,
         CONNECTION,
         &[same("connection_uri username password password_policy username_template")],

@@ -112,7 +112,7 @@ fn classify(folder: &Folder, key: &str) -> Class {
             Class::Left("a one-time password would work once on each server: ask for a new one")
         }
         _ if key.starts_with("keys/") => Class::Left(DYNAMIC),
-        _ => item::place_of(
+        _ => item::classify_by_place(
             key,
             &[
                 ("roles/", "roles/"),
@@ -126,7 +126,8 @@ fn classify(folder: &Folder, key: &str) -> Class {
 
 /// Returns the issuers, and the item with their names and the default.
 pub fn issuers(folder: &Folder) -> Result<(Vec<EngineItem>, EngineItem), ImportError> {
-    let (mut issuers, mut names) = (Vec::new(), EngineItem::new("issuers".to_owned(), json!({})));
+    let mut issuers = Vec::new();
+    let mut names = EngineItem::new("issuers".to_owned(), json!({}));
     if let Some(config) = folder.record::<IssuersConfig>("config/issuers")? {
         names.fields["default"] = config.default;
         names.keys.push("config/issuers".to_owned());
@@ -143,7 +144,7 @@ pub fn issuers(folder: &Folder) -> Result<(Vec<EngineItem>, EngineItem), ImportE
     let (key, private) = single_key(folder, PRIVATE_KEY, BARE_PRIVATE_KEY)?;
     if !is_empty(&private) && folder.get(MIGRATED)?.is_none() {
         let (_, public) = single_key(folder, PUBLIC_KEY, BARE_PUBLIC_KEY)?;
-        let id = item::id_of(text(&private));
+        let id = item::derive_id(text(&private));
         let stored = json!({ "private_key": private, "public_key": text(&public) });
         issuers.push(EngineItem::translated(folder, format!("issuer/{id}"), &stored, ISSUER).stored_at(key));
         names.fields["default"] = id.as_str().into();

@@ -49,10 +49,10 @@ fn a_bundle_becomes_issuers_unless_vault_has_made_its_own_of_it() {
         BUNDLE,
         json!({ "private_key": "k", "certificate": "own", "issuing_ca": "root", "ca_chain": ["root\n"] }),
     );
-    let old = Catalog::of(&folder(std::slice::from_ref(&bundle))).unwrap();
+    let old = Catalog::read(&folder(std::slice::from_ref(&bundle))).unwrap();
     assert_eq!((old.keys.len(), old.issuers.len()), (1, 2));
     assert_eq!(old.issuers[0].path, format!("issuer/{}", old.names.fields["default"].as_str().unwrap()));
-    let deleted_since = Catalog::of(&folder(&[bundle, (MIGRATED, json!({}))])).unwrap();
+    let deleted_since = Catalog::read(&folder(&[bundle, (MIGRATED, json!({}))])).unwrap();
     assert!(deleted_since.keys.is_empty() && deleted_since.issuers.is_empty());
 }
 

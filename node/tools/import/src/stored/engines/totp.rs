@@ -9,12 +9,12 @@ pub const AREA: Area = Area {
     is_auth: false,
     read: nothing,
     list: nothing,
-    classify: |_, key| item::place_of(key, &[("key/", "keys/")]),
+    classify: |_, key| item::classify_by_place(key, &[("key/", "keys/")]),
 };
 
 const KEY: &[Field] = &[
     same("key issuer account_name period digits skew"),
-    converted("algorithm", "algorithm", |number| item::named(number, &["SHA1", "SHA256", "SHA512"])),
+    converted("algorithm", "algorithm", |number| item::enum_name(number, &["SHA1", "SHA256", "SHA512"])),
 ];
 
 pub fn keys(folder: &Folder) -> Items {

@@ -53,7 +53,7 @@ fn classify(_: &Folder, key: &str) -> Class {
     if key.ends_with("/import/wrapping-key") {
         return Class::Needless("the mount makes its own wrapping key");
     }
-    item::place_of(
+    item::classify_by_place(
         key,
         &[
             ("policy/", "keys/"),
