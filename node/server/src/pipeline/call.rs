@@ -1,5 +1,6 @@
 //! A request as the service sees it: parsed, bounded and canonical, whether a client sent it or a node forwarded it.
 
+use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -13,6 +14,7 @@ use conclave_kernel::effect::EffectResults;
 use conclave_kernel::{Operation, Query, Request};
 use conclave_proto::path::SecretPath;
 use conclave_proto::secret::Secret;
+use conclave_schema::payload::{Parse, Payload};
 use hyper::HeaderMap;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
@@ -223,5 +225,39 @@ impl Call {
 
     pub fn changes(&self) -> bool {
         self.operation.changes()
+    }
+}
+
+/// A call's body, which has the fields of `T` and may not have been parsed as JSON yet. The handler chooses when
+/// that happens, so that it can refuse a request before it spends that work.
+pub struct LazyPayload<'call, T> {
+    call: &'call Call,
+    fields: PhantomData<fn() -> T>,
+}
+
+impl<T> Clone for LazyPayload<'_, T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> Copy for LazyPayload<'_, T> {}
+
+impl<'call, T> LazyPayload<'call, T> {
+    pub fn new(call: &'call Call) -> Self {
+        Self { call, fields: PhantomData }
+    }
+
+    /// Parses the body as a JSON object, but not yet its fields.
+    pub fn read(self) -> Result<Payload<'call, T>, Failure> {
+        self.call.json().map(Payload::new)
+    }
+
+    /// Parses the body and its fields.
+    pub fn parse(self) -> Result<T, Failure>
+    where
+        T: Parse<'call>,
+    {
+        Ok(self.read()?.parse()?)
     }
 }

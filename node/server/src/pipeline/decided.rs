@@ -1,10 +1,12 @@
 //! The outcome of a decision: the transaction to commit, and the answer once it is committed.
 
+use std::marker::PhantomData;
 use std::time::Duration;
 
 use conclave_kernel::effect::Effect;
 use conclave_kernel::{Plan, PlanOutcome, Reply};
 use conclave_proto::wire::WARNING_LOCK_OUT;
+use conclave_schema::response::Undeclared;
 
 use super::answer::Answer;
 use super::call::Call;
@@ -12,7 +14,9 @@ use crate::failure::Failure;
 use crate::pipeline::envelope::Shape;
 
 /// A decision: the transaction to commit, and the answer once it is.
-pub struct Decided {
+///
+/// `T` is the type of the reply's `data`, as in [`Reply`].
+pub struct Decided<T = Undeclared> {
     pub plan: Plan,
     pub(crate) shape: Shape,
     /// If set, the request is refused with this failure. The transaction only records that the request was
@@ -24,16 +28,17 @@ pub struct Decided {
     /// Whether the request itself changes records. Changes that only come from answering it do not count: the
     /// use of a token, or the record of a wrapped response.
     pub(super) acts: bool,
+    pub(super) data_type: PhantomData<fn(T)>,
 }
 
-impl Decided {
-    pub(crate) fn new(plan: Plan, shape: Shape) -> Self {
+impl<T> Decided<T> {
+    pub(crate) fn new(plan: Plan<T>, shape: Shape) -> Self {
         let acts = !plan.txn.is_empty();
-        Self { plan, shape, refusal: None, blocked_by: None, acts }
+        Self { plan: plan.erase_type(), shape, refusal: None, blocked_by: None, acts, data_type: PhantomData }
     }
 
     /// Converts a handler's outcome into a decision whose reply is sent in `shape`.
-    pub(crate) fn of(outcome: PlanOutcome, shape: Shape) -> Self {
+    pub(crate) fn of(outcome: PlanOutcome<T>, shape: Shape) -> Self {
         match outcome {
             PlanOutcome::Ready(plan) => Self::new(plan, shape),
             PlanOutcome::Denied(txn, error) => {
@@ -45,6 +50,17 @@ impl Decided {
                 ..Self::new(Plan { txn, reply: Reply::no_content() }, shape)
             },
         }
+    }
+
+    /// See [`Reply::erase_type`].
+    pub(crate) fn erase_type(self) -> Decided {
+        self.assume_type()
+    }
+
+    /// Changes the declared type of `data`, without any check.
+    pub(super) fn assume_type<U>(self) -> Decided<U> {
+        let Self { plan, shape, refusal, blocked_by, acts, data_type: _ } = self;
+        Decided { plan, shape, refusal, blocked_by, acts, data_type: PhantomData }
     }
 
     /// Returns whether an effect must be run before there is an answer.
@@ -87,6 +103,6 @@ impl Decided {
     }
 }
 
-pub(crate) fn envelope(plan: Plan) -> Decided {
+pub(crate) fn envelope<T>(plan: Plan<T>) -> Decided<T> {
     Decided::new(plan, Shape::Envelope)
 }

@@ -50,7 +50,7 @@ use std::time::Instant;
 pub use answer::{Answer, Body as AnswerBody, Streamed};
 pub use audited::RejectedRequest;
 pub use body::{Body, Budget, Reservation, parse_object};
-pub use call::{Call, CallHeaders, Consistency};
+pub use call::{Call, CallHeaders, Consistency, LazyPayload};
 use conclave_access::token::Method;
 use conclave_drivers::external_client::ExternalClient;
 use conclave_faults::{Bug, planted};

@@ -32,6 +32,7 @@ use conclave_faults::{Bug, planted};
 use conclave_kernel::paging::page_of;
 use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Reply, ResolvedPath, View};
 use conclave_proto::log::Txn;
+use conclave_schema::payload::Payload;
 use conclave_system::audit::{self, DeviceTable};
 use conclave_system::cubbyhole;
 use conclave_system::seal::ceremony;
@@ -44,7 +45,7 @@ pub(crate) use self::system::Permitted;
 pub use self::watching::{Subscriber, current_mounts, may_see, notification, watched_path};
 use super::access::{Target, permit};
 use super::audited::{AuditCaller, AuditContext, Trace};
-use super::call::Call;
+use super::call::{Call, LazyPayload};
 use super::decided::{Decided, envelope};
 use super::idempotency::{Name, REPLAYED, Recalled};
 use super::queueing;
@@ -390,7 +391,10 @@ impl Decision<'_> {
         if let (Handler::Ceremony(step, form), None) = (self.route.handler, &self.call.headers.token) {
             return self.authorize_by_key_share(ctx, step, form);
         }
-        if let Handler::Anonymous(handler) = self.route.handler {
+        if let Handler::Anonymous(function, handle) = self.route.handler {
+            return handle(function, ctx, self);
+        }
+        if let Handler::LegacyAnonymous(handler) = self.route.handler {
             return handler(ctx, self);
         }
         if self.route.is_login_method()
@@ -453,12 +457,27 @@ impl Decision<'_> {
         path: &ResolvedPath<'_>,
     ) -> Result<Decided, Failure> {
         // These two kinds of handlers need a token, but no policy.
-        if let Handler::AnyToken(handler) = self.route.handler {
+        if let Handler::AnyToken(function, handle) = self.route.handler {
+            self.trace(Some((caller, true)), table, &Target::default());
+            let reply = handle(function, table, self.caller(ctx, caller, table)?, self.captured())?;
+            return Ok(Decided::new(reply.into(), self.route.shape));
+        }
+        if let Handler::Personal(function, handle) = self.route.handler {
+            self.trace(Some((caller, true)), table, &Target::default());
+            return self.with_fields(ctx, false, |ctx, fields| {
+                let mut plan = handle(function, ctx, &system::actor(caller, table), fields)?;
+                if self.call.operation == Operation::List {
+                    plan.reply = page_of(plan.reply, &self.call.query)?;
+                }
+                Ok(Decided::new(plan, self.route.shape))
+            });
+        }
+        if let Handler::LegacyAnyToken(handler) = self.route.handler {
             self.trace(Some((caller, true)), table, &Target::default());
             let reply = handler(table, self.caller(ctx, caller, table)?, self.captured())?;
             return Ok(Decided::new(reply.into(), self.route.shape));
         }
-        if let Handler::Personal(handler) = self.route.handler {
+        if let Handler::LegacyPersonal(handler) = self.route.handler {
             self.trace(Some((caller, true)), table, &Target::default());
             return self.with_fields(ctx, false, |ctx, fields| {
                 let mut plan = handler(ctx, &system::actor(caller, table), fields)?;
@@ -495,18 +514,30 @@ impl Decision<'_> {
 
     /// Calls `decide` with the fields of the request: the query's for a read, and the body's for a change. A
     /// repeated change gets its stored answer instead.
-    pub fn with_fields(
+    pub fn with_fields<T>(
         &self,
         ctx: &mut Context<'_>,
         has_raw_body: bool,
-        decide: impl FnOnce(&mut Context<'_>, &Map<String, Value>) -> Result<Decided, Failure>,
-    ) -> Result<Decided, Failure> {
+        decide: impl FnOnce(&mut Context<'_>, &Map<String, Value>) -> Result<Decided<T>, Failure>,
+    ) -> Result<Decided<T>, Failure> {
         if !self.call.changes() {
             return decide(ctx, &self.call.query.fields());
         }
         let none = Map::new();
         let fields = if has_raw_body { &none } else { self.call.json()? };
-        self.once(ctx, |ctx| decide(ctx, fields))
+
+        // A stored answer was made by the same handler, so its data has the same type.
+        self.once(ctx, |ctx| decide(ctx, fields).map(Decided::erase_type)).map(Decided::assume_type)
+    }
+
+    /// Like [`Self::with_fields`], for an anonymous handler whose signature names the fields.
+    pub fn with_payload<P, T>(
+        &self,
+        ctx: &mut Context<'_>,
+        _declared: LazyPayload<'_, P>,
+        decide: impl FnOnce(&mut Context<'_>, Payload<'_, P>) -> Result<Decided<T>, Failure>,
+    ) -> Result<Decided<T>, Failure> {
+        self.with_fields(ctx, false, |ctx, fields| decide(ctx, Payload::new(fields)))
     }
 
     /// Makes a change idempotent. Returns the stored answer if the change was made before. Otherwise calls
@@ -603,6 +634,7 @@ impl Decision<'_> {
         let mut outcome = match self.route.handler {
             Handler::Engine => self.secret(ctx, permit, caller, table, body)?,
             Handler::LoginMethod => self.below_auth(ctx, permit, caller, table, body)?,
+            Handler::Permitted(function, handle) => handle(function, ctx, &request())?,
             Handler::Reply(handler) => PlanOutcome::Ready(handler(ctx, &request())?.into()),
             Handler::Plan(handler) => handler(ctx, &request())?.into(),
             Handler::Decide(handler) => handler(ctx, &request())?,
@@ -612,9 +644,12 @@ impl Decision<'_> {
                 self.ceremony(ctx, step, form, caller, body)?.into()
             }
             // These are answered earlier, unless a peer forwards what it should have answered itself.
-            Handler::AnyToken(_)
-            | Handler::Personal(_)
-            | Handler::Anonymous(_)
+            Handler::AnyToken(..)
+            | Handler::Personal(..)
+            | Handler::Anonymous(..)
+            | Handler::LegacyAnyToken(_)
+            | Handler::LegacyPersonal(_)
+            | Handler::LegacyAnonymous(_)
             | Handler::WhenSealed(_)
             | Handler::Diagnostic(_)
             | Handler::Local(_)

@@ -141,9 +141,13 @@ impl Route {
             | Handler::Plan(_)
             | Handler::Decide(_)
             | Handler::Ceremony(..)
-            | Handler::AnyToken(_)
-            | Handler::Personal(_)
-            | Handler::Anonymous(_) => Scope::Replicated,
+            | Handler::Permitted(..)
+            | Handler::LegacyAnyToken(_)
+            | Handler::LegacyPersonal(_)
+            | Handler::LegacyAnonymous(_)
+            | Handler::AnyToken(..)
+            | Handler::Personal(..)
+            | Handler::Anonymous(..) => Scope::Replicated,
             Handler::WhenSealed(_) | Handler::Diagnostic(_) | Handler::Local(_) => Scope::Node,
             Handler::Leader(_) => Scope::Leader,
         }

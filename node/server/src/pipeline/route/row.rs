@@ -2,18 +2,36 @@
 //!
 //! ```text
 //! route(label, operations, pattern, summary)    what a client asks for
-//!     .plan(format, handler)                    who decides it: without this step there is no `Route`
-//!     .fields(..).sudo()                        the rest, named as in the rows of engines
+//!     .with_payload(format, &handler)           who decides it: without this step there is no `Route`
+//!     .parameters(..).sudo()                    the rest, named as in the rows of engines
 //! ```
 //!
 //! A row differs from an engine's `Endpoint` in what its handler gets: it may need the node, which the rules do not know.
+//!
+//! The row's body and response follow from the handler's signature. There is a form for each kind of [`Handler`]:
+//!
+//! | form | the handler takes | and returns |
+//! |---|---|---|
+//! | `on` | `ctx, &Permitted` | `Reply<T>`, `Plan<T>` or `PlanOutcome<T>` |
+//! | `personal` | `ctx, &Actor`, the query's fields | `Reply<T>` or `Plan<T>` |
+//! | `any_token` | `&MountTable, &Caller`, the path's variable part | `Reply<T>` |
+//! | `anonymous` | `ctx, &Decision` | `Decided<T>` |
+//!
+//! A handler that reads the body takes it as its last argument, and its row uses `with_payload`,
+//! `personal_with_payload` or `anonymous_with_payload`. The argument is a `Payload<'_, Request>`, or a [`LazyPayload`]
+//! if the pipeline has not parsed the body as JSON by then. A write without a payload declares an empty body.
+//!
+//! `on` and `with_payload` accept an `Error` or a `Failure`. A closure that ends in `Ok(..)` does not say which, so
+//! such a handler is a named function.
 
 use std::sync::Arc;
 
 use conclave_access::policy::Caller;
+use conclave_kernel::backend::endpoint::{AnyFunction, typed};
 use conclave_kernel::backend::schema::{Body, Fields, Groups, PAGE};
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, Reply};
-use conclave_schema::response::{Response, Schema};
+use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, Planned, Reply};
+use conclave_schema::payload::{Contents, Payload};
+use conclave_schema::response::{ReplyData, Response, Schema};
 use conclave_system::seal::ceremony::{self, Step};
 use conclave_teams::Actor;
 use futures::future::BoxFuture;
@@ -27,7 +45,7 @@ use crate::pipeline::decided::Decided;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::plan::{Decision, Permitted};
 use crate::pipeline::write::AttemptError;
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, Call, LazyPayload, Service};
 
 /// Some operations at one path.
 pub struct Route {
@@ -81,6 +99,8 @@ pub(crate) enum Handler {
     /// The mount's login method decides, by its own endpoints. The method also says which requests are
     /// logins, which need no token.
     LoginMethod,
+    /// A handler that decides from the replicated state.
+    Permitted(AnyFunction, CallPermitted),
     /// A handler that changes nothing.
     Reply(PermittedFn<Reply, Error>),
     Plan(PermittedFn<Plan, Error>),
@@ -90,12 +110,15 @@ pub(crate) enum Handler {
     Ceremony(Step, ceremony::Form),
     /// A handler for requests that clients send before any other, and that therefore need a token but no
     /// policy. The answer names only what the caller may see.
-    AnyToken(AnyTokenFn),
+    AnyToken(AnyFunction, CallAnyToken),
+    LegacyAnyToken(AnyTokenFn),
     /// A handler for the caller's own affairs, which need a token but no policy. It gets the request's
     /// fields.
-    Personal(PersonalFn),
+    Personal(AnyFunction, CallPersonal),
+    LegacyPersonal(PersonalFn),
     /// Nothing is checked: the answer is public, or the request has credentials of its own.
-    Anonymous(AnonymousFn),
+    Anonymous(AnyFunction, CallAnonymous),
+    LegacyAnonymous(AnonymousFn),
     /// This node answers, even while it is sealed. So nothing is checked.
     WhenSealed(WhenSealedFn),
     /// This node answers. Diagnostics are needed most when it has no leader, so it then checks the token
@@ -107,6 +130,12 @@ pub(crate) enum Handler {
     /// storage format itself.
     Leader(LeaderFn),
 }
+
+// Each of these calls a handler's function, and erases the type of its reply.
+type CallPermitted = fn(AnyFunction, &mut Context<'_>, &Permitted<'_>) -> Result<PlanOutcome, Failure>;
+type CallAnyToken = fn(AnyFunction, &MountTable, &Caller, &str) -> Result<Reply, Failure>;
+type CallPersonal = fn(AnyFunction, &mut Context<'_>, &Actor<'_>, &Map<String, Value>) -> Result<Plan, Error>;
+type CallAnonymous = fn(AnyFunction, &mut Context<'_>, &Decision<'_>) -> Result<Decided, Failure>;
 
 // In these signatures, a `&str` is the variable part of the path.
 pub(crate) type Answering<'a, E = Failure> = BoxFuture<'a, Result<Answer, E>>;
@@ -194,6 +223,104 @@ pub(crate) const fn route(
 
 /// One method for each kind of [`Handler`].
 impl Unhandled {
+    pub const fn on<F, R, E>(self, format: Format, function: &'static F) -> Route
+    where
+        F: Fn(&mut Context<'_>, &Permitted<'_>) -> Result<R, E> + Send + Sync,
+        R: Planned,
+        E: Into<Failure>,
+    {
+        let caller: CallPermitted =
+            |function, ctx, request| typed::<F>(function)(ctx, request).map(R::into_outcome).map_err(E::into);
+        self.declared(format, Handler::Permitted(function, caller), None, R::RESPONSE)
+    }
+
+    pub const fn with_payload<F, P, R, E>(self, format: Format, function: &'static F) -> Route
+    where
+        F: Fn(&mut Context<'_>, &Permitted<'_>, Payload<'_, P>) -> Result<R, E> + Send + Sync,
+        P: Contents,
+        R: Planned,
+        E: Into<Failure>,
+    {
+        let caller: CallPermitted = |function, ctx, request| {
+            let planned = typed::<F>(function)(ctx, request, Payload::new(request.fields));
+            planned.map(R::into_outcome).map_err(E::into)
+        };
+        self.declared(format, Handler::Permitted(function, caller), Some(P::BODY), R::RESPONSE)
+    }
+
+    pub const fn any_token<F, T>(self, function: &'static F) -> Route
+    where
+        F: Fn(&MountTable, &Caller, &str) -> Result<Reply<T>, Failure> + Send + Sync,
+        T: ReplyData,
+    {
+        let caller: CallAnyToken =
+            |function, table, caller, path| typed::<F>(function)(table, caller, path).map(Reply::erase_type);
+        self.declared(Format::Any, Handler::AnyToken(function, caller), None, T::DECLARED)
+    }
+
+    pub const fn personal<F, R, T>(self, format: Format, function: &'static F) -> Route
+    where
+        F: Fn(&mut Context<'_>, &Actor<'_>, &Map<String, Value>) -> Result<R, Error> + Send + Sync,
+        R: Into<Plan<T>>,
+        T: ReplyData,
+    {
+        let caller: CallPersonal =
+            |function, ctx, actor, query| Ok(typed::<F>(function)(ctx, actor, query)?.into().erase_type());
+        self.declared(format, Handler::Personal(function, caller), None, T::DECLARED)
+    }
+
+    pub const fn personal_with_payload<F, P, T>(self, format: Format, function: &'static F) -> Route
+    where
+        F: Fn(&mut Context<'_>, &Actor<'_>, Payload<'_, P>) -> Result<Plan<T>, Error> + Send + Sync,
+        P: Contents,
+        T: ReplyData,
+    {
+        let caller: CallPersonal = |function, ctx, actor, body| {
+            typed::<F>(function)(ctx, actor, Payload::new(body)).map(Plan::erase_type)
+        };
+        self.declared(format, Handler::Personal(function, caller), Some(P::BODY), T::DECLARED)
+    }
+
+    pub const fn anonymous<F, T>(self, format: Format, function: &'static F) -> Route
+    where
+        F: Fn(&mut Context<'_>, &Decision<'_>) -> Result<Decided<T>, Failure> + Send + Sync,
+        T: ReplyData,
+    {
+        let caller: CallAnonymous =
+            |function, ctx, decision| typed::<F>(function)(ctx, decision).map(Decided::erase_type);
+        self.declared(format, Handler::Anonymous(function, caller), None, T::DECLARED).open()
+    }
+
+    pub const fn anonymous_with_payload<F, P, T>(self, format: Format, function: &'static F) -> Route
+    where
+        F: Fn(&mut Context<'_>, &Decision<'_>, LazyPayload<'_, P>) -> Result<Decided<T>, Failure>
+            + Send
+            + Sync,
+        P: Contents,
+        T: ReplyData,
+    {
+        let caller: CallAnonymous = |function, ctx, decision| {
+            typed::<F>(function)(ctx, decision, LazyPayload::new(decision.call)).map(Decided::erase_type)
+        };
+        self.declared(format, Handler::Anonymous(function, caller), Some(P::BODY), T::DECLARED).open()
+    }
+
+    /// Makes the row of a handler whose signature names `payload` and `response`.
+    const fn declared(
+        self,
+        format: Format,
+        handler: Handler,
+        payload: Option<Body>,
+        response: Option<&'static Schema>,
+    ) -> Route {
+        let body = match payload {
+            Some(body) => body,
+            None if has_write(self.operations) => Body::Empty,
+            None => Body::Undeclared,
+        };
+        Route { body, response, ..self.handled(format, handler) }
+    }
+
     pub const fn reply(self, handler: PermittedFn<Reply, Error>) -> Route {
         self.handled(Format::Any, Handler::Reply(handler))
     }
@@ -206,16 +333,16 @@ impl Unhandled {
         self.handled(format, Handler::Decide(handler))
     }
 
-    pub const fn any_token(self, handler: AnyTokenFn) -> Route {
-        self.handled(Format::Any, Handler::AnyToken(handler))
+    pub const fn legacy_any_token(self, handler: AnyTokenFn) -> Route {
+        self.handled(Format::Any, Handler::LegacyAnyToken(handler))
     }
 
-    pub const fn personal(self, format: Format, handler: PersonalFn) -> Route {
-        self.handled(format, Handler::Personal(handler))
+    pub const fn legacy_personal(self, format: Format, handler: PersonalFn) -> Route {
+        self.handled(format, Handler::LegacyPersonal(handler))
     }
 
-    pub const fn anonymous(self, format: Format, handler: AnonymousFn) -> Route {
-        self.handled(format, Handler::Anonymous(handler)).open()
+    pub const fn legacy_anonymous(self, format: Format, handler: AnonymousFn) -> Route {
+        self.handled(format, Handler::LegacyAnonymous(handler)).open()
     }
 
     pub const fn when_sealed(self, handler: WhenSealedFn) -> Route {
@@ -266,7 +393,22 @@ impl Unhandled {
     }
 }
 
+const fn has_write(mut operations: &[Operation]) -> bool {
+    while let [operation, later @ ..] = operations {
+        if matches!(operation, Operation::Write | Operation::Patch) {
+            return true;
+        }
+        operations = later;
+    }
+    false
+}
+
 impl Route {
+    /// Leaves the fields that the payload does not declare to the handler. Otherwise the server warns of them.
+    pub(crate) const fn allow_unknown_fields(self) -> Self {
+        Self { body: self.body.unchecked(), ..self }
+    }
+
     pub(crate) const fn fields(self, groups: Groups) -> Self {
         Self { body: Body::Checked(Fields(groups)), ..self }
     }

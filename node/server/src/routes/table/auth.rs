@@ -94,7 +94,7 @@ pub(super) const ROUTES: &[Route] = &[
         .unchecked_fields(&[TokenOrOwnRequest::FIELDS]),
     // The wrapping token itself authorizes its lookup.
     route(Sys, &[Read, Write], "sys/wrapping/lookup", "Look up the properties of a wrapping token.")
-        .anonymous(Any, look_up_wrapping)
+        .legacy_anonymous(Any, look_up_wrapping)
         .returns::<WrappingLookup>()
         .unchecked_fields(&[TokenOrOwnRequest::FIELDS]),
     route(Sys, &[Read], "sys/locked-users", "List all locked users.")

@@ -44,7 +44,7 @@ pub(super) const ROUTES: &[Route] = &[
     .scanning(),
     // The invitation's code authorizes the next two routes.
     route(Sys, &[Write], "sys/invitation/lookup", "Read an invitation, and get a new TOTP secret for it.")
-        .anonymous(Any, |ctx, decision| {
+        .legacy_anonymous(Any, |ctx, decision| {
             decision.admit_anonymous(ctx)?;
             Ok(envelope(invitation::look_up(ctx, RECORD_TYPES, decision.call.json()?)?))
         })
@@ -56,7 +56,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/invitation/accept",
         "Accept an invitation with a password and a second factor.",
     )
-    .anonymous(Since(TEAMS), |ctx, decision| {
+    .legacy_anonymous(Since(TEAMS), |ctx, decision| {
         decision.admit_anonymous(ctx)?;
         let hashed = decision.call.results.lock().password.clone();
         decision.with_fields(ctx, false, |ctx, body| {

@@ -19,7 +19,7 @@ use crate::pipeline::route::row::{Route, Special, route};
 pub(super) const ROUTES: &[Route] = &[
     // The ID of the pending login and the passcodes authorize this request.
     route(Auth, &[Write], "sys/mfa/validate", "Complete a login with the passcodes of its other factors.")
-        .anonymous(Any, |ctx, decision| decision.validate(ctx))
+        .legacy_anonymous(Any, |ctx, decision| decision.validate(ctx))
         .special(Special::CompletesLogin)
         .unchecked_fields(&[MfaValidateRequest::FIELDS]),
     route(

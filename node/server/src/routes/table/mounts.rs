@@ -83,10 +83,10 @@ pub(super) const ROUTES: &[Route] = &[
         .shape(Shape::Doubled)
         .sudo(),
     route(Sys, &[Read], "sys/internal/ui/mounts/{path}", "Look up the mount that serves a path.")
-        .any_token(mounts::serving)
+        .legacy_any_token(mounts::serving)
         .returns::<ServingMount>(),
     route(Sys, &[Read], "sys/internal/ui/mounts", "List the mounts that are visible to the caller.")
-        .any_token(|table, caller, _| Ok(Reply::legacy(&mounts::visible(table, caller))))
+        .legacy_any_token(|table, caller, _| Ok(Reply::legacy(&mounts::visible(table, caller))))
         .parameters(&[VisibleQuery::FIELDS])
         .returns::<VisibleMounts<Either<MountInfo, PublicMount>>>()
         .special(Special::ListsVisibleMounts)

@@ -82,7 +82,7 @@ pub(super) const ROUTES: &[Route] = &[
         .shape(Shape::Bare),
     // A request for any path with `?help=1` is rewritten to this route.
     route(Sys, &[Read], "sys/internal/path-help/{path}", "Return the help for a path.")
-        .any_token(|table, caller, path| path_help::answer(table, caller.acl(), path))
+        .legacy_any_token(|table, caller, path| path_help::answer(table, caller.acl(), path))
         .returns::<Object>()
         .shape(Shape::Bare),
     route(Sys, &[Write], "sys/tools/random", RANDOM)

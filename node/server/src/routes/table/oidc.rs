@@ -31,7 +31,7 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/oidc/.well-known/openid-configuration",
         "Return the OpenID discovery document for identity tokens.",
     )
-    .anonymous(Any, |ctx, decision| public(ctx, decision, O::Discovery))
+    .legacy_anonymous(Any, |ctx, decision| public(ctx, decision, O::Discovery))
     .returns::<oidc::Discovery>()
     .shape(Shape::Bare),
     route(
@@ -40,7 +40,7 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/oidc/.well-known/keys",
         "Return the public keys that verify identity tokens.",
     )
-    .anonymous(Any, |ctx, decision| public(ctx, decision, O::Keys))
+    .legacy_anonymous(Any, |ctx, decision| public(ctx, decision, O::Keys))
     .returns::<oidc::KeySet>()
     .shape(Shape::Bare),
     route(Sys, &[Read], "identity/oidc/token/{name}", "Issue a signed identity token for the caller.")
@@ -133,7 +133,7 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/oidc/provider/{path}/.well-known/openid-configuration",
         "Return an OIDC provider's discovery document.",
     )
-    .anonymous(Any, |ctx, decision| public(ctx, decision, O::ProviderDiscovery))
+    .legacy_anonymous(Any, |ctx, decision| public(ctx, decision, O::ProviderDiscovery))
     .returns::<oidc::ProviderDiscovery>()
     .shape(Shape::Bare),
     route(
@@ -142,7 +142,7 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/oidc/provider/{path}/.well-known/keys",
         "Return the public keys that verify an OIDC provider's tokens.",
     )
-    .anonymous(Any, |ctx, decision| public(ctx, decision, O::ProviderKeys))
+    .legacy_anonymous(Any, |ctx, decision| public(ctx, decision, O::ProviderKeys))
     .returns::<oidc::KeySet>()
     .shape(Shape::Bare),
     route(
@@ -162,12 +162,12 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/oidc/provider/{path}/check",
         "Check an authorization request before the user logs in.",
     )
-    .anonymous(Any, |ctx, decision| public(ctx, decision, O::AuthorizeCheck))
+    .legacy_anonymous(Any, |ctx, decision| public(ctx, decision, O::AuthorizeCheck))
     .returns::<oidc::AuthorizationCheck>()
     .parameters(&[oidc::AuthorizationRequest::FIELDS, oidc::Prompt::FIELDS])
     .shape(Shape::Bare),
     route(Sys, &[Write], "identity/oidc/provider/{path}/token", "Exchange an authorization code for tokens.")
-        .anonymous(Any, |ctx, decision| public(ctx, decision, O::Exchange))
+        .legacy_anonymous(Any, |ctx, decision| public(ctx, decision, O::Exchange))
         .returns::<oidc::TokenResponse>()
         .unchecked_fields(&[oidc::TokenRequest::FIELDS])
         .shape(Shape::Bare),
@@ -177,7 +177,7 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/oidc/provider/{path}/userinfo",
         "Return the user's claims for an access token.",
     )
-    .anonymous(Any, |ctx, decision| public(ctx, decision, O::UserInfo))
+    .legacy_anonymous(Any, |ctx, decision| public(ctx, decision, O::UserInfo))
     .returns::<oidc::UserInfo>()
     .no_fields()
     .shape(Shape::Bare),

@@ -28,7 +28,7 @@ const SERVICE_PATH: &str = "sys/projects/{project}/services/{environment}/{name}
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read, List], "sys/projects", "List the caller's projects.")
-        .personal(Any, |ctx, actor, _| Ok(api::list(ctx, actor)?.into()))
+        .legacy_personal(Any, |ctx, actor, _| Ok(api::list(ctx, actor)?.into()))
         .returns::<ProjectList>()
         .without_recorded_data(),
     route(
@@ -37,7 +37,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/environment",
         "Read which environment of a project the calling service was added to.",
     )
-    .personal(Any, |ctx, actor, _| Ok(own_environment(ctx, actor)?.into()))
+    .legacy_personal(Any, |ctx, actor, _| Ok(own_environment(ctx, actor)?.into()))
     .returns::<ServiceEnvironment>(),
     route(Sys, &[Read], PROJECT_PATH, "Read a project, with its members and services.")
         .reply(|ctx, request| {
@@ -91,11 +91,11 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/previews",
         "Create or extend an environment that inherits from another, and expires.",
     )
-    .personal(Since(PROJECT_INDEX), preview::write)
+    .legacy_personal(Since(PROJECT_INDEX), preview::write)
     .fields(&[PreviewRequest::FIELDS])
     .returns::<ProjectEnvironment>(),
     route(Sys, &[Write], "sys/previews/remove", "Remove a preview, with its services and secrets.")
-        .personal(Since(PROJECT_INDEX), preview::remove)
+        .legacy_personal(Since(PROJECT_INDEX), preview::remove)
         .fields(&[PreviewName::FIELDS]),
     route(Sys, &[Write], MEMBER_PATH, "Add a member, or change their role.")
         .plan(Since(TEAMS), |ctx, request| {

@@ -17,7 +17,9 @@ use crate::pipeline::route::row::{Route, route};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/requests", "List your own requests, and those of the projects that you manage.")
-        .personal(Since(TEAMS), |ctx, actor, fields| Ok(requests::list(ctx, actor, None, fields)?.into()))
+        .legacy_personal(Since(TEAMS), |ctx, actor, fields| {
+            Ok(requests::list(ctx, actor, None, fields)?.into())
+        })
         .parameters(&[ApprovalFilter::FIELDS])
         .returns::<ApprovalList>(),
     route(

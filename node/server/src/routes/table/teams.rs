@@ -24,7 +24,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/teams",
         "List the caller's teams. Maintainers and administrators see all.",
     )
-    .personal(Any, |ctx, actor, _| Ok(api::list(ctx, actor)?.into()))
+    .legacy_personal(Any, |ctx, actor, _| Ok(api::list(ctx, actor)?.into()))
     .returns::<TeamList>()
     .scanning(),
     route(Sys, &[Write], TEAM_PATH, "Create a team, or add and remove its members.")

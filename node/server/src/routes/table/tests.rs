@@ -112,7 +112,13 @@ fn only_these_routes_need_no_policy() {
         "sys/teams Read List",
     ];
     assert_eq!(
-        selected(|route| matches!(route.handler, Handler::AnyToken(_) | Handler::Personal(_))),
+        selected(|route| matches!(
+            route.handler,
+            Handler::AnyToken(..)
+                | Handler::Personal(..)
+                | Handler::LegacyAnyToken(_)
+                | Handler::LegacyPersonal(_)
+        )),
         expected
     );
 }

@@ -5,16 +5,17 @@ use std::time::Duration;
 use conclave_api::cluster::seals::EncryptionKeyStatus;
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::crypto::{Kind, SEALS_PER_TERM_MAX};
-use conclave_kernel::{Context, Error};
+use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
-use conclave_schema::{Either, Invalid, Request, Response};
+use conclave_schema::{Either, Invalid, Payload, Request, Response};
 use conclave_system::seal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::pipeline::plan::Permitted;
 use crate::seal::Unsealed;
 
 /// Shortest interval between automatic rotations, as OpenBao has it.
@@ -86,14 +87,23 @@ pub struct KeyRotationConfig {
     max_operations: u64,
 }
 
-pub fn status(unsealed: &Unsealed) -> EncryptionKeyStatus {
-    let keyring = unsealed.barrier.keyring();
-    EncryptionKeyStatus {
+pub(super) fn status(
+    _: &mut Context<'_>,
+    request: &Permitted<'_>,
+) -> Result<Reply<EncryptionKeyStatus>, Error> {
+    let barrier = &request.decision.unsealed.barrier;
+    let keyring = barrier.keyring();
+    Ok(Reply::of(&EncryptionKeyStatus {
         term: keyring.active_term(),
         install_time: conclave_kernel::time::time_text(keyring.active_since_ms()),
-        encryptions: unsealed.barrier.seals_done(),
+        encryptions: barrier.seals_done(),
         root_key_term: keyring.root_key_term(),
-    }
+    }))
+}
+
+pub(super) fn rotate(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Failure> {
+    let txn = plan_rotation(request.decision.cluster, request.decision.unsealed, ctx)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
 }
 
 pub fn plan_rotation(cluster: &Cluster, unsealed: &Unsealed, ctx: &mut Context<'_>) -> Result<Txn, Failure> {
@@ -107,23 +117,35 @@ pub fn plan_rotation(cluster: &Cluster, unsealed: &Unsealed, ctx: &mut Context<'
     Ok(seal::plan_rotation(ctx.view, &config, &unsealed.root_key, ctx.now_ms, ctx.rng)?)
 }
 
-pub fn config(rotation: &Rotation) -> KeyRotationConfig {
+pub(super) fn read_config(
+    ctx: &mut Context<'_>,
+    _: &Permitted<'_>,
+) -> Result<Reply<KeyRotationConfig>, Error> {
+    let (rotation, _) = Rotation::load(ctx)?;
     let interval = match rotation.interval_ms {
         0 => Either::Right(0),
         ms => Either::Left(duration::format_s(i64::try_from(ms / 1000).unwrap_or(i64::MAX))),
     };
-    KeyRotationConfig { enabled: rotation.enabled, interval, max_operations: rotation.max_operations }
+    Ok(Reply::of(&KeyRotationConfig {
+        enabled: rotation.enabled,
+        interval,
+        max_operations: rotation.max_operations,
+    }))
 }
 
-pub fn plan_config(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Txn, Failure> {
+pub(super) fn write_config(
+    ctx: &mut Context<'_>,
+    _: &Permitted<'_>,
+    payload: Payload<'_, KeyRotationRequest>,
+) -> Result<Plan, Failure> {
     let (mut rotation, revision) = Rotation::load(ctx)?;
-    let request = KeyRotationRequest::parse(body)?;
+    let request = payload.parse()?;
     rotation.enabled = request.enabled.unwrap_or(rotation.enabled);
     if let Some(interval) = request.interval {
         rotation.interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX);
     }
     rotation.max_operations = request.max_operations.unwrap_or(rotation.max_operations);
-    Ok(rotation.plan(ctx, revision)?)
+    Ok(Plan { txn: rotation.plan(ctx, revision)?, reply: Reply::no_content() })
 }
 
 fn interval(body: &Map<String, Value>, name: &str) -> Result<Option<Duration>, Invalid> {

@@ -7,19 +7,15 @@ use conclave_api::cluster::ceremony::{
 };
 use conclave_api::cluster::init::{CheckShareRequest, CheckedShare, SealStatus, UnsealRequest};
 use conclave_api::cluster::seals::{
-    EncryptionKeyStatus, RootKeyRotation, RootKeyRotationRequest, SealChangeRequest, SealChangeStatus,
-    SealList, StaticSealRequest,
+    RootKeyRotation, RootKeyRotationRequest, SealChangeRequest, SealChangeStatus, SealList, StaticSealRequest,
 };
 use conclave_kernel::Operation::{Delete, Read, Write};
-use conclave_kernel::{Context, Error, Plan, PlanOutcome, Reply};
 use conclave_schema::Either;
 use conclave_system::seal::ceremony::Form::{OpenBao, Vault};
 use conclave_system::seal::ceremony::{Form, Step, Target};
 
 use super::{keys, root_key, seals, strict_mode, unseal};
-use crate::failure::Failure;
 use crate::pipeline::envelope::Shape;
-use crate::pipeline::plan::Permitted;
 use crate::pipeline::route::Label::Sys;
 use crate::pipeline::route::row::Format::Any;
 use crate::pipeline::route::row::{Format, Handler, Route, Special, Unhandled, ready, route};
@@ -38,27 +34,19 @@ pub(crate) const ROUTES: &[Route] = &[
         .no_fields()
         .sudo(),
     route(Sys, &[Read], "sys/key-status", "Read the active encryption key's term.")
-        .reply(|_, request| Ok(Reply::legacy(&keys::status(request.decision.unsealed))))
+        .on(Any, &keys::status)
         .special(Special::ShowsKeyring)
-        .shape(Shape::Doubled)
-        .returns::<EncryptionKeyStatus>(),
+        .shape(Shape::Doubled),
     route(Sys, &[Read], "sys/rotate/config", "Read the settings of automatic key rotation.")
-        .reply(read_rotation)
-        .returns::<keys::KeyRotationConfig>(),
+        .on(Any, &keys::read_config),
     route(Sys, &[Write], "sys/rotate/config", "Configure automatic key rotation.")
-        .decide(Any, write_rotation)
-        .fields(&[keys::KeyRotationRequest::FIELDS]),
+        .with_payload(Any, &keys::write_config),
     route(Sys, &[Read], "sys/rotate/keyring/config", "Read the settings of automatic key rotation.")
-        .reply(read_rotation)
-        .returns::<keys::KeyRotationConfig>(),
+        .on(Any, &keys::read_config),
     route(Sys, &[Write], "sys/rotate/keyring/config", "Configure automatic key rotation.")
-        .decide(Any, write_rotation)
-        .fields(&[keys::KeyRotationRequest::FIELDS]),
-    route(Sys, &[Write], "sys/rotate/keyring", "Rotate the encryption key.")
-        .decide(Any, rotate)
-        .no_fields()
-        .sudo(),
-    route(Sys, &[Write], "sys/rotate", "Rotate the encryption key.").decide(Any, rotate).no_fields().sudo(),
+        .with_payload(Any, &keys::write_config),
+    route(Sys, &[Write], "sys/rotate/keyring", "Rotate the encryption key.").on(Any, &keys::rotate).sudo(),
+    route(Sys, &[Write], "sys/rotate", "Rotate the encryption key.").on(Any, &keys::rotate).sudo(),
     route(Sys, &[Write], "sys/rotate/root", "Replace the root key and the encryption key.")
         .local(|service, cluster, call, _| Box::pin(root_key::rotate(service, cluster, call)))
         .fields(&[RootKeyRotationRequest::FIELDS])
@@ -216,16 +204,3 @@ const STATIC_SEAL: &str = "Start, inspect or cancel adding or removing a static 
 const SEAL_CHANGE: &str = "Inspect or cancel the change of a seal that waits for key shares.";
 const BACKUP: &str = "Read or delete the PGP-encrypted backup of the key shares.";
 const VERIFY: &str = "Verify the new key shares before they replace the old ones.";
-
-fn read_rotation(ctx: &mut Context<'_>, _: &Permitted<'_>) -> Result<Reply, Error> {
-    Ok(Reply::legacy(&keys::config(&keys::Rotation::load(ctx)?.0)))
-}
-
-fn write_rotation(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<PlanOutcome, Failure> {
-    Ok(Plan { txn: keys::plan_config(ctx, request.fields)?, reply: Reply::no_content() }.into())
-}
-
-fn rotate(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<PlanOutcome, Failure> {
-    let txn = keys::plan_rotation(request.decision.cluster, request.decision.unsealed, ctx)?;
-    Ok(Plan { txn, reply: Reply::no_content() }.into())
-}
