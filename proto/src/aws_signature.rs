@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const SCOPE_END: &str = "aws4_request";
 const FORM: &str = "application/x-www-form-urlencoded";
-/// Everything but the unreserved characters of RFC 3986.
+/// The characters to encode: all but the unreserved characters of RFC 3986.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// An access key.
@@ -78,36 +78,37 @@ pub fn headers(key: &Key<'_>, scope: Scope<'_>, form: &str, now_ms: u64) -> Opti
 pub fn sign(key: &Key<'_>, scope: Scope<'_>, request: Unsigned<'_>, now_ms: u64) -> Option<Vec<Header>> {
     let Scope { service, region, host } = scope;
     let now = Timestamp::from_millisecond(i64::try_from(now_ms).ok()?).ok()?;
-    let (day, time) = (now.strftime("%Y%m%d").to_string(), now.strftime("%Y%m%dT%H%M%SZ").to_string());
+    let day = now.strftime("%Y%m%d").to_string();
+    let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
 
-    // Build the canonical request, and from its hash the string to sign.
     let mut headers = request.headers.to_vec();
     headers.extend([("host", host), ("x-amz-date", &time)]);
     headers.sort_unstable();
-    let signed = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
-    let mut text = Zeroizing::new(format!("{}\n{}\n{}\n", request.method, request.path, request.query));
+    let header_names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
+
+    // Build the canonical request, and from its hash the string to sign.
+    let mut canonical = Zeroizing::new(format!("{}\n{}\n{}\n", request.method, request.path, request.query));
     for (name, value) in &headers {
-        text.push_str(&format!("{name}:{}\n", value.trim()));
+        canonical.push_str(&format!("{name}:{}\n", value.trim()));
     }
-    text.push_str(&format!("\n{signed}\n{}", request.body_sha256));
+    canonical.push_str(&format!("\n{header_names}\n{}", request.body_sha256));
     let scope = format!("{day}/{region}/{service}/{SCOPE_END}");
-    let text = format!("{ALGORITHM}\n{time}\n{scope}\n{}", hash(text.as_bytes()));
+    let string_to_sign = format!("{ALGORITHM}\n{time}\n{scope}\n{}", hash(canonical.as_bytes()));
 
     // Derive the signing key for this day, region and service, and sign.
-    let secret = Zeroizing::new(format!("AWS4{}", key.secret).into_bytes());
-    let of_scope =
-        [day.as_str(), region, service, SCOPE_END].iter().fold(secret, |key, part| mac(&key, part));
-    let signature = hex::encode(mac(&of_scope, &text));
+    let mut signing_key = Zeroizing::new(format!("AWS4{}", key.secret).into_bytes());
+    for part in [day.as_str(), region, service, SCOPE_END] {
+        signing_key = mac(&signing_key, part);
+    }
+    let signature = hex::encode(mac(&signing_key, &string_to_sign));
 
-    let authorization =
-        format!("{ALGORITHM} Credential={}/{scope}, SignedHeaders={signed}, Signature={signature}", key.id);
+    let authorization = format!(
+        "{ALGORITHM} Credential={}/{scope}, SignedHeaders={header_names}, Signature={signature}",
+        key.id
+    );
     headers.push(("authorization", &authorization));
-    Some(
-        headers
-            .iter()
-            .map(|(name, value)| ((*name).to_owned(), Zeroizing::new((*value).to_owned())))
-            .collect(),
-    )
+    let owned = headers.into_iter().map(|(name, value)| (name.to_owned(), Zeroizing::new(value.to_owned())));
+    Some(owned.collect())
 }
 
 /// SHA-256 of a body, as it is signed.

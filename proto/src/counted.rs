@@ -40,11 +40,15 @@ pub fn count_key(prefix: &[u8]) -> Option<Vec<u8>> {
     let segments = whole.strip_prefix(&SECOND_SLOT).unwrap_or(whole);
     let is_level =
         segments.len().is_multiple_of(SEGMENT_BYTES) && segments.len() / SEGMENT_BYTES <= LEVELS_MAX;
-    (COUNTED.contains(kind) && is_level).then(|| [&[kind + TO_COUNT], whole].concat())
+    if !COUNTED.contains(kind) || !is_level {
+        return None;
+    }
+    Some([&[kind + TO_COUNT], whole].concat())
 }
 
 /// The keys of all counts that include the record at a counted key.
 pub fn counts_of(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    // A level is the number of segments in a prefix. In the second slot, every prefix begins with the marker.
     let first = usize::from(key[KIND_BYTES..].starts_with(&SECOND_SLOT));
     // The last segment names the record itself, which is not below its own key.
     let levels = (key.len() - KIND_BYTES).div_ceil(SEGMENT_BYTES) - 1;

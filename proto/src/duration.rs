@@ -21,7 +21,7 @@ pub struct DurationError;
 /// Parses a JSON value into seconds. The value is a whole number, or a text for [`parse_s`].
 pub fn from_json_s(value: &Value) -> Result<i64, DurationError> {
     match value {
-        Value::Number(number) => within(number.as_i64().ok_or(DurationError)?),
+        Value::Number(number) => check_range(number.as_i64().ok_or(DurationError)?),
         Value::String(text) => parse_s(text),
         _ => Err(DurationError),
     }
@@ -34,7 +34,7 @@ pub fn parse_s(text: &str) -> Result<i64, DurationError> {
         return Ok(0);
     }
     if let Ok(seconds) = text.parse::<i64>() {
-        return within(seconds);
+        return check_range(seconds);
     }
 
     let (negative, unsigned) = match text.strip_prefix('-') {
@@ -66,7 +66,7 @@ fn nanoseconds(text: &str) -> Result<u128, DurationError> {
     if is_duration { Ok(total_ns) } else { Err(DurationError) }
 }
 
-fn within(seconds: i64) -> Result<i64, DurationError> {
+fn check_range(seconds: i64) -> Result<i64, DurationError> {
     if u128::from(seconds.unsigned_abs()) > DURATION_S_MAX { Err(DurationError) } else { Ok(seconds) }
 }
 
@@ -93,20 +93,25 @@ fn leading_part_ns(text: &str) -> Result<(u128, &str), DurationError> {
     if digits == 0 || whole.len() > DIGITS_MAX || fraction.len() > DIGITS_MAX {
         return Err(DurationError);
     }
-    let value_of = |digits: &str| match digits {
+
+    let parse_digits = |digits: &str| match digits {
         "" => Ok(0_u128),
         digits => digits.parse::<u128>().map_err(|_| DurationError),
     };
     // 18 digits times a day in nanoseconds stay far below 128 bits.
     let scale = 10_u128.pow(u32::try_from(fraction.len()).map_err(|_| DurationError)?);
-    Ok((value_of(whole)? * unit_ns + value_of(fraction)? * unit_ns / scale, after))
+    let whole_ns = parse_digits(whole)? * unit_ns;
+    let fraction_ns = parse_digits(fraction)? * unit_ns / scale;
+    Ok((whole_ns + fraction_ns, after))
 }
 
 /// Formats whole seconds as Go prints a duration: `0s`, `1m30s`, `24h0m0s`, `-1s`.
 pub fn format_s(seconds: i64) -> String {
     let sign = if seconds < 0 { "-" } else { "" };
     let total = seconds.unsigned_abs();
-    let (hours, minutes, seconds) = (total / 3_600, total / 60 % 60, total % 60);
+    let hours = total / 3_600;
+    let minutes = total / 60 % 60;
+    let seconds = total % 60;
     match (hours, minutes) {
         (0, 0) => format!("{sign}{seconds}s"),
         (0, _) => format!("{sign}{minutes}m{seconds}s"),

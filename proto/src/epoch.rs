@@ -25,10 +25,19 @@ impl Standing {
 impl EpochRecord {
     /// The latest epoch that the node knows to be committed. The node must never go back to an earlier epoch.
     pub fn last_committed(&self) -> Epoch {
+        // A node that has departed may rejoin only the epoch that its departure names, or a later one.
+        if let Some(next) = self.departure.as_ref().and_then(|departure| departure.epoch) {
+            return next;
+        }
+        if self.committed
+            && let Some(own) = self.epoch
+        {
+            return own;
+        }
+
+        // Fall back to the last committed epoch that came before the node's promotion.
         let history = self.promotion.as_ref().and_then(|promotion| promotion.history.as_ref());
-        let earlier = history.and_then(|history| history.committed.last()?.epoch);
-        let next = self.departure.as_ref().and_then(|departure| departure.epoch);
-        next.or(self.epoch.filter(|_| self.committed)).or(earlier).unwrap_or_default()
+        history.and_then(|history| history.committed.last()?.epoch).unwrap_or_default()
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-/// Maximum length of a key's name that a change of a project adds, in bytes.
+/// Maximum length of the name of a key that is added through a project's change, in bytes.
 pub const BYTES_MAX: usize = 1_024;
 /// Maximum number of characters of a name that a message repeats.
 const SHOWN_CHARS_MAX: usize = BYTES_MAX;
@@ -21,10 +21,10 @@ pub fn suits_kubernetes(name: &str) -> bool {
 
 /// Whether a character has no shape of its own, or looks like a space without being one. These are the control
 /// characters, other white space, Unicode's default ignorable code points, and the blank Braille pattern.
-pub fn is_invisible(sign: char) -> bool {
-    sign.is_control()
-        || (sign.is_whitespace() && sign != ' ')
-        || matches!(sign,
+pub fn is_invisible(character: char) -> bool {
+    character.is_control()
+        || (character.is_whitespace() && character != ' ')
+        || matches!(character,
             '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{115f}'..='\u{1160}' | '\u{17b4}'..='\u{17b5}' | '\u{180b}'..='\u{180f}'
             | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{2800}' | '\u{3164}'
             | '\u{fe00}'..='\u{fe0f}' | '\u{feff}' | '\u{ffa0}' | '\u{fff0}'..='\u{fffb}' | '\u{1bca0}'..='\u{1bca3}'
@@ -34,11 +34,11 @@ pub fn is_invisible(sign: char) -> bool {
 /// Returns a text with each invisible character as an escape, such as `\n` or `\u{200b}`.
 pub fn visible(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
-    for sign in text.chars() {
-        if is_invisible(sign) {
-            shown.extend(sign.escape_default());
+    for character in text.chars() {
+        if is_invisible(character) {
+            shown.extend(character.escape_default());
         } else {
-            shown.push(sign);
+            shown.push(character);
         }
     }
     shown
@@ -47,7 +47,8 @@ pub fn visible(text: &str) -> String {
 /// Returns a name in double quotes, with its invisible characters as escapes. A name that is too long is cut.
 pub fn quoted(name: &str) -> String {
     let start: String = name.chars().take(SHOWN_CHARS_MAX).collect();
-    let mut text = format!("\"{}\"", visible(&start.replace('\\', r"\\").replace('"', "\\\"")));
+    let escaped = start.replace('\\', r"\\").replace('"', "\\\"");
+    let mut text = format!("\"{}\"", visible(&escaped));
     if start.len() < name.len() {
         write!(text, "... ({} bytes)", name.len()).expect("the text is in memory");
     }
@@ -56,7 +57,7 @@ pub fn quoted(name: &str) -> String {
 
 /// Returns a name as it is, or [`quoted`] if a reader could mistake where it ends or what it contains.
 pub fn shown(name: &str) -> String {
-    let is_unclear = |sign: char| is_invisible(sign) || matches!(sign, ' ' | ',' | '"' | '\\');
+    let is_unclear = |character: char| is_invisible(character) || matches!(character, ' ' | ',' | '"' | '\\');
     if name.is_empty() || name.len() > BYTES_MAX || name.contains(is_unclear) {
         return quoted(name);
     }

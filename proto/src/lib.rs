@@ -13,9 +13,11 @@
 //! - [`path`]: the validation of names and paths;
 //! - [`path_names`]: the present and former paths of a renamed secret;
 //! - [`pem`]: keys and certificates as text;
+//! - [`policy_name`]: the valid names of policies;
 //! - [`reference`](mod@reference): the syntax of references between secrets;
 //! - [`secret`]: values that must never be printed;
 //! - [`time_layout`]: times in the layouts of Go;
+//! - [`txn`]: building transactions, and their outcomes;
 //! - [`variable`]: which keys can be environment variables;
 //! - [`wire`]: header names and limits that clients and servers share.
 //!

@@ -6,7 +6,7 @@ use std::fmt;
 
 /// Maximum length of a path with its mount, in bytes.
 pub const PATH_BYTES_MAX: usize = 4096;
-/// Maximum number of segments in a path: each takes some bytes in the keys of records.
+/// Maximum number of segments in a path. They are limited because each makes the keys of records longer.
 pub const PATH_SEGMENTS_MAX: usize = 1_000;
 
 /// A path of one or more segments, such as `payment/api_key`: no empty segment, no `.` or `..`, no control

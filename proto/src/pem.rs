@@ -11,6 +11,7 @@ const LINE: usize = 64;
 pub fn write(label: &str, der: &[u8]) -> String {
     let text = Zeroizing::new(BASE64.encode(der));
     let mut pem = format!("-----BEGIN {label}-----\n");
+    // Reserve enough that the string never grows, because growing would leave a copy of a key in freed memory.
     pem.reserve(text.len() + text.len() / LINE + 64);
     for line in text.as_bytes().chunks(LINE) {
         pem.extend(line.iter().map(|byte| char::from(*byte)));

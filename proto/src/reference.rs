@@ -23,6 +23,7 @@ pub enum Piece<'t> {
 }
 
 impl Reference<'_> {
+    /// Formats the reference as it is written in a secret.
     pub fn shown(&self) -> String {
         format!("${{{}#{}}}", self.path, self.field)
     }
@@ -42,16 +43,22 @@ pub fn next_opening(text: &str) -> Option<usize> {
 pub fn pieces(mut rest: &str) -> impl Iterator<Item = Piece<'_>> {
     std::iter::from_fn(move || {
         let text = std::mem::take(&mut rest);
-        let Some(at) = next_opening(text) else { return (!text.is_empty()).then_some(Piece::Text(text)) };
+        if text.is_empty() {
+            return None;
+        }
+        let Some(at) = next_opening(text) else { return Some(Piece::Text(text)) };
+
         if at > 0 {
             // In an escape, keep the first `$` and skip the second.
-            rest = &text[at + usize::from(text[..at].ends_with('$'))..];
+            let is_escaped = text[..at].ends_with('$');
+            rest = if is_escaped { &text[at + 1..] } else { &text[at..] };
             return Some(Piece::Text(&text[..at]));
         }
 
+        // The text begins with `${`. Without a `}` or a `#`, the field is empty.
         let (inner, after) = text[2..].split_once('}').unwrap_or_default();
         let (path, field) = inner.rsplit_once('#').unwrap_or_default();
-        if field.is_empty() || inner.contains(|sign: char| sign == '{' || sign.is_control()) {
+        if field.is_empty() || inner.contains(|character: char| character == '{' || character.is_control()) {
             return Some(Piece::Malformed);
         }
         rest = after;
@@ -66,7 +73,8 @@ pub fn escape(value: &mut Json) {
         Json::String(text) if next_opening(text).is_some() => {
             // Reserve enough that the string never grows, because growing would leave a copy of the secret in
             // freed memory.
-            let (mut escaped, mut rest) = (String::with_capacity(2 * text.len()), text.as_str());
+            let mut escaped = String::with_capacity(2 * text.len());
+            let mut rest = text.as_str();
             while let Some(at) = next_opening(rest) {
                 escaped.extend([&rest[..at], "$$"]);
                 rest = &rest[at + 1..];

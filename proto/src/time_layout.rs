@@ -40,11 +40,12 @@ const ELEMENTS: [(&str, &str); 33] = [
     ("5", "%-S"),
 ];
 
+/// Formats `time` in UTC by a layout of Go.
 pub fn format(time: Timestamp, layout: &str) -> String {
     format_with(time, layout, |element| element)
 }
 
-/// As [`format()`], with each formatted element passed through `map`. The layout's literal text is not.
+/// As [`format()`], with each formatted element passed through `map`. The layout's literal text is copied unchanged.
 pub fn format_with(time: Timestamp, mut layout: &str, map: impl Fn(String) -> String) -> String {
     let mut text = String::new();
     while let Some(first) = layout.chars().next() {
@@ -69,7 +70,10 @@ fn element(time: Timestamp, layout: &str) -> Option<(usize, String)> {
         "_2" => rest.starts_with("006"),
         _ => false,
     };
-    (!is_literal).then(|| (name.len(), time.strftime(format).to_string()))
+    if is_literal {
+        return None;
+    }
+    Some((name.len(), time.strftime(format).to_string()))
 }
 
 /// Like `element`, for a fraction of a second. `.000` gives as many digits as it has zeros, and `.999` drops

@@ -49,7 +49,7 @@ impl Txn {
         self.limits.extend(limits);
     }
 
-    /// The number of writes with a value, which are not deletions.
+    /// The number of writes that store a value. Deletions are not counted.
     pub fn values(&self) -> usize {
         self.writes.iter().filter(|write| write.value.is_some()).count()
     }

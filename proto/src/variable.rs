@@ -26,7 +26,7 @@ pub fn size(name: &str, value: &str) -> usize {
 /// Checks that an environment whose variables have at most `bytes_max` bytes each can hold this one.
 ///
 /// # Errors
-/// The reason why it cannot.
+/// The reason why the environment cannot hold the variable.
 pub fn check(name: &str, value: &str, bytes_max: usize) -> Result<(), Unfit> {
     if name.is_empty() || name.contains(['=', '\0']) {
         return Err(Unfit::Name);

@@ -21,7 +21,7 @@ pub const HEADER_ERROR: &str = "x-conclave-error";
 pub const HEADER_CONSISTENCY: &str = "x-conclave-consistency";
 /// The maximum age of a stale response that the client accepts, as a duration (`30s`).
 pub const HEADER_MAX_STALE: &str = "x-conclave-max-stale";
-/// The maximum age of this stale response, in milliseconds with the unit (`120ms`).
+/// How old a stale response may be at most, in milliseconds with the unit (`120ms`).
 pub const HEADER_STALE_FOR: &str = "x-conclave-stale-for";
 /// Begins the warning of a stale response. The maximum age in milliseconds and ` ms old` follow.
 pub const WARNING_STALE: &str = "this answer is stale: it may be up to ";

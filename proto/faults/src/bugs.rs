@@ -31,7 +31,8 @@ pub struct PlantedBug {
     pub needs: &'static str,
     /// The effect of the bug, and the guarantee that it breaks.
     pub breaks: &'static str,
-    /// In chaos, a drill or the simulation, one of these must report the bug. Empty if only a test catches it.
+    /// The checkers of which at least one must report the bug in a chaos run, a drill or the simulation. Empty if
+    /// only a test catches the bug.
     pub caught_by: &'static [Checker],
 }
 
@@ -43,7 +44,7 @@ macro_rules! bugs {
             $(#[doc = $breaks] $bug,)+
         }
 
-        /// All of them, by the part of the server they are in.
+        /// All planted bugs, grouped by the part of the server that they are in.
         pub const BUGS: &[PlantedBug] = &[$(PlantedBug {
             bug: Bug::$bug,
             name: $name,

@@ -5,8 +5,9 @@
 //! ends it with SIGKILL; `return(stop)` stops all its threads permanently, so that a test can cut the power
 //! at exactly this point. `pause` and `sleep(ms)` block only the current thread.
 //!
-//! They are read from the variable [`SETTING`] when the server starts, and from the file in the variable
-//! [`FILE`], also whenever that changes. So points can be armed without restarting a node.
+//! The points and their actions are read from the variable [`SETTING`] when the server starts. They are also
+//! read from the file that the variable [`FILE`] names, whenever that file changes.
+//! So points can be armed without restarting a node.
 
 pub use crate::points::{Leaves, POINTS, Point, PointRow};
 pub use crate::setting::{BadSetting, FILE, SETTING, check};
@@ -14,7 +15,7 @@ pub use crate::setting::{BadSetting, FILE, SETTING, check};
 /// Whether this build includes fail points.
 pub const BUILT_IN: bool = cfg!(feature = "fail-points");
 
-/// Passes a point.
+/// Marks a fail point in the code. Does nothing in builds without fail points.
 #[cfg(not(feature = "fail-points"))]
 #[inline(always)]
 pub const fn hit(_point: Point) {}

@@ -4,8 +4,8 @@
 //! - [`failpoint`]: points before and after every durable step, at which a server can be stopped.
 //!
 //! Each fault is a row in a table, which the harness and the documentation use, and one call in the code that
-//! it affects. Without the Cargo feature that call is a constant, and nothing of it is compiled in. No
-//! release is built with it. The program of `make try` shares the tests' build, and calls [`disable`].
+//! it affects. Without the Cargo features `planted-bugs` and `fail-points`, these calls compile to nothing.
+//! No release is built with the features. The program of `make try` shares the tests' build, and calls [`disable`].
 
 #[cfg(feature = "fail-points")]
 mod armed;

@@ -31,10 +31,7 @@ impl std::fmt::Display for UnknownBug {
 
 impl std::error::Error for UnknownBug {}
 
-/// The bug of this name.
-///
-/// # Errors
-/// [`UnknownBug`].
+/// Finds a bug by its name.
 pub fn find(name: &str) -> Result<Bug, UnknownBug> {
     let found = BUGS.iter().find(|bug| bug.name == name);
     found.map(|found| found.bug).ok_or_else(|| UnknownBug(name.to_owned()))

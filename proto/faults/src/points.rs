@@ -20,9 +20,9 @@ pub struct PointRow {
 pub enum Leaves {
     /// The step has not begun, or has no effect yet.
     Nothing,
-    /// It is written and not synced.
+    /// The step is written but not synced, so a power cut may lose it.
     Perhaps,
-    /// It is synced here, or committed by a majority.
+    /// The step is synced on this node, or committed by a majority.
     All,
 }
 
@@ -44,7 +44,7 @@ macro_rules! points {
             $(#[doc = $at] $point,)+
         }
 
-        /// All of them, by the part of the server they are in.
+        /// All fail points, grouped by the part of the server that they are in.
         pub const POINTS: &[PointRow] =
             &[$(PointRow {
                 point: Point::$point,
@@ -107,7 +107,7 @@ points! {
     SnapshotFlushed "snapshot-flushed" at "The state is flushed, Raft was not told."
         leaves All proves "a log that is longer than necessary does no harm";
 
-    // Keeping one that came from another node.
+    // Keeping a snapshot that came from another node.
     ManifestWrite "manifest-write" at "Before a manifest is written."
         leaves Nothing proves "a manifest comes last";
     ManifestWritten "manifest-written" at "The manifest is on disk, the folder has its draft name."
@@ -117,7 +117,7 @@ points! {
     SnapshotRenamed "snapshot-renamed" at "The folder has its final name, durably."
         leaves All proves "of two whole snapshots the newer is found at start";
 
-    // Receiving and installing one.
+    // Receiving and installing a snapshot.
     IncomingBegin "incoming-begin" at "A folder for an arriving snapshot was made."
         leaves Perhaps proves "what is not finished is removed at start";
     IncomingChunk "incoming-chunk" at "Before a received chunk is written."

@@ -31,7 +31,7 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
-    /// Whether the API has judged the request, so that the same request would get the same error again.
+    /// Whether the API has examined and refused the request, so that the same request would get the same error again.
     pub fn is_refusal(self) -> bool {
         match self {
             Self::Invalid | Self::Denied | Self::Missing | Self::Unsupported | Self::TooLarge => true,
@@ -171,7 +171,7 @@ impl ErrorCode {
             STATUS_REMOVED => Self::Removed,
             _ => Self::Internal,
         };
-        texts::code_of(general.kind(), messages).unwrap_or(general)
+        texts::find_code(general.kind(), messages).unwrap_or(general)
     }
 
     /// Whether the item that the request is about does not exist, whichever status the route reports that with.

@@ -1,8 +1,8 @@
 //! The only place that reads the wording of errors.
 //!
-//! Clients need it for Vault, OpenBao and releases up to 0.5.0, which send no codes. A node uses it for the errors of
-//! its rules, and for the responses of a leader of such a release. `error_codes.py` provokes the common ones at real
-//! nodes, so that a reworded message cannot lose its code.
+//! Clients need this module for Vault, OpenBao and releases up to 0.5.0, which send no codes. A node uses it for the
+//! errors of its own rules, and for the responses of a leader of such a release. `node/tests/wire/error_codes.py`
+//! provokes the common errors at real nodes, so that a reworded message cannot lose its code.
 
 use super::ErrorKind::{Denied, Internal, Invalid, Unavailable, Upstream};
 use super::{ErrorCode, ErrorKind};
@@ -66,8 +66,9 @@ const ROWS: &[(ErrorCode, &[ErrorKind], &[&str])] = &[
 ];
 
 /// Returns the code that the messages stand for, in an error whose status is of this kind.
-pub(super) fn code_of(kind: ErrorKind, messages: &[String]) -> Option<ErrorCode> {
-    let is_said = |phrase: &&str| messages.iter().any(|message| message.contains(phrase));
-    let row = ROWS.iter().find(|(_, kinds, phrases)| kinds.contains(&kind) && phrases.iter().any(is_said));
+pub(super) fn find_code(kind: ErrorKind, messages: &[String]) -> Option<ErrorCode> {
+    let is_in_messages = |phrase: &&str| messages.iter().any(|message| message.contains(phrase));
+    let row =
+        ROWS.iter().find(|(_, kinds, phrases)| kinds.contains(&kind) && phrases.iter().any(is_in_messages));
     row.map(|(code, _, _)| *code)
 }
