@@ -14,7 +14,7 @@ const SHA_2: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2];
 const HASH: u8 = 0xa0;
 const MASK: u8 = 0xa1;
 const SALT_LENGTH: u8 = 0xa2;
-/// The last field with its only defined value, which is also its default.
+/// The encoded `trailerField` with its only defined value, which is also its default.
 const TRAILER: &[u8] = &[0xa3, 3, INTEGER, 1, 1];
 
 /// The algorithms that their OID identifies, whatever parameters follow it.
@@ -40,9 +40,9 @@ pub fn recognize(identifier: &[u8]) -> Option<AlgorithmIdentifier> {
     if id == RSA_PSS {
         return recognize_pss(parts.last(SEQUENCE)?);
     }
-    WITHOUT_PARAMETERS
-        .into_iter()
-        .find(|known| Reader(known.as_ref()).content(OID).is_some_and(|own| own.0 == id))
+
+    let has_id = |known: &AlgorithmIdentifier| Reader(known.as_ref()).content(OID) == Some(Reader(id));
+    WITHOUT_PARAMETERS.into_iter().find(has_id)
 }
 
 /// Accepts RSA-PSS if the message and the mask use the same hash, and the salt is as long as that hash.
@@ -57,6 +57,7 @@ fn recognize_pss(mut parameters: Reader<'_>) -> Option<AlgorithmIdentifier> {
         return None;
     }
 
+    // The last byte of the OID selects the hash. The salt's length is in bytes.
     match (hash.strip_prefix(SHA_2)?, salt_length) {
         ([1], [32]) => Some(alg_id::RSA_PSS_SHA256),
         ([2], [48]) => Some(alg_id::RSA_PSS_SHA384),

@@ -68,18 +68,30 @@ impl<'a> Certificate<'a> {
         let is_version_3 = reader.element(VERSION) == Some(VERSION_3);
 
         let start = reader.0;
-        let (_serial, algorithm) = (reader.element(INTEGER)?, reader.content(SEQUENCE)?);
-        let (issuer, validity) = (reader.element(SEQUENCE)?, reader.content(SEQUENCE)?);
-        let (subject, public_key) = (reader.element(SEQUENCE)?, reader.element(SEQUENCE)?);
+        let _serial = reader.element(INTEGER)?;
+        let algorithm = reader.content(SEQUENCE)?;
+        let issuer = reader.element(SEQUENCE)?;
+        let validity = reader.content(SEQUENCE)?;
+        let subject = reader.element(SEQUENCE)?;
+        let public_key = reader.element(SEQUENCE)?;
         let fields = &start[..start.len() - reader.0.len()];
-        let _obsolete = UNIQUE_IDS.map(|tag| reader.element(tag));
 
+        // Skip the unique IDs, which are optional and obsolete.
+        for tag in UNIQUE_IDS {
+            reader.element(tag);
+        }
+
+        // Only extensions may follow, and only in version 3.
         let mut extensions = Vec::new();
         if !reader.0.is_empty() {
-            let mut list = reader.last(EXTENSIONS).filter(|_| is_version_3)?.last(SEQUENCE)?;
+            if !is_version_3 {
+                return None;
+            }
+            let mut list = reader.last(EXTENSIONS)?.last(SEQUENCE)?;
             while !list.0.is_empty() {
                 let mut parts = list.content(SEQUENCE)?;
-                let (id, is_critical) = (parts.content(OID)?.0, parts.flag());
+                let id = parts.content(OID)?.0;
+                let is_critical = parts.flag();
                 extensions.push(Extension { id, is_critical, value: parts.last(OCTET_STRING)? });
             }
         }
@@ -112,7 +124,9 @@ impl<'a> Certificate<'a> {
     pub fn signature(&self) -> Option<(&'a [u8], &'a [u8])> {
         let mut parts = Reader(self.signature);
         let algorithm = parts.content(SEQUENCE).filter(|outer| *outer == self.algorithm)?;
-        Some((algorithm.0, parts.last(BIT_STRING)?.0.strip_prefix(&[0])?))
+        // The first byte of a bit string counts its unused bits, and a signature has none.
+        let value = parts.last(BIT_STRING)?.0.strip_prefix(&[0])?;
+        Some((algorithm.0, value))
     }
 
     /// Refuses extensions that are repeated or malformed. Returns whether all critical ones are known.
@@ -162,17 +176,17 @@ impl<'a> Certificate<'a> {
 
     /// Whether the certificate has no key usage extension, or one with any of `bits` in its first byte.
     pub fn allows_key_usage(&self, bits: u8) -> bool {
-        self.extension(KEY_USAGE).is_none_or(
-            |value| matches!(value.last(BIT_STRING), Some(Reader([_, first, ..])) if first & bits != 0),
-        )
+        let Some(value) = self.extension(KEY_USAGE) else { return true };
+        matches!(value.last(BIT_STRING), Some(Reader([_unused_bits, first, ..])) if first & bits != 0)
     }
 
     /// Whether the certificate's extended key usage includes this OID. Returns `None` if there is no such
     /// extension.
     pub fn has_purpose(&self, id: &[u8]) -> Option<bool> {
-        let all =
-            self.extension(EXTENDED_KEY_USAGE)?.last(SEQUENCE).and_then(Reader::all).unwrap_or_default();
-        Some(all.iter().all(|(tag, _)| *tag == OID) && all.contains(&(OID, Reader(id))))
+        let value = self.extension(EXTENDED_KEY_USAGE)?;
+        let purposes = value.last(SEQUENCE).and_then(Reader::all).unwrap_or_default();
+        let is_well_formed = purposes.iter().all(|(tag, _)| *tag == OID);
+        Some(is_well_formed && purposes.contains(&(OID, Reader(id))))
     }
 
     pub fn not_before(&self) -> Result<UnixTime, CertificateError> {
@@ -182,21 +196,24 @@ impl<'a> Certificate<'a> {
 
     pub fn check_validity(&self, time: UnixTime) -> Result<(), CertificateError> {
         let mut validity = self.validity;
-        match validity.time().zip(validity.time()).ok_or(CertificateError::BadEncoding)? {
-            (not_before, _) if time < not_before => {
-                Err(CertificateError::NotValidYetContext { time, not_before })
-            }
-            (_, not_after) if time > not_after => Err(CertificateError::ExpiredContext { time, not_after }),
-            _ => Ok(()),
+        let not_before = validity.time().ok_or(CertificateError::BadEncoding)?;
+        let not_after = validity.time().ok_or(CertificateError::BadEncoding)?;
+
+        if time < not_before {
+            return Err(CertificateError::NotValidYetContext { time, not_before });
         }
+        if time > not_after {
+            return Err(CertificateError::ExpiredContext { time, not_after });
+        }
+        Ok(())
     }
 
     pub fn is_critical(&self, id: &[u8]) -> bool {
-        self.extensions.iter().any(|one| one.id == id && one.is_critical)
+        self.extensions.iter().any(|extension| extension.id == id && extension.is_critical)
     }
 
     pub fn extension(&self, id: &[u8]) -> Option<Reader<'a>> {
-        self.extensions.iter().find(|one| one.id == id).map(|one| one.value)
+        self.extensions.iter().find(|extension| extension.id == id).map(|extension| extension.value)
     }
 }
 
@@ -224,20 +241,23 @@ impl<'a> Reader<'a> {
     /// Reads the next element if it has this tag, and returns it together with its tag and length.
     fn element(&mut self, tag: u8) -> Option<&'a [u8]> {
         let start = self.0;
-        self.content(tag).map(|_| &start[..start.len() - self.0.len()])
+        self.content(tag)?;
+        Some(&start[..start.len() - self.0.len()])
     }
 
-    /// The content of the next element, if nothing follows it.
+    /// Returns the content of the next element, if it has this tag and nothing follows it.
     pub fn last(mut self, tag: u8) -> Option<Self> {
-        self.content(tag).filter(|_| self.0.is_empty())
+        let content = self.content(tag)?;
+        self.0.is_empty().then_some(content)
     }
 
-    /// The tag and the content of the next element.
+    /// Reads the next element, whatever its tag is, and returns its tag and content.
     pub fn any(&mut self) -> Option<(u8, Self)> {
         let tag = *self.0.first()?;
         Some((tag, self.content(tag)?))
     }
 
+    /// Returns the tags and contents of all remaining elements, or `None` if one of them is malformed.
     pub fn all(mut self) -> Option<Vec<(u8, Self)>> {
         let all = std::iter::from_fn(|| self.any()).collect();
         self.0.is_empty().then_some(all)
@@ -252,10 +272,14 @@ impl<'a> Reader<'a> {
 
     fn time(&mut self) -> Option<UnixTime> {
         let text = match self.content(UTC_TIME) {
-            // Years of two digits run from 1950 to 2049.
-            Some(Self(text)) => [if *text.first()? < b'5' { "20" } else { "19" }.as_bytes(), text].concat(),
+            Some(Self(text)) => {
+                // Years of two digits run from 1950 to 2049.
+                let century = if *text.first()? < b'5' { "20" } else { "19" };
+                [century.as_bytes(), text].concat()
+            }
             None => self.content(GENERALIZED_TIME)?.0.to_vec(),
         };
+
         // A `Timestamp` cannot be used: its range ends a day before 9999-12-31, the date that means "never
         // expires".
         let time = DateTime::strptime("%Y%m%d%H%M%SZ", text).ok()?;
@@ -267,8 +291,11 @@ impl<'a> Reader<'a> {
 /// Encodes a DER element whose content is the concatenation of `parts`.
 fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
-    let length = content.len().to_be_bytes();
-    let length = &length[length.iter().position(|byte| *byte != 0).unwrap_or(length.len() - 1)..];
+
+    // DER writes a length without leading zeros. From 128 on, a byte with the number of its bytes comes first.
+    let padded = content.len().to_be_bytes();
+    let start = padded.iter().position(|byte| *byte != 0).unwrap_or(padded.len() - 1);
+    let length = &padded[start..];
     match content.len() {
         0..0x80 => [&[tag], length, &content].concat(),
         _ => [&[tag, 0x80 | length.len() as u8], length, &content].concat(),

@@ -13,9 +13,9 @@ use webpki::{ALL_VERIFICATION_ALGS, RawPublicKeyEntity};
 
 use crate::algorithm::recognize;
 use crate::certificate::{Certificate, SUBJECT_ALT_NAME};
-use crate::explain::{broken_limit, unverified};
+use crate::explain::{broken_limit, unverified_error};
 use crate::limits::{self, Usage};
-use crate::names::{Budget, Reading};
+use crate::names::{Budget, Strictness};
 
 /// Maximum number of intermediates that are considered, because the peer chooses how many it sends. Further
 /// ones are ignored.
@@ -25,6 +25,7 @@ const INTERMEDIATES_MAX: usize = 32;
 const SIGNATURES_MAX: usize = 100;
 /// The common prefix of the algorithm identifiers of all RSA signatures.
 const PKCS_1: &[u8] = &[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1];
+/// The length of a signature by an RSA key of 2048 bits, the smallest key that is accepted.
 const RSA_BYTES_MIN: usize = 256;
 
 /// Accepts a certificate that is itself among the `trusted`, or has a valid path to one of them.
@@ -35,10 +36,13 @@ pub fn verify(
     usage: Usage,
     now: UnixTime,
 ) -> Result<(), CertificateError> {
-    if !trusted.iter().any(|one| one.as_ref() == leaf) {
-        return find_issuer(leaf, intermediates, trusted, usage, now).map(drop);
+    let is_trusted_itself = trusted.iter().any(|certificate| certificate.as_ref() == leaf);
+    if is_trusted_itself {
+        limits::check(&[], &Certificate::parse(leaf)?, usage, now, &mut Budget::new())?;
+    } else {
+        find_issuer(leaf, intermediates, trusted, usage, now)?;
     }
-    limits::check(&[], &Certificate::parse(leaf)?, usage, now, &mut Budget::new()).map(drop)
+    Ok(())
 }
 
 /// Returns the certificate that has signed `leaf`, on a valid path to one of the `trusted` certificates.
@@ -57,49 +61,56 @@ pub fn find_issuer<'a>(
         intermediates.iter().take(INTERMEDIATES_MAX).map(|der| parse_whole(der)).collect::<Result<_, _>>()?;
     let trusted: Vec<_> = trusted.iter().flat_map(|der| Certificate::parse(der)).collect();
     // A server whose own certificate is trusted must not vouch for others.
-    let roots = trusted.iter().filter(|one| one.is_authority());
+    let roots = trusted.iter().filter(|certificate| certificate.is_authority());
 
     // Search breadth-first from the roots down, so that no key is used before a trusted key has vouched for
     // it.
     let mut paths: VecDeque<_> = roots.map(|root| vec![root]).collect();
-    let (mut signatures, mut budget) = (0, Budget::new());
-    let (mut fault, mut no_path) = (None, CertificateError::UnknownIssuer);
+    let mut signatures = 0;
+    let mut budget = Budget::new();
+    // Why the first path with valid signatures was refused, and the error to report if there is no such path.
+    let mut path_error = None;
+    let mut no_path_error = CertificateError::UnknownIssuer;
     while let Some(path) = paths.pop_front() {
         let issuer = path[path.len() - 1];
         // Try to extend the path: first by the leaf (`None`), then by each intermediate.
         for intermediate in [None].into_iter().chain(intermediates.iter().map(Some)) {
             let next = intermediate.unwrap_or(&leaf);
+            if next.issuer != issuer.subject {
+                continue;
+            }
+
+            // No holder may appear twice in a path, except a self-signed leaf that is its own trusted root.
             let is_trusted_itself = intermediate.is_none() && path.len() == 1 && leaf.der == issuer.der;
-            if next.issuer != issuer.subject
-                || !is_trusted_itself && path.iter().any(|one| is_same_holder(one, next))
-            {
+            let is_loop = path.iter().any(|authority| is_same_holder(authority, next));
+            if is_loop && !is_trusted_itself {
                 continue;
             }
 
             signatures += 1;
             if signatures > SIGNATURES_MAX {
-                return Err(unverified(
+                return Err(unverified_error(
                     "its chain has too many possible paths: send only the intermediates that it needs",
                 ));
             }
 
             match (has_signed(issuer, next), intermediate) {
                 (Ok(true), None) => match limits::check(&path, &leaf, usage, now, &mut budget) {
-                    Ok(Reading::Strict) if !is_first_choice(&path, &trusted, &intermediates, now) => {
+                    Ok(Strictness::Strict) if !is_first_choice(&path, &trusted, &intermediates, now) => {
                         let why = "its chain has two certificates of one authority: leave out the first";
-                        fault = fault.or_else(|| Some(broken_limit(why)));
+                        path_error = path_error.or_else(|| Some(broken_limit(why)));
                     }
                     Ok(_) => return Ok(issuer.der),
-                    Err(error) => fault = fault.or(Some(error)),
+                    Err(error) => path_error = path_error.or(Some(error)),
                 },
                 (Ok(true), Some(next)) => paths.push_back([&path[..], &[next]].concat()),
                 (Ok(false), _) => {}
-                (Err(error), _) => no_path = error,
+                (Err(error), _) => no_path_error = error,
             }
         }
     }
 
-    Err(fault.unwrap_or(no_path))
+    Err(path_error.unwrap_or(no_path_error))
 }
 
 /// Whether the certificate and its extensions can be parsed. As in Go, a malformed certificate makes its
@@ -108,9 +119,11 @@ pub fn is_well_formed(certificate: &[u8]) -> bool {
     parse_whole(certificate).is_ok()
 }
 
+/// Parses a certificate, and refuses it if an extension is repeated or malformed.
 fn parse_whole(der: &[u8]) -> Result<Certificate<'_>, CertificateError> {
     let certificate = Certificate::parse(der)?;
-    certificate.check_extensions().map(|_| certificate)
+    certificate.check_extensions()?;
+    Ok(certificate)
 }
 
 /// Whether the path uses, for each authority, the first of that authority's certificates that is valid now.
@@ -123,9 +136,9 @@ fn is_first_choice(
     now: UnixTime,
 ) -> bool {
     path.iter().all(|authority| {
-        let first = trusted.iter().chain(intermediates).find(|one| {
-            (one.subject, one.public_key) == (authority.subject, authority.public_key)
-                && one.check_validity(now).is_ok()
+        let first = trusted.iter().chain(intermediates).find(|candidate| {
+            (candidate.subject, candidate.public_key) == (authority.subject, authority.public_key)
+                && candidate.check_validity(now).is_ok()
         });
         first.is_some_and(|first| first.der == authority.der)
     })
@@ -143,13 +156,13 @@ fn is_same_holder(one: &Certificate<'_>, other: &Certificate<'_>) -> bool {
 fn has_signed(issuer: &Certificate<'_>, certificate: &Certificate<'_>) -> Result<bool, CertificateError> {
     let (algorithm, signature) = certificate.signature().ok_or(CertificateError::BadEncoding)?;
     if recognize(algorithm).is_none() {
-        return Err(unverified(
+        return Err(unverified_error(
             "its certificate is signed with an algorithm that is not accepted, such as SHA-1, or RSA-PSS with a salt that is not \
              as long as the hash: issue it again with SHA-256",
         ));
     }
     if algorithm.starts_with(PKCS_1) && signature.len() < RSA_BYTES_MIN {
-        return Err(unverified(
+        return Err(unverified_error(
             "its certificate, or one of its chain, is signed with an RSA key below 2048 bits",
         ));
     }
@@ -160,13 +173,11 @@ fn has_signed(issuer: &Certificate<'_>, certificate: &Certificate<'_>) -> Result
 /// Whether the certificate's key has made `signature` over `message`. `algorithm` is the content of the
 /// signature's `AlgorithmIdentifier`.
 pub fn is_signed_by(certificate: &[u8], algorithm: &[u8], message: &[u8], signature: &[u8]) -> bool {
-    let Ok(signer) = Certificate::parse(certificate).map(|one| SubjectPublicKeyInfoDer::from(one.public_key))
-    else {
-        return false;
-    };
-    let Ok(signer) = RawPublicKeyEntity::try_from(&signer) else { return false };
+    let Ok(certificate) = Certificate::parse(certificate) else { return false };
+    let public_key = SubjectPublicKeyInfoDer::from(certificate.public_key);
+    let Ok(signer) = RawPublicKeyEntity::try_from(&public_key) else { return false };
     let Some(algorithm) = recognize(algorithm) else { return false };
 
-    let mut matching = ALL_VERIFICATION_ALGS.iter().filter(|one| one.signature_alg_id() == algorithm);
-    matching.any(|one| signer.verify_signature(*one, message, signature).is_ok())
+    let mut matching = ALL_VERIFICATION_ALGS.iter().filter(|known| known.signature_alg_id() == algorithm);
+    matching.any(|known| signer.verify_signature(*known, message, signature).is_ok())
 }

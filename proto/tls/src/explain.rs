@@ -15,48 +15,50 @@ pub const UNTRUSTED: &str = "its certificate is signed by an authority that is n
 /// recognizes that it has reached the cluster port.
 pub const OTHER_PROTOCOL: &str = "it speaks another protocol over TLS: check the port of its address";
 const MALFORMED: &str = "its certificate, or one of its chain, is malformed";
+const INCOMPATIBLE: &str =
+    "it has no TLS version, cipher or curve in common with this side: enable TLS 1.3 there";
 const NAMES_SHOWN_MAX: usize = 5;
 
 /// Describes what is wrong with the peer. Returns `None` if `error` was not caused by TLS.
 pub fn explain(error: &(dyn Error + 'static)) -> Option<String> {
     use rustls::Error as Tls;
-    let sentence = match tls_cause(error)? {
+
+    let message = match tls_cause(error)? {
         Tls::InvalidCertificate(error) => return Some(explain_certificate(error)),
-        Tls::General(sentence) => sentence.as_str(),
+        Tls::AlertReceived(alert) => return Some(explain_alert(*alert)),
+        Tls::General(message) => message.as_str(),
         Tls::NoCertificatesPresented => "it presented no certificate",
         Tls::InvalidMessage(InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion) => {
             "it does not speak TLS: check the scheme and the port of its address"
         }
-        Tls::AlertReceived(Alert::CertificateRequired) => "it requires a client certificate",
-        Tls::AlertReceived(Alert::UnknownCA) => {
-            "it does not trust the authority of the certificate that it was shown"
-        }
-        Tls::AlertReceived(Alert::CertificateExpired) => {
-            "it was shown a certificate that has expired or is not valid yet"
-        }
-        Tls::AlertReceived(
-            Alert::BadCertificate
-            | Alert::UnsupportedCertificate
-            | Alert::CertificateRevoked
-            | Alert::CertificateUnknown
-            | Alert::AccessDenied
-            | Alert::DecryptError,
-        ) => "it refused the certificate that it was shown, or requires one",
-        Tls::AlertReceived(Alert::NoApplicationProtocol) => OTHER_PROTOCOL,
-        Tls::AlertReceived(Alert::UnrecognisedName) => "it has no certificate for this host name",
-        Tls::AlertReceived(Alert::HandshakeFailure) => {
-            "it ended the TLS handshake: it requires a client certificate, or has no cipher or curve in common with this side"
-        }
-        Tls::AlertReceived(Alert::ProtocolVersion | Alert::InsufficientSecurity)
-        | Tls::PeerIncompatible(_) => {
-            "it has no TLS version, cipher or curve in common with this side: enable TLS 1.3 there"
-        }
-        Tls::AlertReceived(alert) => {
-            return Some(format!("it ended TLS with alert {}: see its log", u8::from(*alert)));
-        }
+        Tls::PeerIncompatible(_) => INCOMPATIBLE,
         other => return Some(format!("it does not follow the TLS protocol ({other})")),
     };
-    Some(sentence.to_owned())
+    Some(message.to_owned())
+}
+
+/// Explains an alert with which the peer has ended TLS.
+fn explain_alert(alert: Alert) -> String {
+    let message = match alert {
+        Alert::CertificateRequired => "it requires a client certificate",
+        Alert::UnknownCA => "it does not trust the authority of the certificate that it was shown",
+        Alert::CertificateExpired => "it was shown a certificate that has expired or is not valid yet",
+        Alert::BadCertificate
+        | Alert::UnsupportedCertificate
+        | Alert::CertificateRevoked
+        | Alert::CertificateUnknown
+        | Alert::AccessDenied
+        | Alert::DecryptError => "it refused the certificate that it was shown, or requires one",
+
+        Alert::NoApplicationProtocol => OTHER_PROTOCOL,
+        Alert::UnrecognisedName => "it has no certificate for this host name",
+        Alert::HandshakeFailure => {
+            "it ended the TLS handshake: it requires a client certificate, or has no cipher or curve in common with this side"
+        }
+        Alert::ProtocolVersion | Alert::InsufficientSecurity => INCOMPATIBLE,
+        other => return format!("it ended TLS with alert {}: see its log", u8::from(other)),
+    };
+    message.to_owned()
 }
 
 /// Finds the rustls error in the chain of causes of `error`.
@@ -98,15 +100,15 @@ fn explain_certificate(error: &CertificateError) -> String {
 /// Explains why [`find_issuer`](crate::find_issuer) has refused a certificate that does chain to a trusted
 /// authority, for an error message to the certificate's holder.
 ///
-/// Returns `None` for errors that a stranger can cause, who must not learn from them which authorities are
-/// trusted.
+/// Returns `None` for errors that a stranger can cause, because a stranger must not learn which authorities
+/// are trusted.
 pub fn explain_to_holder(error: &CertificateError) -> Option<String> {
-    let is_genuine = match error {
+    let has_valid_signatures = match error {
         CertificateError::Other(other) => other.0.is::<BrokenLimit>(),
         CertificateError::UnknownIssuer | CertificateError::BadEncoding => false,
         _ => true,
     };
-    is_genuine.then(|| explain_certificate(error))
+    if has_valid_signatures { Some(explain_certificate(error)) } else { None }
 }
 
 /// A rule that is violated by a path with valid signatures, and for which rustls has no error variant.
@@ -121,13 +123,14 @@ impl fmt::Display for BrokenLimit {
 
 impl Error for BrokenLimit {}
 
-pub fn broken_limit(sentence: impl Into<String>) -> CertificateError {
-    CertificateError::Other(OtherError(Arc::new(BrokenLimit(sentence.into()))))
+/// Creates the error for a path whose signatures are valid, but which violates a rule.
+pub fn broken_limit(message: impl Into<String>) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(BrokenLimit(message.into()))))
 }
 
 /// Creates an error that a stranger can cause without any valid signature. Unlike a [`broken_limit`], it is not
 /// passed on by [`explain_to_holder`].
-pub fn unverified(why: &str) -> CertificateError {
+pub fn unverified_error(why: &str) -> CertificateError {
     CertificateError::Other(OtherError(Arc::from(Box::<dyn Error + Send + Sync>::from(why))))
 }
 

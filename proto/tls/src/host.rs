@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use rustls::CertificateError;
 
 use crate::certificate::{Certificate, Reader, SEQUENCE, SUBJECT_ALT_NAME};
-use crate::explain::{unverified, wrong_name};
-use crate::names::{DNS, IP, address_of};
+use crate::explain::{unverified_error, wrong_name};
+use crate::names::{DNS, IP, parse_address};
 
 /// Checks that the certificate is valid for a host name or an IP address.
 ///
@@ -31,7 +31,7 @@ pub fn verify_name(certificate: &[u8], host: &str) -> Result<(), CertificateErro
             }
             presented.push(pattern);
         } else if tag == IP
-            && let Some(address) = address_of(content.0)
+            && let Some(address) = parse_address(content.0)
         {
             if host_address == Some(address.to_canonical()) {
                 return Ok(());
@@ -39,7 +39,7 @@ pub fn verify_name(certificate: &[u8], host: &str) -> Result<(), CertificateErro
             presented.push(address.to_string());
         }
     }
-    Err(unverified(&wrong_name(host, &presented)))
+    Err(unverified_error(&wrong_name(host, &presented)))
 }
 
 /// Whether `text` is a host name, with or without a dot at its end. Unlike on the public web, labels may

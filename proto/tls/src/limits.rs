@@ -8,7 +8,7 @@ use rustls::pki_types::UnixTime;
 
 use crate::certificate::{Certificate, POLICY_CONSTRAINTS, SEQUENCE};
 use crate::explain::broken_limit;
-use crate::names::{self, Budget, Reading};
+use crate::names::{self, Budget, Strictness};
 
 const ANY_EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 37, 0];
 const REQUIRE_EXPLICIT_POLICY: u8 = 0x80;
@@ -27,16 +27,24 @@ pub enum Usage {
 }
 
 impl Usage {
-    fn is_allowed_by(self, certificate: &Certificate<'_>, reading: Reading) -> bool {
-        let is_named = certificate.has_purpose(&[0x2b, 6, 1, 5, 5, 7, 3, self as u8]);
-        let is_for_any =
-            reading == Reading::Lenient && certificate.has_purpose(ANY_EXTENDED_KEY_USAGE) == Some(true);
-        // An OCSP responder must be authorized explicitly (RFC 6960, 4.2.2.2).
-        is_named == Some(true) || self != Self::OcspSigning && (is_named.is_none() || is_for_any)
+    /// Whether the certificate's extended key usage allows this use.
+    fn is_allowed_by(self, certificate: &Certificate<'_>, strictness: Strictness) -> bool {
+        let oid = [0x2b, 6, 1, 5, 5, 7, 3, self as u8];
+        match certificate.has_purpose(&oid) {
+            Some(true) => true,
+            // An OCSP responder must be authorized explicitly (RFC 6960, 4.2.2.2).
+            _ if self == Self::OcspSigning => false,
+            // A certificate without the extension may be used for any other purpose.
+            None => true,
+            Some(false) => {
+                strictness == Strictness::Lenient
+                    && certificate.has_purpose(ANY_EXTENDED_KEY_USAGE) == Some(true)
+            }
+        }
     }
 }
 
-/// Validates a path whose signatures are already verified, and returns how strictly it had to be read.
+/// Validates a path whose signatures are already verified, and returns how strictly it was validated.
 ///
 /// `authorities` begins with the trusted certificate, and each has signed the next. It is empty if the leaf
 /// itself is trusted.
@@ -46,19 +54,20 @@ pub fn check(
     usage: Usage,
     now: UnixTime,
     budget: &mut Budget,
-) -> Result<Reading, CertificateError> {
+) -> Result<Strictness, CertificateError> {
     let path = [authorities, &[leaf]].concat();
     for certificate in path.iter().rev() {
         certificate.check_validity(now)?;
-        if !certificate.check_extensions()? {
+        let knows_critical_extensions = certificate.check_extensions()?;
+        if !knows_critical_extensions {
             return Err(CertificateError::UnhandledCriticalExtension);
         }
     }
-    if path[1..].iter().any(|one| demands_policy(one)) {
+    if path[1..].iter().any(|certificate| demands_policy(certificate)) {
         return Err(broken_limit("its chain has a critical requireExplicitPolicy, which is not supported"));
     }
 
-    let reading = names::check(&path, budget)?;
+    let strictness = names::check(&path, budget)?;
 
     // Each authority must be allowed to issue the certificates below it.
     for (at, authority) in authorities.iter().enumerate() {
@@ -70,7 +79,7 @@ pub fn check(
             "may not sign certificates: its key usage lacks keyCertSign"
         } else if authorities[at + 1..].len() > path_length {
             "has more intermediates below it than its path length allows"
-        } else if usage != Usage::OcspSigning && !usage.is_allowed_by(authority, reading) {
+        } else if usage != Usage::OcspSigning && !usage.is_allowed_by(authority, strictness) {
             "has the wrong extended key usage: servers need serverAuth, and clients clientAuth"
         } else {
             continue;
@@ -81,13 +90,18 @@ pub fn check(
         )));
     }
 
-    // The leaf must allow this use. Its key usage counts only in the strict reading.
-    let key_usage =
-        DIGITAL_SIGNATURE | KEY_AGREEMENT | if usage == Usage::Server { KEY_ENCIPHERMENT } else { 0 };
-    if reading == Reading::Strict && !leaf.allows_key_usage(key_usage) {
+    // The leaf must allow this use. Its key usage counts only in a strict validation.
+    let mut key_usage = DIGITAL_SIGNATURE | KEY_AGREEMENT;
+    if usage == Usage::Server {
+        key_usage |= KEY_ENCIPHERMENT;
+    }
+    if strictness == Strictness::Strict && !leaf.allows_key_usage(key_usage) {
         return Err(broken_limit("its certificate has a key usage without digitalSignature"));
     }
-    if usage.is_allowed_by(leaf, reading) { Ok(reading) } else { Err(CertificateError::InvalidPurpose) }
+    if !usage.is_allowed_by(leaf, strictness) {
+        return Err(CertificateError::InvalidPurpose);
+    }
+    Ok(strictness)
 }
 
 /// Whether the certificate has a critical `requireExplicitPolicy`. Without that constraint, policies and

@@ -30,7 +30,7 @@ const SHOWN_CHARACTERS_MAX: usize = 100;
 /// refuses some name constraints that OpenSSL understands. A path must not pass by combining what each of
 /// them allows.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Reading {
+pub enum Strictness {
     Lenient,
     /// Go could not validate the path's names, so no fault is overlooked for compatibility with Go.
     Strict,
@@ -54,26 +54,29 @@ impl Budget {
 }
 
 /// Checks the names of each certificate against the constraints of all authorities above it, and returns how
-/// strictly the path must be read. `path` runs from the trusted authority to the leaf.
-pub fn check(path: &[&Certificate<'_>], budget: &mut Budget) -> Result<Reading, CertificateError> {
-    let (mut above, mut reading) = (Vec::<Constraints<'_>>::new(), Reading::Lenient);
+/// strictly the path must be validated. `path` runs from the trusted authority to the leaf.
+pub fn check(path: &[&Certificate<'_>], budget: &mut Budget) -> Result<Strictness, CertificateError> {
+    let mut constraints_above = Vec::<Constraints<'_>>::new();
+    let mut strictness = Strictness::Lenient;
     for (at, certificate) in path.iter().enumerate() {
-        if !above.is_empty() {
+        if !constraints_above.is_empty() {
             let is_leaf = at + 1 == path.len();
             let mut names = alternative_names(certificate).ok_or(BadEncoding)?;
-            if names.iter().any(|name| matches!(name.kind.0, DNS | EMAIL | URI) && name.value.is_none()) {
-                reading = Reading::Strict;
+            let has_unparsed_name =
+                names.iter().any(|name| matches!(name.kind.tag, DNS | EMAIL | URI) && name.value.is_none());
+            if has_unparsed_name {
+                strictness = Strictness::Strict;
             }
 
             // The subject of a self-issued intermediate is exempt (RFC 5280, 6.1.3), because an authority
             // keeps its name when it certifies its own next key.
             if is_leaf || certificate.subject != certificate.issuer {
-                let has_host =
-                    is_leaf && reading == Reading::Strict && names.iter().all(|name| name.kind.0 != DNS);
-                names.extend(subject_names(certificate, has_host).ok_or(BadEncoding)?);
+                let has_dns_name = names.iter().any(|name| name.kind.tag == DNS);
+                let checks_common_name = is_leaf && strictness == Strictness::Strict && !has_dns_name;
+                names.extend(subject_names(certificate, checks_common_name).ok_or(BadEncoding)?);
             }
 
-            for constraints in &above {
+            for constraints in &constraints_above {
                 budget.spend(names.len() * constraints.bytes)?;
                 names.iter().try_for_each(|name| constraints.check(name))?;
             }
@@ -83,15 +86,14 @@ pub fn check(path: &[&Certificate<'_>], budget: &mut Budget) -> Result<Reading, 
         if let Some(value) = certificate.extension(NAME_CONSTRAINTS) {
             let constraints = Constraints::read(certificate, value).ok_or(BadEncoding)?;
             let mut bases = constraints.permitted.iter().chain(&constraints.excluded);
-            if certificate.is_critical(NAME_CONSTRAINTS)
-                && bases.any(|base| !matches!(base.kind.0, DNS | EMAIL | URI | IP))
-            {
-                reading = Reading::Strict;
+            let has_kind_unknown_to_go = bases.any(|base| !matches!(base.kind.tag, DNS | EMAIL | URI | IP));
+            if has_kind_unknown_to_go && certificate.is_critical(NAME_CONSTRAINTS) {
+                strictness = Strictness::Strict;
             }
-            above.push(constraints);
+            constraints_above.push(constraints);
         }
     }
-    Ok(reading)
+    Ok(strictness)
 }
 
 /// Formats the certificate's subject for error messages.
@@ -104,55 +106,72 @@ fn alternative_names<'a>(certificate: &Certificate<'a>) -> Option<Vec<Name<'a>>>
     Some(value.last(SEQUENCE)?.all()?.into_iter().map(|(tag, name)| Name::read(tag, name.0)).collect())
 }
 
-/// Returns the subject, and the e-mail addresses in it, as names to check. With `has_host`, also returns each
-/// common name that looks like a host name.
-fn subject_names<'a>(certificate: &Certificate<'a>, has_host: bool) -> Option<Vec<Name<'a>>> {
+/// Returns the subject, and the e-mail addresses in it, as names to check. With `checks_common_name`, also
+/// returns each common name that looks like a host name.
+fn subject_names<'a>(certificate: &Certificate<'a>, checks_common_name: bool) -> Option<Vec<Name<'a>>> {
     let attributes = attributes(certificate.subject)?.concat();
-    let mut names =
-        Vec::from_iter((!attributes.is_empty()).then(|| Name::read(DIRECTORY, certificate.subject)));
+    let mut names = Vec::new();
+    if !attributes.is_empty() {
+        names.push(Name::read(DIRECTORY, certificate.subject));
+    }
 
-    let is_label = |label: &[u8]| {
-        !label.is_empty() && label.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte))
-    };
     for Attribute { id, value, .. } in attributes {
         if id == EMAIL_ADDRESS {
             names.push(Name::read(EMAIL, value));
-        } else if id == COMMON_NAME
-            && has_host
-            && value.contains(&b'.')
-            && value.split(|byte| *byte == b'.').all(is_label)
-        {
+        } else if id == COMMON_NAME && checks_common_name && looks_like_host_name(value) {
             names.push(Name::read(DNS, value));
         }
     }
     Some(names)
 }
 
+/// Whether a common name consists of at least two labels of a host name.
+fn looks_like_host_name(name: &[u8]) -> bool {
+    let is_label = |label: &[u8]| {
+        !label.is_empty() && label.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte))
+    };
+    name.contains(&b'.') && name.split(|byte| *byte == b'.').all(is_label)
+}
+
+/// The name constraints of one authority.
 struct Constraints<'a> {
     authority: &'a Certificate<'a>,
     permitted: Vec<Name<'a>>,
     excluded: Vec<Name<'a>>,
+    /// The size of the extension. Checking one name costs this much of the [`Budget`].
     bytes: usize,
 }
 
 impl<'a> Constraints<'a> {
     fn read(authority: &'a Certificate<'a>, value: Reader<'a>) -> Option<Self> {
-        let mut halves = value.last(SEQUENCE)?;
-        let mut half = |tag| -> Option<Vec<_>> {
-            let subtrees = halves.content(tag).unwrap_or(Reader(&[])).all()?;
-            subtrees
-                .into_iter()
-                .map(|(tag, subtree)| Name::read_base(subtree).filter(|_| tag == SEQUENCE))
-                .collect()
-        };
-        let (permitted, excluded) = (half(PERMITTED)?, half(EXCLUDED)?);
-        let is_well_formed = halves.0.is_empty() && permitted.len() + excluded.len() > 0;
-        is_well_formed.then_some(Self { authority, permitted, excluded, bytes: value.0.len() })
+        let mut lists = value.last(SEQUENCE)?;
+        let permitted = Self::read_subtrees(&mut lists, PERMITTED)?;
+        let excluded = Self::read_subtrees(&mut lists, EXCLUDED)?;
+
+        let is_empty = permitted.is_empty() && excluded.is_empty();
+        if is_empty || !lists.0.is_empty() {
+            return None;
+        }
+        Some(Self { authority, permitted, excluded, bytes: value.0.len() })
+    }
+
+    /// Reads the bases of the optional list of subtrees with `list_tag`. Returns `None` if one is malformed.
+    fn read_subtrees(lists: &mut Reader<'a>, list_tag: u8) -> Option<Vec<Name<'a>>> {
+        let Some(list) = lists.content(list_tag) else { return Some(Vec::new()) };
+        let mut bases = Vec::new();
+        for (tag, subtree) in list.all()? {
+            if tag != SEQUENCE {
+                return None;
+            }
+            bases.push(Name::read_base(subtree)?);
+        }
+        Some(bases)
     }
 
     /// Checks one name against the constraints of its kind. It must match no excluded subtree, and one of the
     /// permitted subtrees if there are any.
     fn check(&self, name: &Name<'_>) -> Result<(), CertificateError> {
+        // Returns for each base of the name's kind whether it covers the name, or `None` if one cannot tell.
         let covering = |bases: &[Name<'_>], excludes| -> Option<Vec<bool>> {
             bases
                 .iter()
@@ -160,6 +179,7 @@ impl<'a> Constraints<'a> {
                 .map(|base| base.covers(name, excludes))
                 .collect()
         };
+
         let fault = match covering(&self.permitted, false).zip(covering(&self.excluded, true)) {
             None => "cannot be compared with",
             Some((_, excluded)) if excluded.contains(&true) => "is excluded by",
@@ -178,11 +198,18 @@ impl<'a> Constraints<'a> {
 
 /// A name of a certificate, or the base of a constraint.
 struct Name<'a> {
-    /// The tag, and the OID of an `otherName`. A constraint binds only names of its kind.
-    kind: (u8, &'a [u8]),
+    kind: Kind<'a>,
     content: &'a [u8],
     /// The name in comparable form. `None`: the name is malformed, or no rule says how to compare it.
     value: Option<Value<'a>>,
+}
+
+/// The kind of a name. A constraint applies only to names of its own kind.
+#[derive(PartialEq)]
+struct Kind<'a> {
+    tag: u8,
+    /// The OID of an `otherName`, or empty for any other tag.
+    other_id: &'a [u8],
 }
 
 enum Value<'a> {
@@ -196,8 +223,15 @@ enum Value<'a> {
 impl<'a> Name<'a> {
     fn read(tag: u8, content: &'a [u8]) -> Self {
         let mut other = Reader(content);
-        let id = other.content(OID).filter(|_| tag == OTHER).map_or(&[][..], |id| id.0);
-        if id == UTF8_MAILBOX {
+        let mut other_id: &[u8] = &[];
+        if tag == OTHER
+            && let Some(id) = other.content(OID)
+        {
+            other_id = id.0;
+        }
+
+        // An internationalized mailbox is encoded as an `otherName`, but is constrained like any other mailbox.
+        if other_id == UTF8_MAILBOX {
             let address = other.last(OTHER).and_then(|mut value| value.any());
             return Self::read(EMAIL, address.map_or(&[], |(_, text)| text.0));
         }
@@ -213,7 +247,7 @@ impl<'a> Name<'a> {
             DIRECTORY => directory(content),
             _ => None,
         };
-        Self { kind: (tag, id), content, value }
+        Self { kind: Kind { tag, other_id }, content, value }
     }
 
     /// Parses the base of a constraint from the content of a `GeneralSubtree`. Returns `None` if it is
@@ -224,9 +258,11 @@ impl<'a> Name<'a> {
         match tag {
             EMAIL if content.contains(&b'@') => base.value = Some(base.value?),
             DNS | EMAIL | URI => {
-                let domain = str::from_utf8(content)
-                    .ok()
-                    .filter(|text| *text != "." && is_domain(text.strip_prefix('.').unwrap_or(text)))?;
+                // A leading dot restricts the base to subdomains.
+                let domain = str::from_utf8(content).ok()?;
+                if domain == "." || !is_domain(domain.strip_prefix('.').unwrap_or(domain)) {
+                    return None;
+                }
                 base.value = Some(Value::Host(None, domain));
             }
             IP if matches!(content.len(), 8 | 32) => base.value = Some(Value::Address(content)),
@@ -235,7 +271,9 @@ impl<'a> Name<'a> {
         }
 
         // The minimum depth must be 0, and there must be no maximum.
-        base.value = base.value.filter(|_| matches!(subtree.0, [] | [0x80, 1, 0]));
+        if !matches!(subtree.0, [] | [0x80, 1, 0]) {
+            base.value = None;
+        }
         Some(base)
     }
 
@@ -245,20 +283,12 @@ impl<'a> Name<'a> {
     /// Where verifiers disagree about the extent of a base, this function permits the least and excludes the
     /// most.
     fn covers(&self, name: &Name<'_>, excludes: bool) -> Option<bool> {
-        let tag = self.kind.0;
+        let has_subdomains = self.kind.tag == DNS || excludes;
         Some(match (self.value.as_ref()?, name.value.as_ref()?) {
-            (Value::Host(None, ""), _) => tag == DNS || excludes,
+            // An empty base stands for the root of all domains.
+            (Value::Host(None, ""), _) => has_subdomains,
             (Value::Host(None, base), Value::Host(_, host)) => {
-                let (start, end) = host.split_at(host.len().saturating_sub(base.len()));
-                let has_subdomains = tag == DNS || excludes;
-                let is_at_label =
-                    start.is_empty() || base.starts_with('.') || has_subdomains && start.ends_with('.');
-                // A wildcard stands for the excluded host too.
-                let wildcard = host.strip_prefix("*.").filter(|_| excludes);
-                is_at_label && end.eq_ignore_ascii_case(base)
-                    || wildcard.is_some_and(|own| {
-                        base.split_once('.').is_some_and(|(_, parent)| parent.eq_ignore_ascii_case(own))
-                    })
+                is_in_domain(host, base, has_subdomains) || (excludes && is_wildcard_for(host, base))
             }
             (Value::Host(owner, base), Value::Host(user, host)) => {
                 owner == user && base.eq_ignore_ascii_case(host)
@@ -274,11 +304,25 @@ impl<'a> Name<'a> {
     }
 }
 
+/// Whether `host` is `base`, or lies below it. A host below `base` counts only with `has_subdomains`, or if
+/// `base` begins with a dot.
+fn is_in_domain(host: &str, base: &str, has_subdomains: bool) -> bool {
+    let (start, end) = host.split_at(host.len().saturating_sub(base.len()));
+    let is_at_label = start.is_empty() || base.starts_with('.') || (has_subdomains && start.ends_with('.'));
+    is_at_label && end.eq_ignore_ascii_case(base)
+}
+
+/// Whether `pattern` is a wildcard name, such as `*.example.com`, that stands for `host`.
+fn is_wildcard_for(pattern: &str, host: &str) -> bool {
+    let Some(domain) = pattern.strip_prefix("*.") else { return false };
+    host.split_once('.').is_some_and(|(_, parent)| parent.eq_ignore_ascii_case(domain))
+}
+
 impl fmt::Display for Name<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = match self.kind.0 {
+        let text = match self.kind.tag {
             DNS | EMAIL | URI => Some(String::from_utf8_lossy(self.content).into_owned()),
-            IP => address_of(self.content).map(|address| address.to_string()),
+            IP => parse_address(self.content).map(|address| address.to_string()),
             DIRECTORY => attributes(self.content)
                 .map(|all| all.iter().flatten().map(Attribute::text).collect::<Vec<_>>().join(", ")),
             _ => None,
@@ -293,7 +337,7 @@ impl fmt::Display for Name<'_> {
 }
 
 /// Parses the 4 or 16 bytes of an IP address.
-pub fn address_of(bytes: &[u8]) -> Option<IpAddr> {
+pub fn parse_address(bytes: &[u8]) -> Option<IpAddr> {
     let short = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     short.or(<[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
@@ -316,8 +360,8 @@ fn mailbox(text: &str) -> Option<Value<'_>> {
 fn uri_host(uri: &str) -> Option<&str> {
     let (scheme, rest) = uri.split_once("://")?;
     let authority = rest.split(['/', '?', '#']).next()?;
-    let place = authority.rsplit('@').next()?;
-    let (host, port) = place.split_once(':').unwrap_or((place, ""));
+    let host_and_port = authority.rsplit('@').next()?;
+    let (host, port) = host_and_port.split_once(':').unwrap_or((host_and_port, ""));
 
     let is_plain = !scheme.contains([':', '/', '?', '#'])
         && !authority.contains('\\')
@@ -332,7 +376,7 @@ fn directory(der: &[u8]) -> Option<Value<'_>> {
     let fold =
         |text: String| text.split_ascii_whitespace().collect::<Vec<_>>().join(" ").to_ascii_lowercase();
     let sets = attributes(der)?.into_iter().map(|set| {
-        let mut set: Vec<_> = set.iter().map(|one| (one.id, fold(one.text()))).collect();
+        let mut set: Vec<_> = set.iter().map(|attribute| (attribute.id, fold(attribute.text()))).collect();
         set.sort();
         set
     });
@@ -350,7 +394,8 @@ struct Attribute<'a> {
 /// the following sets from an exclusion.
 fn attributes<'a>(der: &'a [u8]) -> Option<Vec<Vec<Attribute<'a>>>> {
     let attribute = |(_, mut parts): (u8, Reader<'a>)| {
-        let (Reader(id), (tag, Reader(value))) = (parts.content(OID)?, parts.any()?);
+        let Reader(id) = parts.content(OID)?;
+        let (tag, Reader(value)) = parts.any()?;
         Some(Attribute { id, tag, value })
     };
     let sets = Reader(der).last(SEQUENCE)?.all()?.into_iter().filter(|(_, set)| !set.0.is_empty());
@@ -358,6 +403,7 @@ fn attributes<'a>(der: &'a [u8]) -> Option<Vec<Vec<Attribute<'a>>>> {
 }
 
 impl Attribute<'_> {
+    /// Decodes the value by its string type.
     fn text(&self) -> String {
         const UTF8_STRING: u8 = 0x0c;
         const UNIVERSAL_STRING: u8 = 0x1c;

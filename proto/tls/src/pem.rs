@@ -61,11 +61,12 @@ impl Roots {
     /// # Errors
     /// As [`Roots::from_pem`], or a file cannot be read.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let mut files = vec![path.to_owned()];
-        if path.is_dir() {
+        let files = if path.is_dir() {
             let entries = fs::read_dir(path).map_err(|error| Error::unreadable(path, &error))?;
-            files = entries.flatten().map(|entry| entry.path()).filter(|file| file.is_file()).collect();
-        }
+            entries.flatten().map(|entry| entry.path()).filter(|file| file.is_file()).collect()
+        } else {
+            vec![path.to_owned()]
+        };
 
         let mut all = Vec::new();
         for file in files {
@@ -77,7 +78,7 @@ impl Roots {
     /// Returns the trusted certificates. The operating system's are read on the first call.
     ///
     /// # Errors
-    /// These are the operating system's roots, and it has none.
+    /// The operating system's certificates are wanted, and it has none.
     pub fn certificates(&self) -> Result<&[CertificateDer<'static>], Error> {
         static SYSTEM: OnceLock<Vec<CertificateDer<'static>>> = OnceLock::new();
         if !self.is_system {
@@ -116,7 +117,8 @@ impl Identity {
             .map_err(|error| error.in_file(chain_file))?;
         let key = private_key(&read(key_file)?).map_err(|error| error.in_file(key_file))?;
 
-        let (chain_file, key_file) = (chain_file.display(), key_file.display());
+        let chain_file = chain_file.display();
+        let key_file = key_file.display();
         Self::pair(chain, key).ok_or_else(|| {
             Error(format!("the key in {key_file} does not belong to the certificate in {chain_file}"))
         })
@@ -134,8 +136,11 @@ impl Identity {
     /// Combines a chain with a key, if the key belongs to the first certificate. rustls's own check is not
     /// used, because it refuses every certificate that webpki cannot parse.
     fn pair(chain: Vec<CertificateDer<'static>>, key: Arc<dyn SigningKey>) -> Option<Self> {
-        let is_pair = key.public_key()?.as_ref() == Certificate::parse(chain.first()?).ok()?.public_key;
-        is_pair.then(|| Self(Arc::new(CertifiedKey::new(chain, key))))
+        let leaf = Certificate::parse(chain.first()?).ok()?;
+        if key.public_key()?.as_ref() != leaf.public_key {
+            return None;
+        }
+        Some(Self(Arc::new(CertifiedKey::new(chain, key))))
     }
 }
 
@@ -180,8 +185,11 @@ fn blocks(pem: &[u8], suffix: &[u8]) -> Zeroizing<Vec<u8>> {
 
     let lines = pem.split(|byte| matches!(byte, b'\r' | b'\n')).map(<[u8]>::trim_ascii).flat_map(|line| {
         // Concatenating files without a final newline puts an END and a BEGIN marker on one line.
-        let joint = line.windows(BEGIN.len()).position(|part| part == BEGIN);
-        let (first, second) = line.split_at(joint.filter(|_| line.starts_with(b"-----END ")).unwrap_or(0));
+        let mut joint = 0;
+        if line.starts_with(b"-----END ") {
+            joint = line.windows(BEGIN.len()).position(|part| part == BEGIN).unwrap_or(0);
+        }
+        let (first, second) = line.split_at(joint);
         [first, second]
     });
 

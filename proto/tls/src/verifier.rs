@@ -84,7 +84,7 @@ impl ServerCertVerifier for Verify {
         let now =
             if matches!(self, Self::Undated(_)) { Certificate::parse(leaf)?.not_before()? } else { now };
 
-        chain::verify(leaf, intermediates, trusted(roots)?, Usage::Server, now)?;
+        chain::verify(leaf, intermediates, trusted_certificates(roots)?, Usage::Server, now)?;
         if let Some(name) = name {
             verify_name(leaf, &name)?;
         }
@@ -97,12 +97,7 @@ impl ServerCertVerifier for Verify {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(
-            message,
-            &Certificate::parse(leaf)?.without_extensions(),
-            signature,
-            &ALGORITHMS,
-        )
+        verify_tls12_signature(message, &for_webpki(leaf)?, signature, &ALGORITHMS)
     }
 
     fn verify_tls13_signature(
@@ -111,12 +106,7 @@ impl ServerCertVerifier for Verify {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(
-            message,
-            &Certificate::parse(leaf)?.without_extensions(),
-            signature,
-            &ALGORITHMS,
-        )
+        verify_tls13_signature(message, &for_webpki(leaf)?, signature, &ALGORITHMS)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -130,21 +120,23 @@ impl ServerCertVerifier for Verify {
 pub fn client_verifier(required: Option<Roots>) -> Arc<dyn ClientCertVerifier> {
     let trusted = required.iter().flat_map(|roots| roots.certificates().unwrap_or_default());
     // Clients choose their certificate by the name of its issuer.
-    let hint =
-        |one: Certificate<'_>| if one.is_authority() { one.subject } else { one.issuer }.to_vec().into();
-    let hints = trusted.flat_map(|der| Certificate::parse(der)).map(hint).collect::<Vec<DistinguishedName>>();
-    Arc::new(Clients { required, hints })
+    let hint = |certificate: Certificate<'_>| {
+        let issuer = if certificate.is_authority() { certificate.subject } else { certificate.issuer };
+        DistinguishedName::from(issuer.to_vec())
+    };
+    let hints = trusted.flat_map(|der| Certificate::parse(der)).map(hint).collect();
+    Arc::new(ClientVerifier { required, hints })
 }
 
 #[derive(Debug)]
-struct Clients {
+struct ClientVerifier {
     required: Option<Roots>,
     /// The names of authorities that are sent to clients in the handshake. They never include the authorities
     /// of login roles, because these change, and strangers must not learn them.
     hints: Vec<DistinguishedName>,
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.required.is_some()
     }
@@ -159,9 +151,9 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let bytes = leaf.len() + intermediates.iter().map(|one| one.len()).sum::<usize>();
+        let bytes = leaf.len() + intermediates.iter().map(|certificate| certificate.len()).sum::<usize>();
         if let Some(roots) = &self.required {
-            chain::verify(leaf, intermediates, trusted(roots)?, Usage::Client, now)?;
+            chain::verify(leaf, intermediates, trusted_certificates(roots)?, Usage::Client, now)?;
         } else if intermediates.len() >= PRESENTED_MAX || bytes > PRESENTED_BYTES_MAX {
             return Err(CertificateError::ApplicationVerificationFailure.into());
         }
@@ -174,12 +166,7 @@ impl ClientCertVerifier for Clients {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(
-            message,
-            &Certificate::parse(leaf)?.without_extensions(),
-            signature,
-            &ALGORITHMS,
-        )
+        verify_tls12_signature(message, &for_webpki(leaf)?, signature, &ALGORITHMS)
     }
 
     fn verify_tls13_signature(
@@ -188,12 +175,7 @@ impl ClientCertVerifier for Clients {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(
-            message,
-            &Certificate::parse(leaf)?.without_extensions(),
-            signature,
-            &ALGORITHMS,
-        )
+        verify_tls13_signature(message, &for_webpki(leaf)?, signature, &ALGORITHMS)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -201,6 +183,12 @@ impl ClientCertVerifier for Clients {
     }
 }
 
-fn trusted(roots: &Roots) -> Result<&[CertificateDer<'static>], rustls::Error> {
+/// Returns a copy of a certificate from which webpki can read the public key. webpki refuses some certificates
+/// that are accepted here, such as those of version 1.
+fn for_webpki(leaf: &CertificateDer<'_>) -> Result<CertificateDer<'static>, CertificateError> {
+    Ok(Certificate::parse(leaf)?.without_extensions())
+}
+
+fn trusted_certificates(roots: &Roots) -> Result<&[CertificateDer<'static>], rustls::Error> {
     roots.certificates().map_err(|error| rustls::Error::General(format!("{UNTRUSTED}: {error}")))
 }

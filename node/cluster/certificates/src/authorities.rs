@@ -39,8 +39,9 @@ pub struct Replacement {
     pub overlap_until_ms: u64,
 }
 
+/// The JSON form of [`Authorities`], with the certificates and private keys in PEM.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredAuthorities {
     certificate: String,
     key: String,
     /// The replacement in progress, if any. This field exists since storage format 9.
@@ -56,15 +57,18 @@ struct StoredReplacement {
     overlap_until_ms: u64,
 }
 
+impl StoredReplacement {
+    fn into_replacement(self, cluster_id: ClusterId) -> Result<Replacement, IdentityError> {
+        let next = ClusterCa::from_pem(cluster_id, &self.certificate, &Secret::new(self.key))?;
+        Ok(Replacement { next, stage: self.stage, overlap_until_ms: self.overlap_until_ms })
+    }
+}
+
 impl Authorities {
     pub fn from_json(cluster_id: ClusterId, json: &[u8]) -> Result<Self, IdentityError> {
-        let Stored { certificate, key, replacement } =
+        let StoredAuthorities { certificate, key, replacement } =
             serde_json::from_slice(json).map_err(|_| IdentityError::Key)?;
-        let replacement =
-            replacement.map(|StoredReplacement { certificate, key, stage, overlap_until_ms }| {
-                let next = ClusterCa::from_pem(cluster_id, &certificate, &Secret::new(key));
-                next.map(|next| Replacement { next, stage, overlap_until_ms })
-            });
+        let replacement = replacement.map(|stored| stored.into_replacement(cluster_id));
         let current = ClusterCa::from_pem(cluster_id, &certificate, &Secret::new(key))?;
         Ok(Self { current, replacement: replacement.transpose()? })
     }
@@ -90,9 +94,12 @@ impl Authorities {
         Self { replacement: Some(Replacement { stage, ..replacement }), ..self }
     }
 
+    /// Returns the CA that issues the certificates for the cluster port in the present stage.
     pub fn issuer_for_peers(&self) -> &ClusterCa {
-        let issuing = self.replacement.as_ref().filter(|replacement| replacement.stage != Stage::Announced);
-        issuing.map_or(&self.current, |replacement| &replacement.next)
+        match &self.replacement {
+            Some(replacement) if replacement.stage != Stage::Announced => &replacement.next,
+            _ => &self.current,
+        }
     }
 
     /// Returns the CA certificates that peers trust, in PEM. The issuer of the peers' certificates comes
@@ -130,13 +137,14 @@ impl Authorities {
         let peer = PeerIdentity { cluster_id: self.current.cluster_id(), node_id: terms.node_id };
         let identity = Identity::member(name, peer, key, certificate_pem, self.trusted_by_clients())?;
 
-        Ok(if has_two_keys {
-            identity.with_peer_credential(self.peer_credential(terms, is_strict)?)
-        } else {
-            identity
-        })
+        if has_two_keys {
+            return Ok(identity.with_peer_credential(self.peer_credential(terms, is_strict)?));
+        }
+        Ok(identity)
     }
 
+    /// Creates a new key for the cluster port, with its certificate. With `is_ephemeral`, the key is kept
+    /// only in memory.
     pub fn peer_credential(
         &self,
         terms: Terms<'_>,
@@ -165,6 +173,10 @@ pub fn to_json(current: &ClusterCa, replacement: Option<&Replacement>) -> Secret
         stage: *stage,
         overlap_until_ms: *overlap_until_ms,
     });
-    let stored = Stored { certificate: current.certificate_pem().to_owned(), key: key(current), replacement };
+    let stored = StoredAuthorities {
+        certificate: current.certificate_pem().to_owned(),
+        key: key(current),
+        replacement,
+    };
     Secret::new(serde_json::to_string(&stored).expect("texts and numbers become JSON"))
 }

@@ -23,9 +23,9 @@ use super::pin::{KeyOrigin, ORIGIN_ATTRIBUTE};
 use super::{ClusterId, IdentityError, PeerIdentity};
 
 const SECONDS_A_DAY: u64 = 24 * 60 * 60;
-/// How long an authority's certificate is valid; renewed by the leader when half is over.
+/// How long an authority's certificate is valid. The leader renews it after half of this time.
 pub const CA_VALIDITY: Duration = Duration::from_secs(3650 * SECONDS_A_DAY);
-/// How long a node certificate is valid; renewed by the cluster when two thirds are over.
+/// How long a node certificate is valid. The cluster renews it after two thirds of its lifetime.
 pub const NODE_VALIDITY: Duration = Duration::from_secs(30 * SECONDS_A_DAY);
 /// How far the validity of a certificate is backdated, so that a node whose clock is a day behind accepts a
 /// fresh certificate from a node whose clock is a day ahead.
@@ -79,6 +79,7 @@ pub struct Terms<'a> {
     pub origin: Option<KeyOrigin>,
 }
 
+/// The ports at which a node certificate may be used.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Usage {
     /// Only for the API. The certificate does not allow client authentication, so no member accepts it from a
@@ -101,7 +102,7 @@ impl ClusterCa {
     /// [`IdentityError::Certificate`] if the system's random source or signing fails.
     pub fn generate(cluster_id: ClusterId, now: SystemTime) -> Result<Self, IdentityError> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(certificate_error)?;
-        let certificate_pem = self_signed(cluster_id, &key, now, CA_VALIDITY)?;
+        let certificate_pem = self_sign(cluster_id, &key, now, CA_VALIDITY)?;
         Ok(Self { cluster_id, certificate_pem, key })
     }
 
@@ -121,7 +122,7 @@ impl ClusterCa {
         // are far ahead does not lock clients out.
         let founded = from + BACKDATE;
         let validity = now.duration_since(founded).unwrap_or_default() + CA_VALIDITY;
-        let mut certificate_pem = self_signed(self.cluster_id, &self.key, founded, validity)?;
+        let mut certificate_pem = self_sign(self.cluster_id, &self.key, founded, validity)?;
 
         // Keep the previous certificate after the new one, unless it has expired.
         if now < until {
@@ -201,11 +202,8 @@ impl ClusterCa {
         now: SystemTime,
         validity: Duration,
     ) -> Result<String, IdentityError> {
-        self.issue_on(
-            csr_pem,
-            Terms { node_id, api_names, from: now, validity, origin: None },
-            Usage::ApiAndPeers,
-        )
+        let terms = Terms { node_id, api_names, from: now, validity, origin: None };
+        self.issue_on(csr_pem, terms, Usage::ApiAndPeers)
     }
 
     /// Issues a node certificate for the key that signed `csr_pem`, with these terms and this usage.
@@ -243,7 +241,8 @@ impl std::fmt::Debug for ClusterCa {
     }
 }
 
-fn self_signed(
+/// Creates the certificate of a cluster's authority, in PEM.
+fn self_sign(
     cluster_id: ClusterId,
     key: &KeyPair,
     from: SystemTime,
@@ -258,7 +257,7 @@ fn self_signed(
     Ok(params.self_signed(key).map_err(certificate_error)?.pem())
 }
 
-/// The PEM of each certificate of [`ClusterCa::certificate_pem`], the newest first.
+/// Splits the text of [`ClusterCa::certificate_pem`] into its certificates. The newest comes first.
 pub fn certificates_in(pem: &str) -> impl Iterator<Item = &str> {
     pem.split_inclusive("-----END CERTIFICATE-----\n")
 }
@@ -334,15 +333,21 @@ fn alternative_names(peer: &PeerIdentity, api_names: &[String]) -> Result<Vec<Sa
     let uri = Ia5String::try_from(peer.to_string()).expect("a node name is ASCII");
     let mut names = vec![SanType::URI(uri)];
     for name in api_names {
-        names.push(match name.parse::<IpAddr>() {
-            Ok(address) => SanType::IpAddress(address),
-            Err(_) => {
-                DnsName::try_from(name.as_str()).map_err(|_| IdentityError::Name(name.clone()))?;
-                SanType::DnsName(name.as_str().try_into().map_err(|_| IdentityError::Name(name.clone()))?)
-            }
-        });
+        names.push(alternative_name(name)?);
     }
     Ok(names)
+}
+
+/// Parses an IP address or a DNS name.
+fn alternative_name(name: &str) -> Result<SanType, IdentityError> {
+    if let Ok(address) = name.parse::<IpAddr>() {
+        return Ok(SanType::IpAddress(address));
+    }
+
+    // rcgen accepts any ASCII text as a DNS name, so rustls checks the syntax first.
+    let invalid_name = || IdentityError::Name(name.to_owned());
+    DnsName::try_from(name).map_err(|_| invalid_name())?;
+    Ok(SanType::DnsName(name.try_into().map_err(|_| invalid_name())?))
 }
 
 fn common_name(name: String) -> DistinguishedName {
@@ -360,6 +365,7 @@ fn random_serial() -> SerialNumber {
     SerialNumber::from_slice(&serial)
 }
 
+/// Makes a certificate valid from [`BACKDATE`] before `now` until `validity` after `now`.
 fn set_validity(params: &mut CertificateParams, now: SystemTime, validity: Duration) {
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     let since_epoch = now.duration_since(UNIX_EPOCH).unwrap_or(BACKDATE);

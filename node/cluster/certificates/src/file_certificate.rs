@@ -16,9 +16,9 @@ use rustls::sign::CertifiedKey;
 /// Minimum time between two checks of the files for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long before a certificate expires the warnings begin at the earliest, and how often the log repeats
-/// them.
+/// How long before a certificate expires the warnings begin at the earliest.
 const WARNING_TIME: Duration = Duration::from_secs(14 * 86_400);
+/// How often the log repeats an unchanged warning.
 const WARNING_PAUSE: Duration = Duration::from_secs(3_600);
 
 /// The modification times of the certificate's file and the key's file.
@@ -35,7 +35,8 @@ pub struct FileCertificate {
 #[derive(Debug)]
 struct Loaded {
     certified: Arc<CertifiedKey>,
-    changed: ModifiedTimes,
+    /// The times that the files had when `certified` was read from them.
+    modified_at: ModifiedTimes,
     checked_at: Instant,
     /// Why the files could not be used at the last reload. It is remembered so that it is logged only once.
     refused: Option<String>,
@@ -45,7 +46,7 @@ impl FileCertificate {
     pub fn load(certificate: &Path, key: &Path) -> Result<Arc<Self>, String> {
         let loaded = Loaded {
             // Taken before the files are read, so that a write in between counts as a change.
-            changed: (changed_at(certificate), changed_at(key)),
+            modified_at: modified_times(certificate, key),
             certified: read(certificate, key)?,
             checked_at: Instant::now(),
             refused: None,
@@ -68,7 +69,7 @@ impl FileCertificate {
     /// replaced yet, the old certificate stays in use, an error is logged, and the files are checked again
     /// later.
     pub fn reload(&self) {
-        self.take_over(&mut self.loaded.lock());
+        self.reload_into(&mut self.loaded.lock());
     }
 
     /// Returns a warning if the certificate in use is not valid now, or expires soon.
@@ -109,13 +110,16 @@ impl FileCertificate {
     }
 
     /// Reads the files, and uses their certificate from now on. If they cannot be used, the old one stays.
-    fn take_over(&self, loaded: &mut Loaded) {
+    fn reload_into(&self, loaded: &mut Loaded) {
         loaded.checked_at = Instant::now();
-        let changed = (changed_at(&self.certificate), changed_at(&self.key));
+        let modified_at = modified_times(&self.certificate, &self.key);
+
         match read(&self.certificate, &self.key) {
             Ok(certified) => {
                 let is_new = certified.cert != loaded.certified.cert;
-                (loaded.certified, loaded.changed, loaded.refused) = (certified, changed, None);
+                loaded.certified = certified;
+                loaded.modified_at = modified_at;
+                loaded.refused = None;
                 if is_new {
                     tracing::info!("reloaded the API's certificate");
                 }
@@ -137,8 +141,8 @@ impl FileCertificate {
         let mut loaded = self.loaded.lock();
         if loaded.checked_at.elapsed() >= CHECK_INTERVAL {
             loaded.checked_at = Instant::now();
-            if (changed_at(&self.certificate), changed_at(&self.key)) != loaded.changed {
-                self.take_over(&mut loaded);
+            if modified_times(&self.certificate, &self.key) != loaded.modified_at {
+                self.reload_into(&mut loaded);
             }
         }
         Arc::clone(&loaded.certified)
@@ -157,20 +161,25 @@ fn warning(valid: Range<u64>, now_ms: u64) -> Option<String> {
     // Certificates that live for days or hours are renewed with a third of their lifetime left, so warn only
     // in the last quarter.
     let soon_ms = (WARNING_TIME.as_millis() as u64).min(valid.end.saturating_sub(valid.start) / 4);
-    let (state, at_ms) = match now_ms {
-        _ if now_ms >= valid.end => ("expired at", valid.end),
-        _ if now_ms < valid.start => ("is not valid before", valid.start),
-        _ if valid.end - now_ms <= soon_ms => ("expires at", valid.end),
-        _ => return None,
+    let (state, at_ms) = if now_ms >= valid.end {
+        ("expired at", valid.end)
+    } else if now_ms < valid.start {
+        ("is not valid before", valid.start)
+    } else if valid.end - now_ms <= soon_ms {
+        ("expires at", valid.end)
+    } else {
+        return None;
     };
+
     Some(format!(
         "the API's certificate {state} {}: replace the files of tls_cert_file and tls_key_file",
         time_text(at_ms)
     ))
 }
 
-fn changed_at(path: &Path) -> Option<SystemTime> {
-    std::fs::metadata(path).ok()?.modified().ok()
+fn modified_times(certificate: &Path, key: &Path) -> ModifiedTimes {
+    let modified_at = |path: &Path| std::fs::metadata(path).ok()?.modified().ok();
+    (modified_at(certificate), modified_at(key))
 }
 
 fn read(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, String> {

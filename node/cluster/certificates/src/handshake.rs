@@ -46,9 +46,16 @@ impl Handshake {
             return Ok(open);
         }
 
-        let versions = [self.tls13.then_some(&TLS13), self.tls12.then_some(&TLS12)];
+        let mut versions = Vec::new();
+        if self.tls13 {
+            versions.push(&TLS13);
+        }
+        if self.tls12 {
+            versions.push(&TLS12);
+        }
+
         let mut config = ServerConfig::builder_with_provider(Arc::clone(open.crypto_provider()))
-            .with_protocol_versions(&versions.into_iter().flatten().collect::<Vec<_>>())
+            .with_protocol_versions(&versions)
             .map_err(|error| error.to_string())?
             .with_client_cert_verifier(self.verifier()?)
             .with_cert_resolver(Arc::clone(&open.cert_resolver));

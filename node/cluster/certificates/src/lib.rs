@@ -1,7 +1,7 @@
 //! The identity of a node: the cluster's certificate authority, this node's key and certificate, and the TLS built on them.
 //!
 //! - [`ca`]: makes the cluster's authority and issues node certificates;
-//! - [`authorities`]: the stages of replacing it;
+//! - [`authorities`]: the stages of replacing that authority;
 //! - [`pin`]: which of a member's keys is current;
 //! - [`Possession`]: the proof that a node has a member's key, current or not;
 //! - [`FileCertificate`]: the operator's own certificate for the API;
@@ -10,7 +10,7 @@
 //! - [`tls`]: rustls configurations for the cluster port, the API port and joining.
 //!
 //! A certificate identifies the caller, and never says what it may do: membership decides that (I10), in
-//! `raft::server`. Private keys leave this module only into rustls and into files with mode 0600.
+//! the Raft crate's `server` module. A node's private keys go only to rustls and into files with mode 0600.
 
 pub mod authorities;
 pub mod ca;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::ca::{first_certificate, is_signed_by};
 use super::{Identity, IdentityError, LiveTls, PeerIdentity};
 
-/// Keeps these signatures apart from all others that a node's key makes.
+/// The prefix of every signed subject, so that a proof is never valid as another signature of a node's key.
 const CONTEXT: &[u8] = b"conclave/possession/1\0";
 
 #[derive(Serialize, Deserialize)]

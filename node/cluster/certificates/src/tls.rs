@@ -23,7 +23,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{
     ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier,
 };
-use rustls::sign::CertifiedKey;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore,
     ServerConfig, SignatureScheme,
@@ -54,7 +54,7 @@ pub enum Link {
 }
 
 impl Link {
-    /// The link that both sides agreed upon; `None` for a client that offered none.
+    /// Returns the link that the handshake's ALPN protocol names, or `None` if the client offered no link.
     pub fn negotiated(alpn: Option<&[u8]>) -> Option<Self> {
         match alpn {
             Some(ALPN_RAFT) => Some(Self::Raft),
@@ -88,11 +88,13 @@ pub struct LiveTls {
 /// The keys, certificates and configuration that are built once for each identity.
 struct Material {
     identity: Identity,
-    certified: Arc<CertifiedKey>,
+    /// The certificate for API clients.
+    for_api: Arc<CertifiedKey>,
     /// The certificate for peers. While there is no key for peers, this is the API's certificate.
     for_peers: Arc<CertifiedKey>,
+    /// The CAs that peers trust. While there is no key for peers, these are the CAs that API clients trust.
     roots: Arc<RootCertStore>,
-    /// None before init or join, and without a key for peers.
+    /// The configuration of the cluster port. `None` before init or join, and without a key for peers.
     cluster_server: Option<Arc<ServerConfig>>,
 }
 
@@ -126,8 +128,8 @@ impl LiveTls {
         self.current.load().identity.peer().ok_or(IdentityError::NotMember)
     }
 
-    /// Configures one incoming cluster connection: TLS 1.3, a client certificate of this cluster, of any
-    /// dates.
+    /// Configures one incoming cluster connection. It requires TLS 1.3 and a client certificate of this
+    /// cluster, whose dates are ignored.
     ///
     /// # Errors
     /// [`IdentityError::NotMember`] before init or join.
@@ -136,18 +138,15 @@ impl LiveTls {
         self.current.load().cluster_server.clone().ok_or(IdentityError::NoPeerKey)
     }
 
-    /// Whether this is a member that cannot talk to the others.
+    /// Whether this node is a member that has no key for the cluster port, and so cannot talk to its peers.
     pub fn lacks_peer_key(&self) -> bool {
         matches!(self.cluster_server(), Err(IdentityError::NoPeerKey))
     }
 
     /// Returns the holder of a certificate for the cluster port, if a CA that is trusted now has issued it.
     pub fn verify_peer(&self, certificate: &CertificateDer<'_>) -> Result<PeerIdentity, IdentityError> {
-        Ok(peer_of(
-            certificate,
-            &self.current.load().roots,
-            &self.provider.signature_verification_algorithms,
-        )?)
+        let algorithms = &self.provider.signature_verification_algorithms;
+        Ok(verify_peer_certificate(certificate, &self.current.load().roots, algorithms)?)
     }
 
     /// Like [`LiveTls::verify_peer`], but also accepts a certificate that is only for the API.
@@ -156,7 +155,13 @@ impl LiveTls {
         certificate: &CertificateDer<'_>,
     ) -> Result<PeerIdentity, rustls::Error> {
         let algorithms = &self.provider.signature_verification_algorithms;
-        holder(certificate, &[], &self.current.load().roots, begin_of(certificate)?, algorithms)
+        verify_node_certificate(
+            certificate,
+            &[],
+            &self.current.load().roots,
+            validity_start(certificate)?,
+            algorithms,
+        )
     }
 
     /// Whether a CA that this node trusts for its peers has made `signature` by [`super::ClusterCa::sign`].
@@ -180,13 +185,13 @@ impl LiveTls {
         let expectation =
             ThisNode { cluster_id: own.cluster_id, node_id: node_id.into(), roots: material.roots.clone() };
         let verifier = Verifier { expectation, algorithms: self.provider.signature_verification_algorithms };
+        let own_certificate = SingleCertAndKey::from(material.for_peers.clone());
+
         let mut config = ClientConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(
-                material.for_peers.clone(),
-            )));
+            .with_client_cert_resolver(Arc::new(own_certificate));
         config.alpn_protocols = vec![link.alpn()];
         config.enable_sni = false;
         config.resumption = Resumption::disabled();
@@ -209,16 +214,19 @@ impl LiveTls {
         let mut config = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?
             .with_client_cert_verifier(conclave_tls::client_verifier(None))
-            .with_cert_resolver(Arc::new(ByCaller { shown: None, live: self.clone() }));
+            .with_cert_resolver(Arc::new(ApiCertificateResolver { operator: None, live: self.clone() }));
         config.alpn_protocols = vec![ALPN_HTTP2.to_vec(), ALPN_HTTP1.to_vec()];
         Ok(Arc::new(config))
     }
 
-    /// Extends `api`, which has the operator's certificate, to show this node's to clients that pin the CA.
+    /// Extends `api`, a configuration with the operator's certificate, so that clients that pin the cluster's
+    /// CA get this node's own certificate instead.
     pub fn beside(self: &Arc<Self>, api: &ServerConfig) -> Arc<ServerConfig> {
         let mut config = api.clone();
-        config.cert_resolver =
-            Arc::new(ByCaller { shown: Some(Arc::clone(&api.cert_resolver)), live: Arc::clone(self) });
+        config.cert_resolver = Arc::new(ApiCertificateResolver {
+            operator: Some(Arc::clone(&api.cert_resolver)),
+            live: Arc::clone(self),
+        });
         Arc::new(config)
     }
 }
@@ -236,7 +244,7 @@ impl fmt::Debug for LiveTls {
 /// # Errors
 /// [`IdentityError::Tls`] if the provider lacks a protocol version.
 pub fn pinned_client(pin: CaFingerprint) -> Result<ClientConfig, IdentityError> {
-    api_client(AnyNodeOf(pin))
+    api_client(AnyNodeOfPinnedCa(pin))
 }
 
 fn api_client(expectation: impl Expectation + 'static) -> Result<ClientConfig, IdentityError> {
@@ -254,21 +262,21 @@ fn api_client(expectation: impl Expectation + 'static) -> Result<ClientConfig, I
 
 impl Material {
     fn new(provider: &Arc<CryptoProvider>, identity: Identity) -> Result<Self, IdentityError> {
-        let (certified, roots) =
+        let (for_api, roots) =
             chain_and_roots(provider, identity.key(), identity.certificate_pem(), identity.ca_pem())?;
-        let Some(credential) = identity.peer().and_then(|_| identity.peer_credential()) else {
-            return Ok(Self {
-                identity,
-                for_peers: certified.clone(),
-                certified,
-                roots,
-                cluster_server: None,
-            });
+
+        // A provisional identity has no peers, although its certificate allows client authentication.
+        let is_member = identity.peer().is_some();
+        let credential = if is_member { identity.peer_credential() } else { None };
+        let Some(credential) = credential else {
+            let for_peers = for_api.clone();
+            return Ok(Self { identity, for_api, for_peers, roots, cluster_server: None });
         };
+
         let (for_peers, roots) =
             chain_and_roots(provider, &credential.key, &credential.certificate_pem, &credential.ca_pem)?;
         let cluster_server = Some(Arc::new(cluster_server(provider, &roots, &for_peers)?));
-        Ok(Self { identity, certified, for_peers, roots, cluster_server })
+        Ok(Self { identity, for_api, for_peers, roots, cluster_server })
     }
 }
 
@@ -280,6 +288,7 @@ fn chain_and_roots(
 ) -> Result<(Arc<CertifiedKey>, Arc<RootCertStore>), IdentityError> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca_pem.as_bytes()).map_while(Result::ok));
+
     // The chain includes the authority, because a joining client must compare it with its pin.
     let chain = vec![first_certificate(certificate_pem)?, first_certificate(ca_pem)?];
     let key = PrivateKeyDer::from_pem_slice(key.pem().expose().as_bytes()).map_err(|_| IdentityError::Key)?;
@@ -296,31 +305,32 @@ fn cluster_server(
         .map_err(|error| IdentityError::Certificate(error.to_string()))?;
     let mut config = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_client_cert_verifier(Arc::new(OfAnyDates(verifier)))
-        .with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(certified.clone())));
+        .with_client_cert_verifier(Arc::new(DateIgnoringVerifier(verifier)))
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified.clone())));
     config.alpn_protocols = vec![Link::Raft.alpn(), Link::Calls.alpn()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
 }
 
-/// Whether the other end's certificate has expired. The handshakes of the cluster port leave that to their callers.
+/// Whether the other end's certificate has expired or cannot be read. Handshakes at the cluster port ignore
+/// dates, so a caller that needs them checks them with this function.
 pub fn peer_has_expired(session: &rustls::CommonState) -> bool {
     let validity = session.peer_certificates().and_then(|chain| validity_of_der(chain.first()?).ok());
     validity.is_none_or(|(_, until)| until < SystemTime::now())
 }
 
 /// Returns the start of the certificate's validity. Verifying at that time ignores the dates.
-fn begin_of(certificate: &CertificateDer<'_>) -> Result<UnixTime, rustls::Error> {
-    let (from, _) = validity_of_der(certificate).map_err(other)?;
+fn validity_start(certificate: &CertificateDer<'_>) -> Result<UnixTime, rustls::Error> {
+    let (from, _) = validity_of_der(certificate).map_err(invalid_certificate)?;
     Ok(UnixTime::since_unix_epoch(from.duration_since(UNIX_EPOCH).unwrap_or_default()))
 }
 
 /// Verifies a client's certificate in every respect except its dates.
 #[derive(Debug)]
-struct OfAnyDates(Arc<dyn ClientCertVerifier>);
+struct DateIgnoringVerifier(Arc<dyn ClientCertVerifier>);
 
-impl ClientCertVerifier for OfAnyDates {
+impl ClientCertVerifier for DateIgnoringVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.0.root_hint_subjects()
     }
@@ -331,7 +341,7 @@ impl ClientCertVerifier for OfAnyDates {
         intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        self.0.verify_client_cert(end_entity, intermediates, begin_of(end_entity)?)
+        self.0.verify_client_cert(end_entity, intermediates, validity_start(end_entity)?)
     }
 
     fn verify_tls12_signature(
@@ -357,21 +367,25 @@ impl ClientCertVerifier for OfAnyDates {
     }
 }
 
-/// Presents the current API certificate, or the certificate for peers to nodes, which can verify no other.
+/// Chooses the certificate at the API port. Clients that pin the cluster's CA get the certificate for peers,
+/// because they can verify no other. All other clients get the API's current certificate.
 #[derive(Debug)]
-struct ByCaller {
+struct ApiCertificateResolver {
     /// The operator's own certificate, if there is one.
-    shown: Option<Arc<dyn ResolvesServerCert>>,
+    operator: Option<Arc<dyn ResolvesServerCert>>,
     live: Arc<LiveTls>,
 }
 
-impl ResolvesServerCert for ByCaller {
+impl ResolvesServerCert for ApiCertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let pins = hello.alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == ALPN_PINNED));
-        match &self.shown {
-            _ if pins => Some(self.live.current.load().for_peers.clone()),
-            Some(shown) => shown.resolve(hello),
-            None => Some(self.live.current.load().certified.clone()),
+        let pins_ca = hello.alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == ALPN_PINNED));
+        if pins_ca {
+            return Some(self.live.current.load().for_peers.clone());
+        }
+
+        match &self.operator {
+            Some(operator) => operator.resolve(hello),
+            None => Some(self.live.current.load().for_api.clone()),
         }
     }
 }
@@ -447,11 +461,11 @@ impl Expectation for ThisNode {
         _now: UnixTime,
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), rustls::Error> {
-        let found = peer_of(end_entity, &self.roots, algorithms)?;
+        let found = verify_peer_certificate(end_entity, &self.roots, algorithms)?;
         let expected =
             PeerIdentity { cluster_id: self.cluster_id, node_id: self.node_id.unwrap_or(found.node_id) };
         if found != expected {
-            return Err(other(IdentityError::WrongHolder {
+            return Err(invalid_certificate(IdentityError::WrongHolder {
                 expected: expected.to_string(),
                 found: found.to_string(),
             }));
@@ -475,16 +489,19 @@ impl Expectation for AnyNode {
         now: UnixTime,
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), rustls::Error> {
-        let at = if self.dates == Dates::Checked { now } else { begin_of(end_entity)? };
-        holder(end_entity, intermediates, &self.roots, at, algorithms).map(drop)
+        let at = match self.dates {
+            Dates::Checked => now,
+            Dates::Ignored => validity_start(end_entity)?,
+        };
+        verify_node_certificate(end_entity, intermediates, &self.roots, at, algorithms).map(drop)
     }
 }
 
 /// Expects any node of the cluster whose authority has this fingerprint.
 #[derive(Debug)]
-struct AnyNodeOf(CaFingerprint);
+struct AnyNodeOfPinnedCa(CaFingerprint);
 
-impl Expectation for AnyNodeOf {
+impl Expectation for AnyNodeOfPinnedCa {
     fn check(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -498,11 +515,13 @@ impl Expectation for AnyNodeOf {
             .ok_or(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         let mut roots = RootCertStore::empty();
         roots.add(pinned.clone().into_owned())?;
-        holder(end_entity, intermediates, &roots, now, algorithms).map(drop)
+        verify_node_certificate(end_entity, intermediates, &roots, now, algorithms).map(drop)
     }
 }
 
-fn peer_of(
+/// Returns the node that a certificate for the cluster port names, if one of `roots` has issued it. The
+/// certificate's dates are ignored.
+fn verify_peer_certificate(
     certificate: &CertificateDer<'_>,
     roots: &RootCertStore,
     algorithms: &WebPkiSupportedAlgorithms,
@@ -510,11 +529,11 @@ fn peer_of(
     if !is_for_peers(certificate) {
         return Err(CertificateError::InvalidPurpose.into());
     }
-    holder(certificate, &[], roots, begin_of(certificate)?, algorithms)
+    verify_node_certificate(certificate, &[], roots, validity_start(certificate)?, algorithms)
 }
 
 /// Returns the node that a certificate names, if signatures, dates and usage are valid up to one of `roots`.
-fn holder(
+fn verify_node_certificate(
     end_entity: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
     roots: &RootCertStore,
@@ -523,10 +542,10 @@ fn holder(
 ) -> Result<PeerIdentity, rustls::Error> {
     let parsed = ParsedCertificate::try_from(end_entity)?;
     verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms.all)?;
-    PeerIdentity::from_certificate(end_entity).map_err(other)
+    PeerIdentity::from_certificate(end_entity).map_err(invalid_certificate)
 }
 
-fn other(error: IdentityError) -> rustls::Error {
+fn invalid_certificate(error: IdentityError) -> rustls::Error {
     rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(error))))
 }
 

@@ -11,7 +11,7 @@ use conclave_proto::secret::Secret;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Identity, NodeKey, PeerCredential, io};
+use super::{Identity, NodeKey, PeerCredential, io_error};
 use crate::{ClusterId, IdentityError, PeerIdentity};
 
 pub const WHOLE_FILE: &str = "whole.json";
@@ -46,8 +46,13 @@ struct Whole<Text> {
 }
 
 impl<'a> Whole<&'a str> {
-    fn of(identity: &'a Identity) -> Self {
-        let kept = identity.for_peers.as_ref().filter(|credential| !credential.is_ephemeral);
+    fn from_identity(identity: &'a Identity) -> Self {
+        // An ephemeral credential must never reach the disk.
+        let stored = identity.for_peers.as_ref().filter(|credential| !credential.is_ephemeral);
+        let for_peers = stored.map(|PeerCredential { key, certificate_pem, ca_pem, .. }| {
+            (key.0.expose().as_str(), certificate_pem.as_str(), ca_pem.as_str())
+        });
+
         Self {
             holder: Holder {
                 name: identity.name.clone(),
@@ -57,9 +62,7 @@ impl<'a> Whole<&'a str> {
             key: identity.key.0.expose(),
             certificate: &identity.certificate_pem,
             ca: &identity.ca_pem,
-            for_peers: kept.map(|kept| {
-                (kept.key.0.expose().as_str(), kept.certificate_pem.as_str(), kept.ca_pem.as_str())
-            }),
+            for_peers,
         }
     }
 }
@@ -77,7 +80,7 @@ impl Whole<String> {
         let member = match (self.holder.cluster_id, self.holder.node_id) {
             (Some(cluster_id), Some(node_id)) => Some(PeerIdentity { cluster_id, node_id }),
             (None, None) => None,
-            _ => return Err(damaged(source, "only one of cluster_id and node_id is set")),
+            _ => return Err(damage_error(source, "only one of cluster_id and node_id is set")),
         };
 
         let identity = Identity {
@@ -88,19 +91,19 @@ impl Whole<String> {
             ca_pem: self.ca,
             for_peers,
         };
-        identity.check().map_err(|error| damaged(source, error.to_string()))?;
+        identity.check().map_err(|error| damage_error(source, error.to_string()))?;
         Ok(identity)
     }
 }
 
 /// Returns the content of `whole.json`.
 pub fn whole(identity: &Identity) -> Secret<String> {
-    to_json(&Whole::of(identity))
+    to_json(&Whole::from_identity(identity))
 }
 
 /// Returns the names and contents of the files with the identity's parts.
 pub fn parts(identity: &Identity) -> Vec<(&'static str, Secret<String>)> {
-    let whole = Whole::of(identity);
+    let whole = Whole::from_identity(identity);
     let mut parts = vec![
         (HOLDER_FILE, to_json(&whole.holder)),
         (KEY_FILE, Secret::new(whole.key.to_owned())),
@@ -125,9 +128,10 @@ pub fn load_parts(folder: &Path) -> Result<Option<Identity>, IdentityError> {
     if [HOLDER_FILE, KEY_FILE, CERTIFICATE_FILE, CA_FILE].iter().all(|name| !folder.join(name).exists()) {
         return Ok(None);
     }
+
     let require = |name: &str| {
         let path = folder.join(name);
-        read(&path)?.ok_or_else(|| damaged(&path, "it is missing"))
+        read(&path)?.ok_or_else(|| damage_error(&path, "it is missing"))
     };
 
     // If this file is missing or unusable, the node makes a new key for peers when it is unsealed.
@@ -145,13 +149,13 @@ pub fn load_parts(folder: &Path) -> Result<Option<Identity>, IdentityError> {
 /// Reads a small text file. Returns `None` if there is no such file.
 pub fn read(path: &Path) -> Result<Option<Secret<String>>, IdentityError> {
     if fs::metadata(path).is_ok_and(|file| file.len() > FILE_BYTES_MAX) {
-        return Err(damaged(path, "it is too large"));
+        return Err(damage_error(path, "it is too large"));
     }
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(Secret::new(text))),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
-        Err(error) if error.kind() == ErrorKind::InvalidData => Err(damaged(path, "it is not text")),
-        Err(error) => Err(io("read", path, error)),
+        Err(error) if error.kind() == ErrorKind::InvalidData => Err(damage_error(path, "it is not text")),
+        Err(error) => Err(io_error("read", path, error)),
     }
 }
 
@@ -162,9 +166,9 @@ fn to_json(value: &impl Serialize) -> Secret<String> {
 fn parse<T: DeserializeOwned>(path: &Path, json: &Secret<String>) -> Result<T, IdentityError> {
     // The parser's own message may quote a private key.
     serde_json::from_str(json.expose())
-        .map_err(|error| damaged(path, format!("it cannot be parsed at line {}", error.line())))
+        .map_err(|error| damage_error(path, format!("it cannot be parsed at line {}", error.line())))
 }
 
-fn damaged(path: &Path, reason: impl Into<String>) -> IdentityError {
+fn damage_error(path: &Path, reason: impl Into<String>) -> IdentityError {
     IdentityError::Damaged { path: path.to_owned(), reason: reason.into() }
 }

@@ -16,6 +16,7 @@
 
 mod folder;
 mod search;
+
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
@@ -33,8 +34,7 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
 
 use self::folder::{CA_FILE, CERTIFICATE_FILE, KEY_FILE, PEER_KEY_FILE, WHOLE_FILE};
-use super::ca::is_for_peers;
-use super::ca::{CA_VALIDITY, first_certificate, public_key_of, validity_of};
+use super::ca::{CA_VALIDITY, first_certificate, is_for_peers, public_key_of, validity_of};
 use super::{ClusterCa, ClusterId, IdentityError, KeyOrigin, KeyPin, PeerIdentity};
 
 const TLS_DIR: &str = "tls";
@@ -44,10 +44,11 @@ const FOLDER_PREFIX: &str = "identity-";
 const LINK: &str = "current";
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
-/// A provisional identity lives as long as its authority and is replaced when less than this is left.
+/// A provisional identity is replaced when less than this is left of its lifetime.
 const PROVISIONAL_REMAINING_MIN: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// A private key that this node generated itself. It never leaves the node.
+#[derive(Clone)]
 pub struct NodeKey(Secret<String>);
 
 impl NodeKey {
@@ -76,12 +77,6 @@ impl NodeKey {
 
     fn pair(&self) -> Result<KeyPair, IdentityError> {
         KeyPair::from_pem(self.0.expose()).map_err(|_| IdentityError::Key)
-    }
-}
-
-impl Clone for NodeKey {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
     }
 }
 
@@ -185,12 +180,14 @@ impl Identity {
     /// its start.
     pub fn peer_credential(&self) -> Option<PeerCredential> {
         let Self { key, certificate_pem, ca_pem, for_peers, .. } = self.clone();
-        for_peers.or_else(|| {
-            self.has_one_key().then_some(PeerCredential { key, certificate_pem, ca_pem, is_ephemeral: false })
-        })
+        if for_peers.is_none() && self.has_one_key() {
+            return Some(PeerCredential { key, certificate_pem, ca_pem, is_ephemeral: false });
+        }
+        for_peers
     }
 
-    /// The same node with a renewed certificate.
+    /// Returns an identity with the same name and key, and a renewed certificate. A separate credential for
+    /// peers is not carried over.
     ///
     /// # Errors
     /// As [`Identity::member`]; [`IdentityError::NotMember`] for a provisional identity.
@@ -245,11 +242,13 @@ impl Identity {
             .map_err(|_| IdentityError::Certificate("the authority is not PEM".into()))
     }
 
+    /// Checks that the certificate is for this key and this node, and that there is an authority.
     fn check(&self) -> Result<(), IdentityError> {
         let certificate = self.certificate()?;
         if public_key_of(&certificate)? != self.key.pair()?.subject_public_key_info() {
             return Err(IdentityError::KeyMismatch);
         }
+
         if let Some(expected) = self.member {
             let found = PeerIdentity::from_certificate(&certificate)?;
             if found != expected {
@@ -259,6 +258,7 @@ impl Identity {
                 });
             }
         }
+
         if self.authorities()?.is_empty() {
             return Err(IdentityError::Certificate("there is no authority".into()));
         }
@@ -286,7 +286,8 @@ impl IdentityStore {
     /// Opens `data_dir/tls`, and repairs what an interrupted change, an earlier release or a copy has left there.
     ///
     /// # Errors
-    /// As [`IdentityStore::peek`], and then no file was changed. Or the disk's error.
+    /// The errors of [`IdentityStore::peek`], which leave all files unchanged, or [`IdentityError::Io`] if
+    /// the repair fails.
     pub fn open(data_dir: &Path) -> Result<Self, IdentityError> {
         let dir = data_dir.join(TLS_DIR);
         let found = search::newest(&dir)?;
@@ -315,7 +316,8 @@ impl IdentityStore {
         search::newest(&dir).or_else(|_| search::newest(&dir))
     }
 
-    /// The identity on disk, or a new provisional one.
+    /// Returns the saved identity. If there is none, or only a provisional one that expires soon, creates and
+    /// saves a new provisional identity.
     pub fn load_or_create_provisional(
         &self,
         name: &str,
@@ -324,18 +326,20 @@ impl IdentityStore {
     ) -> Result<Identity, IdentityError> {
         let saved = self.saved.lock().clone();
         if let Some(identity) = saved {
-            let remaining = identity.validity()?.1.duration_since(now).unwrap_or_default();
+            let (_, expires_at) = identity.validity()?;
+            let remaining = expires_at.duration_since(now).unwrap_or_default();
             // A member's certificate is renewed by the cluster; only the node itself renews a provisional one.
             if identity.member.is_some() || remaining > PROVISIONAL_REMAINING_MIN {
                 return Ok(identity);
             }
         }
+
         let identity = Identity::provisional(name, api_names, now)?;
         self.adopt(&identity)?;
         Ok(identity)
     }
 
-    /// Makes `identity` this node's, durably. After a crash in between, the node has the old one or the new one.
+    /// Saves `identity` durably as this node's. After a crash, the node has either the old or the new identity.
     ///
     /// # Errors
     /// [`IdentityError::Io`]: the node keeps its old identity.
@@ -351,7 +355,7 @@ impl IdentityStore {
         *saved = Some(identity.clone());
         hit(Point::IdentityAdopted);
 
-        // The new identity stands, so the caller must go on with it.
+        // The new identity is durable, so the caller must use it even if the other files cannot be updated.
         if let Err(error) = self.write_copies(identity).and_then(|()| self.remove_predecessors(identity)) {
             tracing::warn!(%error, "the node's identity is saved, but other files in tls/ are not up to date");
         }
@@ -396,15 +400,18 @@ impl IdentityStore {
         let content = folder::whole(identity);
         if has_content(&path, &content) {
             // A process may have crashed between the rename and its sync.
-            remove(&draft_of(&path))?;
+            remove(&draft_path(&path))?;
             return sync_dir(&own);
         }
 
         if !path.exists() {
             let created = DirBuilder::new().recursive(true).mode(DIR_MODE).create(&own);
-            created.map_err(|error| io("create", &own, error))?;
+            created.map_err(|error| io_error("create", &own, error))?;
             // Make the folders' own entries durable. Without that, even their synced files could be lost.
-            own.ancestors().skip(1).take(2).try_for_each(sync_dir)?;
+            let tls_and_data_dir = own.ancestors().skip(1).take(2);
+            for parent in tls_and_data_dir {
+                sync_dir(parent)?;
+            }
         }
         hit(Point::IdentityAdopt);
 
@@ -441,10 +448,12 @@ impl IdentityStore {
             hit(Point::IdentityCopied);
         }
 
+        // Remove the previous identity's key for peers, if no new file has replaced it.
         let own = self.own_folder();
-        if folder::parts(identity).iter().all(|(name, _)| *name != PEER_KEY_FILE) {
+        let has_peer_key_file = folder::parts(identity).iter().any(|(name, _)| *name == PEER_KEY_FILE);
+        if !has_peer_key_file {
             let peer_key = own.join(PEER_KEY_FILE);
-            remove(&draft_of(&peer_key))?;
+            remove(&draft_path(&peer_key))?;
             remove(&peer_key)?;
         }
         sync_dir(&own)?;
@@ -461,20 +470,22 @@ impl IdentityStore {
         let link = self.dir.join(LINK);
         let has_first_key = KeyPin::of_pem(identity.certificate_pem())?.origin == KeyOrigin::default();
         let keeps_link = has_first_key && link.is_symlink();
-        let draft = draft_of(&link);
+        let draft = draft_path(&link);
         remove(&draft)?;
         if keeps_link {
-            std::os::unix::fs::symlink(OWN_FOLDER, &draft).map_err(|error| io("link", &draft, error))?;
+            std::os::unix::fs::symlink(OWN_FOLDER, &draft)
+                .map_err(|error| io_error("link", &draft, error))?;
             replace_by_draft(&link)?;
             sync_dir(&self.dir)?;
         }
 
         for earlier in search::earlier_folders(&self.dir)? {
-            // A damaged folder may have a member's only key, which a provisional identity does not succeed.
+            // A damaged folder may hold a member's only key, so only a member's identity may replace it.
             if identity.member.is_some() || folder::load_parts(&earlier).is_ok() {
                 remove(&earlier)?;
             }
         }
+
         // The link goes last, because release 0.5.0 deletes all folders if it finds several and no link.
         if !keeps_link {
             remove(&link)?;
@@ -483,7 +494,7 @@ impl IdentityStore {
     }
 }
 
-/// Removes the files of all releases from the folder `tls`. Files of the operator's stay.
+/// Removes the identity files of all releases from the folder `tls`. The operator's own files stay.
 fn erase_files(tls: &Path) -> Result<(), IdentityError> {
     if !tls.exists() {
         return Ok(());
@@ -513,20 +524,20 @@ fn has_content(path: &Path, content: &Secret<String>) -> bool {
 fn restrict(path: &Path, mode: u32) -> Result<(), IdentityError> {
     if fs::metadata(path).is_ok_and(|found| found.permissions().mode() & 0o077 != 0) {
         let restricted = fs::set_permissions(path, fs::Permissions::from_mode(mode));
-        restricted.map_err(|error| io("restrict", path, error))?;
+        restricted.map_err(|error| io_error("restrict", path, error))?;
     }
     Ok(())
 }
 
 /// Returns the name under which the next content of `path` is written.
-fn draft_of(path: &Path) -> PathBuf {
+fn draft_path(path: &Path) -> PathBuf {
     let mut draft = path.as_os_str().to_owned();
     draft.push(".next");
     draft.into()
 }
 
 fn write_draft(path: &Path, content: &Secret<String>) -> Result<File, IdentityError> {
-    let draft = draft_of(path);
+    let draft = draft_path(path);
     // A draft that was left over may have another mode, so it is not reused.
     remove(&draft)?;
 
@@ -535,19 +546,21 @@ fn write_draft(path: &Path, content: &Secret<String>) -> Result<File, IdentityEr
         file.write_all(content.expose().as_bytes())?;
         Ok(file)
     };
-    write().map_err(|error| io("write", &draft, error))
+    write().map_err(|error| io_error("write", &draft, error))
 }
 
 fn sync_draft(path: &Path, draft: &File) -> Result<(), IdentityError> {
-    run_blocking(|| draft.sync_all()).map_err(|error| io("sync", &draft_of(path), error))
+    run_blocking(|| draft.sync_all()).map_err(|error| io_error("sync", &draft_path(path), error))
 }
 
 fn replace_by_draft(path: &Path) -> Result<(), IdentityError> {
-    fs::rename(draft_of(path), path).map_err(|error| io("replace", path, error))
+    fs::rename(draft_path(path), path).map_err(|error| io_error("replace", path, error))
 }
 
 fn sync_dir(path: &Path) -> Result<(), IdentityError> {
-    File::open(path).and_then(|dir| run_blocking(|| dir.sync_all())).map_err(|error| io("sync", path, error))
+    File::open(path)
+        .and_then(|dir| run_blocking(|| dir.sync_all()))
+        .map_err(|error| io_error("sync", path, error))
 }
 
 /// Removes a file, a link or a folder, if it is there.
@@ -557,12 +570,12 @@ fn remove(path: &Path) -> Result<(), IdentityError> {
         _ => fs::remove_file(path),
     };
     match removed {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(io("remove", path, error)),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(io_error("remove", path, error)),
         _ => Ok(()),
     }
 }
 
-fn io(action: &'static str, path: &Path, source: std::io::Error) -> IdentityError {
+fn io_error(action: &'static str, path: &Path, source: std::io::Error) -> IdentityError {
     IdentityError::Io { action, path: path.to_owned(), source }
 }
 

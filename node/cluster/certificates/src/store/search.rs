@@ -10,16 +10,17 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use super::{FOLDER_PREFIX, Identity, LINK, OWN_FOLDER, folder, io};
+use super::{FOLDER_PREFIX, Identity, LINK, OWN_FOLDER, folder, io_error};
 use crate::{IdentityError, KeyPin, PeerIdentity};
 
-/// Where an identity was found. Of two copies of one key, the later variant is preferred.
+/// Where an identity was found. Of two copies of one key, the copy from the later variant is preferred.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     /// `current`. If a copy has made it a folder, it may mix the files of several times.
     Link,
     /// A folder of an earlier release, which may be in use or left over.
     EarlierFolder,
+    /// The folder of this release.
     Own,
 }
 
@@ -38,7 +39,8 @@ pub fn newest(tls: &Path) -> Result<Option<Identity>, IdentityError> {
     let own = tls.join(OWN_FOLDER);
     let link = tls.join(LINK);
     let mut attempts = vec![(Source::Own, load_own(&own), own)];
-    if !fs::read_link(&link).is_ok_and(|target| target == Path::new(OWN_FOLDER)) {
+    let links_to_own = fs::read_link(&link).is_ok_and(|target| target == Path::new(OWN_FOLDER));
+    if !links_to_own {
         attempts.push((Source::Link, folder::load_parts(&link), link));
     }
     for path in earlier_folders(tls)? {
@@ -58,6 +60,7 @@ pub fn newest(tls: &Path) -> Result<Option<Identity>, IdentityError> {
         }
     }
 
+    // A damaged identity may have been a member's, so only a member's identity may stand in for it.
     if found.iter().any(|found| found.identity.peer().is_some()) {
         return newest_member(found);
     }
@@ -71,12 +74,12 @@ pub fn newest(tls: &Path) -> Result<Option<Identity>, IdentityError> {
 pub fn earlier_folders(tls: &Path) -> Result<Vec<PathBuf>, IdentityError> {
     let entries = match fs::read_dir(tls) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(|error| io("list", tls, error))?,
+        entries => entries.map_err(|error| io_error("list", tls, error))?,
     };
 
     let mut folders = Vec::new();
     for entry in entries {
-        let path = entry.map_err(|error| io("list", tls, error))?.path();
+        let path = entry.map_err(|error| io_error("list", tls, error))?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if name.starts_with(FOLDER_PREFIX) && name != OWN_FOLDER && path.is_dir() {
             folders.push(path);
@@ -102,13 +105,14 @@ fn newest_member(found: Vec<Found>) -> Result<Option<Identity>, IdentityError> {
     let members: Vec<(PeerIdentity, Found)> =
         found.into_iter().filter_map(|found| Some((found.identity.peer()?, found))).collect();
 
-    // Identities of different clusters have no order. One that was in use tells the node's cluster.
+    // Identities of different clusters have no order. The identities that were in use decide which cluster
+    // the node belongs to. If none was in use, all identities must agree.
     let was_in_use = |found: &Found| found.source != Source::EarlierFolder;
     let is_any_in_use = members.iter().any(|(_, found)| was_in_use(found));
-    let telling: Vec<_> = members.iter().filter(|(_, found)| was_in_use(found) || !is_any_in_use).collect();
-    let clusters: BTreeSet<_> = telling.iter().map(|(peer, _)| peer.cluster_id).collect();
+    let deciding: Vec<_> = members.iter().filter(|(_, found)| was_in_use(found) || !is_any_in_use).collect();
+    let clusters: BTreeSet<_> = deciding.iter().map(|(peer, _)| peer.cluster_id).collect();
     if clusters.len() > 1 {
-        let places: Vec<_> = telling
+        let places: Vec<_> = deciding
             .iter()
             .map(|(peer, found)| format!("{} (cluster {})", found.path.display(), peer.cluster_id))
             .collect();
