@@ -48,13 +48,18 @@ impl Address {
     /// Returns the URL for the target of a request line, such as `/v1/sys/health?standbyok`. Returns `None`
     /// if the URL parser would alter the target, as it does with `..`.
     pub fn target(&self, target: &str) -> Option<Url> {
-        let (path, query) =
-            target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
+        let (path, query) = match target.split_once('?') {
+            Some((path, query)) => (path, Some(query)),
+            None => (target, None),
+        };
+
         let mut url = self.0.clone();
-        let whole = format!("{}{path}", self.0.path().trim_end_matches('/'));
-        url.set_path(&whole);
+        let full_path = format!("{}{path}", self.0.path().trim_end_matches('/'));
+        url.set_path(&full_path);
         url.set_query(query);
-        (url.path() == whole && url.query() == query).then_some(url)
+
+        let is_unaltered = url.path() == full_path && url.query() == query;
+        is_unaltered.then_some(url)
     }
 
     /// Returns the URL of an API path below `/v1/`, with a query.

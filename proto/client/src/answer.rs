@@ -15,6 +15,7 @@ pub fn access_ttl(body: &Value) -> Option<Duration> {
     ttl_ms.map(Duration::from_millis)
 }
 
+/// A response of the API, with its parsed body.
 pub struct Answer {
     pub(crate) status: u16,
     pub(crate) index: Option<u64>,
@@ -74,7 +75,7 @@ impl Answer {
         T::deserialize(self.data())
     }
 
-    /// The names in the response to a list request; empty for any other.
+    /// The names in the response to a list request. Any other response has none.
     pub fn keys(&self) -> Vec<&str> {
         strings(&self.data()["keys"])
     }

@@ -27,7 +27,9 @@ pub(crate) struct Failure {
 /// The properties of a request that an attempt depends on.
 pub(crate) struct Attempt<'a> {
     pub address: &'a str,
+    /// Whether the request may change something.
     pub changes: bool,
+    /// Whether every status counts as an answer. See [`Request::any_status`](crate::Request::any_status).
     pub any_status: bool,
     /// See [`Client::requiring_proof`](crate::Client::requiring_proof).
     pub requires_proof: bool,
@@ -45,15 +47,16 @@ impl Attempt<'_> {
     /// Reads a whole response. An error status becomes a failure.
     pub async fn read(&self, mut response: Response) -> Result<Answer, Failure> {
         let body = self.body(&mut response).await?;
-        self.judge(response.status().as_u16(), response.headers(), &body)
+        self.classify(response.status().as_u16(), response.headers(), &body)
     }
 
+    /// Reads the body of a response, up to [`ANSWER_BYTES_MAX`].
     pub async fn body(&self, response: &mut Response) -> Result<Bytes, Failure> {
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|error| self.transport_failure(error))? {
             if body.len() + chunk.len() > ANSWER_BYTES_MAX {
                 let reason = format!("it is larger than {ANSWER_BYTES_MAX} bytes");
-                return Err(self.unusable(response.status().as_u16(), &reason));
+                return Err(self.invalid_answer(response.status().as_u16(), &reason));
             }
             body.extend_from_slice(&chunk);
         }
@@ -61,21 +64,17 @@ impl Attempt<'_> {
     }
 
     /// Classifies a whole response: as an answer, as an error of the API, or as not from the API.
-    pub fn judge(&self, status: u16, headers: &HeaderMap, body: &[u8]) -> Result<Answer, Failure> {
+    pub fn classify(&self, status: u16, headers: &HeaderMap, body: &[u8]) -> Result<Answer, Failure> {
         let is_answer = self.any_status || (200..300).contains(&status);
         let body = parse(body);
 
         let is_from_api = origin::is_marked(headers)
-            || body.as_ref().is_some_and(|body| match (is_answer, self.requires_proof) {
-                (true, true) => origin::is_envelope(body),
-                (true, false) => origin::is_plausible(status, body),
-                (false, _) => origin::is_api_error(status, body),
-            });
+            || body.as_ref().is_some_and(|body| self.is_api_body(is_answer, status, body));
         if !is_from_api {
-            return Err(self.intercepted(status, headers));
+            return Err(self.proxy_failure(status, headers));
         }
         if is_answer && body.is_none() {
-            return Err(self.unusable(status, "it is not JSON"));
+            return Err(self.invalid_answer(status, "it is not JSON"));
         }
 
         let answer = Answer {
@@ -86,10 +85,22 @@ impl Attempt<'_> {
             offline_for: None,
             body: body.unwrap_or_default(),
         };
-        if is_answer { Ok(answer) } else { Err(self.refused(answer, headers)) }
+        if is_answer { Ok(answer) } else { Err(self.api_failure(answer, headers)) }
     }
 
-    fn refused(&self, answer: Answer, headers: &HeaderMap) -> Failure {
+    /// Whether the body shows that the API has sent a response that has none of a node's headers.
+    fn is_api_body(&self, is_answer: bool, status: u16, body: &Value) -> bool {
+        if !is_answer {
+            origin::is_api_error(status, body)
+        } else if self.requires_proof {
+            origin::is_envelope(body)
+        } else {
+            origin::is_plausible(status, body)
+        }
+    }
+
+    /// Returns the failure for an error that the API has sent.
+    fn api_failure(&self, answer: Answer, headers: &HeaderMap) -> Failure {
         let status = answer.status;
         let errors = answer.errors();
         let code = origin::error_code(status, headers, &errors);
@@ -106,7 +117,7 @@ impl Attempt<'_> {
     }
 
     /// Returns the failure for a response that the API has not sent.
-    pub fn intercepted(&self, status: u16, headers: &HeaderMap) -> Failure {
+    pub fn proxy_failure(&self, status: u16, headers: &HeaderMap) -> Failure {
         let ending = match status {
             // A gateway may reach a node at the next attempt.
             502..=504 => Ending::Status { status, retry_after: retry_after(headers) },
@@ -116,7 +127,8 @@ impl Attempt<'_> {
         Failure { ending, error: Error::Intercepted { address, status, may_have_been_done: self.changes } }
     }
 
-    fn unusable(&self, status: u16, reason: &str) -> Failure {
+    /// Returns the failure for a response whose body cannot be used.
+    fn invalid_answer(&self, status: u16, reason: &str) -> Failure {
         Failure {
             // The node has processed the request: a retry would return the same.
             ending: Ending::Status { status, retry_after: None },
@@ -127,26 +139,40 @@ impl Attempt<'_> {
     /// Classifies an error of the connection. The outcome is unknown only for a change that may have been
     /// sent.
     pub fn transport_failure(&self, error: reqwest::Error) -> Failure {
-        let not_sent = error.is_connect() || error.is_builder();
-        let address = self.address.to_owned();
-        let reason = reason_of(error);
-        if not_sent || !self.changes {
-            let ending = if not_sent { Ending::NotSent } else { Ending::Lost };
-            return Failure {
-                ending,
-                error: Error::Unreachable { failures: vec![NodeFailure { address, reason }] },
-            };
+        let was_sent = !error.is_connect() && !error.is_builder();
+        let reason = transport_reason(error);
+        if was_sent {
+            return self.lost_response(reason);
         }
-        let idempotency_key = self.idempotency_key.map(str::to_owned);
-        Failure { ending: Ending::Lost, error: Error::Unknown { address, reason, idempotency_key } }
+        Failure { ending: Ending::NotSent, error: self.unreachable(reason) }
+    }
+
+    /// Returns the failure for a request whose response has not arrived within its time limit.
+    pub fn timeout_failure(&self) -> Failure {
+        self.lost_response("the response took too long".to_owned())
+    }
+
+    /// Returns the failure for a request that the node may have received, and has not answered.
+    fn lost_response(&self, reason: String) -> Failure {
+        let error = if self.changes {
+            let idempotency_key = self.idempotency_key.map(str::to_owned);
+            Error::Unknown { address: self.address.to_owned(), reason, idempotency_key }
+        } else {
+            self.unreachable(reason)
+        };
+        Failure { ending: Ending::Lost, error }
+    }
+
+    fn unreachable(&self, reason: String) -> Error {
+        Error::Unreachable { failures: vec![NodeFailure { address: self.address.to_owned(), reason }] }
     }
 }
 
 /// Returns the root cause of a transport error. The URL is left out, because it contains the path.
-pub(crate) fn reason_of(error: reqwest::Error) -> String {
+pub(crate) fn transport_reason(error: reqwest::Error) -> String {
     if error.is_timeout() {
-        let doing = if error.is_connect() { "the connection" } else { "the response" };
-        return format!("{doing} took too long");
+        let step = if error.is_connect() { "the connection" } else { "the response" };
+        return format!("{step} took too long");
     }
     if let Some(reason) = conclave_tls::explain(&error) {
         return reason;

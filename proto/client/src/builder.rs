@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for establishing a connection: after this, a node that is off the network is skipped.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How stale reads may be that a node answers from its own state, without asking the leader.
+/// The staleness that a client accepts in reads, which a node then answers without asking the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Staleness {
     /// The node's state may be of any age; the response contains its maximum age.
@@ -55,7 +55,7 @@ pub struct Builder {
     rounds_max: usize,
     stale: Option<Staleness>,
     wrap_ttl: Option<String>,
-    codes: Vec<Secret<String>>,
+    mfa_codes: Vec<Secret<String>>,
     listener: Option<Listener>,
     offline_cache: Option<OfflineCache>,
 }
@@ -95,7 +95,7 @@ impl Builder {
             rounds_max: retry::ROUNDS_MAX,
             stale: None,
             wrap_ttl: None,
-            codes: Vec::new(),
+            mfa_codes: Vec::new(),
             listener: None,
             offline_cache: None,
         }
@@ -219,7 +219,7 @@ impl Builder {
     /// Sends an MFA code with each request, such as `phone:123456`: the method's name or ID, and the code.
     #[must_use]
     pub fn mfa(mut self, code: impl Into<String>) -> Self {
-        self.codes.push(Secret::new(code.into()));
+        self.mfa_codes.push(Secret::new(code.into()));
         self
     }
 
@@ -267,29 +267,30 @@ impl Builder {
         let texts = if self.addresses.is_empty() { vec![ADDRESS_DEFAULT.to_owned()] } else { self.addresses };
         let addresses = texts.iter().map(|text| Address::parse(text)).collect::<Result<Vec<_>, _>>()?;
 
-        let secure = addresses.iter().any(|address| address.as_str().starts_with("https://"));
-        let local = addresses.iter().all(Address::is_loopback);
-        let skip_verify = self.skip_verify || (self.trust_this_machine && local);
+        let uses_tls = addresses.iter().any(|address| address.as_str().starts_with("https://"));
+        let is_local = addresses.iter().all(Address::is_loopback);
+        let skip_verify = self.skip_verify || (self.trust_this_machine && is_local);
+
         let roots = match (&self.ca_cert, &self.ca_path) {
-            _ if !secure || skip_verify => Roots::default(),
+            _ if !uses_tls || skip_verify => Roots::default(),
             (None, _) if let Some(pem) = &self.ca_cert_pem => {
-                Roots::from_pem(pem.as_bytes()).map_err(unusable("the variable *_CACERT_BYTES"))?
+                Roots::from_pem(pem.as_bytes()).map_err(setting_error("the variable *_CACERT_BYTES"))?
             }
             (Some(path), _) | (None, Some(path)) => {
-                Roots::read(path).map_err(unusable("the CA certificate"))?
+                Roots::read(path).map_err(setting_error("the CA certificate"))?
             }
             (None, None) => Roots::system(),
         };
         let verify = match &self.server_name {
             _ if skip_verify => Verify::Nothing,
-            Some(name) => Verify::named(roots, name).map_err(unusable("the TLS server name"))?,
+            Some(name) => Verify::named(roots, name).map_err(setting_error("the TLS server name"))?,
             None if self.ignore_dates => Verify::Undated(roots),
             None => Verify::Full(roots),
         };
 
         let identity = match (&self.client_cert, &self.client_key) {
-            (Some(certificate), Some(key)) if secure => {
-                Some(Identity::read(certificate, key).map_err(unusable("the client certificate"))?)
+            (Some(certificate), Some(key)) if uses_tls => {
+                Some(Identity::read(certificate, key).map_err(setting_error("the client certificate"))?)
             }
             (Some(_), None) | (None, Some(_)) => {
                 let message = "a client certificate and its key must be set together";
@@ -298,11 +299,11 @@ impl Builder {
             _ => None,
         };
 
-        let connector = connector(verify, identity.as_ref(), local);
+        let connector = connector(verify, identity.as_ref(), is_local);
         Ok(Client {
             http: connector()?,
             connector,
-            headers: headers(self.token.as_ref(), self.stale, self.wrap_ttl.as_deref(), &self.codes)?,
+            headers: headers(self.token.as_ref(), self.stale, self.wrap_ttl.as_deref(), &self.mfa_codes)?,
             addresses: addresses.into(),
             preferred: Preference::new(),
             timeout: self.timeout.unwrap_or(TIMEOUT),
@@ -319,11 +320,13 @@ impl Builder {
     }
 }
 
-fn unusable(setting: &'static str) -> impl Fn(conclave_tls::Error) -> Error {
+/// Returns a function that turns a TLS error into an error about `setting`.
+fn setting_error(setting: &'static str) -> impl Fn(conclave_tls::Error) -> Error {
     move |error| Error::Configuration(format!("{setting} cannot be used: {error}"))
 }
 
-fn connector(verify: Verify, identity: Option<&Identity>, local: bool) -> Connector {
+/// Returns the function that creates this client's HTTP clients. `is_local` says that all nodes are on this host.
+fn connector(verify: Verify, identity: Option<&Identity>, is_local: bool) -> Connector {
     // Install the process-wide TLS provider. Programs that link this library may rely on it for their own
     // connections.
     conclave_tls::install();
@@ -337,7 +340,7 @@ fn connector(verify: Verify, identity: Option<&Identity>, local: bool) -> Connec
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(CONNECT_TIMEOUT)
             .use_preconfigured_tls(tls.clone());
-        if local {
+        if is_local {
             // As in Go's clients: a server on this host is never behind a proxy.
             builder = builder.no_proxy();
         }
@@ -350,27 +353,31 @@ fn headers(
     token: Option<&Secret<String>>,
     stale: Option<Staleness>,
     wrap_ttl: Option<&str>,
-    codes: &[Secret<String>],
+    mfa_codes: &[Secret<String>],
 ) -> Result<HeaderMap, Error> {
     let mut headers = HeaderMap::new();
     headers.insert(HeaderName::from_static(HEADER_REQUEST), HeaderValue::from_static("true"));
+
+    // Credentials are marked as sensitive, so that `Debug` hides them.
     if let Some(token) = token.filter(|token| !token.expose().is_empty()) {
         let mut value = HeaderValue::from_str(token.expose())
             .map_err(|_| Error::Configuration("the token contains invalid characters".to_owned()))?;
         value.set_sensitive(true);
         headers.insert(HeaderName::from_static(HEADER_TOKEN), value);
     }
-    for code in codes {
+    for code in mfa_codes {
         let mut value = HeaderValue::from_str(code.expose())
             .map_err(|_| Error::Configuration("an MFA code contains invalid characters".to_owned()))?;
         value.set_sensitive(true);
         headers.append(HeaderName::from_static(HEADER_MFA), value);
     }
+
     if let Some(ttl) = wrap_ttl {
         let value = HeaderValue::from_str(ttl)
             .map_err(|_| Error::Configuration("the wrap TTL is not a valid duration".to_owned()))?;
         headers.insert(HeaderName::from_static(HEADER_WRAP_TTL), value);
     }
+
     if let Some(stale) = stale {
         headers.insert(HeaderName::from_static(HEADER_CONSISTENCY), HeaderValue::from_static("stale"));
         if let Staleness::AtMost(age) = stale {

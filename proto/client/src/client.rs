@@ -41,11 +41,13 @@ pub struct Client {
     pub(crate) addresses: Arc<[Address]>,
     pub(crate) preferred: Arc<Preference>,
     pub(crate) timeout: Duration,
+    /// Whether each change gets an idempotency key.
     pub(crate) idempotency: bool,
     pub(crate) rounds_max: usize,
     pub(crate) listener: Option<Listener>,
     pub(crate) offline_cache: Option<OfflineCache>,
     pub(crate) interceptor: Option<Interceptor>,
+    /// Whether reads are answered only from the offline cache.
     pub(crate) is_offline: bool,
     pub(crate) has_fast_failover: bool,
     pub(crate) requires_proof: bool,
@@ -54,7 +56,7 @@ pub struct Client {
 }
 
 /// A validated request, which can be sent several times.
-struct Prepared {
+struct PreparedRequest {
     method: Method,
     path: EncodedPath,
     query: Vec<(String, String)>,
@@ -122,9 +124,11 @@ impl Client {
         (client.headers.remove(HEADER_CONSISTENCY)? == LINEARIZABLE).then_some(client)
     }
 
-    /// A copy of this client that accepts a success only if it has a node's headers or Vault's envelope, or again without
-    /// that demand. A program that acts on what an answer lacks needs this, because a proxy's `{}` or 204 would look like
-    /// an empty secret or an expired lease. It is off by default, because some of Vault's routes send no envelope.
+    /// A copy of this client that, with `requires_proof`, accepts a success only if it has a node's headers or
+    /// Vault's envelope.
+    ///
+    /// A program that acts on what an answer lacks needs this, because a proxy's `{}` or 204 would look like an
+    /// empty secret or an expired lease. It is off by default, because some of Vault's routes send no envelope.
     #[must_use]
     pub fn requiring_proof(&self, requires_proof: bool) -> Self {
         Self { requires_proof, ..self.clone() }
@@ -144,9 +148,11 @@ impl Client {
         let name = HeaderName::try_from(name).map_err(|_| {
             Error::Configuration("the name of a header contains invalid characters".to_owned())
         })?;
-        let refused = |_| Error::Configuration(format!("the value of {name} contains invalid characters"));
-        let mut value = HeaderValue::from_str(text).map_err(refused)?;
+        let invalid_value =
+            |_| Error::Configuration(format!("the value of {name} contains invalid characters"));
+        let mut value = HeaderValue::from_str(text).map_err(invalid_value)?;
         value.set_sensitive(true);
+
         let mut client = self.clone();
         client.headers.insert(name, value);
         Ok(client)
@@ -160,11 +166,14 @@ impl Client {
         Self { interceptor: Some(Arc::new(holds_back)), ..self.clone() }
     }
 
+    /// Shows a request to the interceptor, and fails if the interceptor holds it back.
     pub(crate) fn intercept(&self, request: Outgoing) -> Result<(), Error> {
-        match self.interceptor.as_ref().is_some_and(|holds_back| holds_back(request)) {
-            true => Err(Error::Configuration("the request was held back".to_owned())),
-            false => Ok(()),
+        if let Some(holds_back) = &self.interceptor
+            && holds_back(request)
+        {
+            return Err(Error::Configuration("the request was held back".to_owned()));
         }
+        Ok(())
     }
 
     /// Sends a request to any node, and retries it within the limits where that is safe.
@@ -182,9 +191,8 @@ impl Client {
 
         let request = self.prepare(request)?;
         let is_cacheable = !request.method.changes() && !request.any_status;
-        let Some(cache) =
-            self.offline_cache.as_ref().filter(|_| is_cacheable).and_then(|cache| self.own_cache(cache))
-        else {
+        let cache = if is_cacheable { self.own_cache() } else { None };
+        let Some(cache) = cache else {
             return self.reporting_waits(self.send_prepared(request)).await;
         };
 
@@ -194,33 +202,46 @@ impl Client {
         }
 
         // Nodes that hang would hold the read for its whole time limit, so ask for their health meanwhile.
-        let last = async {
+        let cached_in_outage = async {
             tokio::time::sleep(OFFLINE_DELAY).await;
             let is_serving = matches!(timeout(OFFLINE_DELAY, self.find_serving_node()).await, Ok(Ok(())));
-            cached_answer(&cache, &cache_key).filter(|_| !is_serving)
+            let cached = cached_answer(&cache, &cache_key);
+            if is_serving { None } else { cached }
         };
         let answer = tokio::select! {
             answer = self.reporting_waits(self.send_prepared(request)) => answer,
-            Some(last) = last => return Ok(last),
+            Some(cached) = cached_in_outage => return Ok(cached),
         };
+        self.reconcile_with_cache(&cache, &cache_key, answer)
+    }
 
+    /// Updates the offline cache with the result of a read. Returns that result, or the cached answer if it is
+    /// newer or no node could serve the read.
+    fn reconcile_with_cache(
+        &self,
+        cache: &OfflineCache,
+        cache_key: &[u8],
+        answer: Result<Answer, Error>,
+    ) -> Result<Answer, Error> {
         // If the node's answer is stale, the cached answer may be newer.
         let age = self.fallback_age(&answer);
-        let last = age.and_then(|_| cached_answer(&cache, &cache_key));
-        if let Some(newer) = last.filter(|last| last.offline_for < age) {
-            return Ok(newer);
+        if age.is_some()
+            && let Some(cached) = cached_answer(cache, cache_key)
+            && cached.offline_for < age
+        {
+            return Ok(cached);
         }
 
         match &answer {
             // A stale answer is not cached, because it would later look newer than it is.
             Ok(_) if age.is_some() => {}
             // A failure to write the cache only matters in an outage, so it does not fail this read.
-            Ok(answer) => drop(cache.keep(&cache_key, answer.body.to_string().as_bytes())),
+            Ok(answer) => drop(cache.keep(cache_key, answer.body.to_string().as_bytes())),
             Err(error) => match error.outcome() {
                 // The secret or the right to it is gone, so a later outage must not bring the answer back.
-                Outcome::Refused(_) => cache.forget(&cache_key),
+                Outcome::Refused(_) => cache.forget(cache_key),
                 Outcome::NotCarriedOut | Outcome::Unknown => {
-                    return cached_answer(&cache, &cache_key).map_or(answer, Ok);
+                    return cached_answer(cache, cache_key).map_or(answer, Ok);
                 }
                 Outcome::Local => {}
             },
@@ -235,15 +256,16 @@ impl Client {
         Self { is_offline: true, ..self.clone() }
     }
 
-    /// Returns the part of the cache that belongs to the cache's owner or, if it has none, to this client's
-    /// token.
-    fn own_cache(&self, cache: &OfflineCache) -> Option<OfflineCache> {
-        cache.for_token(self.headers.get(HEADER_TOKEN).and_then(|token| token.to_str().ok()))
+    /// Returns the part of the offline cache that belongs to the cache's owner or, if it has none, to this
+    /// client's token. Returns `None` if the client has no cache, or neither an owner nor a token.
+    fn own_cache(&self) -> Option<OfflineCache> {
+        let token = self.headers.get(HEADER_TOKEN).and_then(|token| token.to_str().ok());
+        self.offline_cache.as_ref()?.for_token(token)
     }
 
     /// Removes the answer to this read from the offline cache.
     pub fn forget(&self, request: Request) {
-        if let Some(cache) = self.offline_cache.as_ref().and_then(|cache| self.own_cache(cache))
+        if let Some(cache) = self.own_cache()
             && let Ok(request) = self.prepare(request)
         {
             cache.forget(&self.cache_key(&request));
@@ -251,26 +273,28 @@ impl Client {
     }
 
     /// Returns the key of a read in the cache. The sorted addresses identify the cluster.
-    fn cache_key(&self, request: &Prepared) -> Vec<u8> {
+    fn cache_key(&self, request: &PreparedRequest) -> Vec<u8> {
         let mut nodes = self.addresses();
         nodes.sort_unstable();
         let wraps = self.headers.contains_key(HEADER_WRAP_TTL) && !request.unwrapped;
         serde_json::to_vec(&(nodes, request.path.as_str(), &request.query, wraps)).expect("texts become JSON")
     }
 
-    async fn send_prepared(&self, request: Prepared) -> Result<Answer, Error> {
+    /// Sends a request to the nodes, with retries and failover. Does not use the offline cache.
+    async fn send_prepared(&self, request: PreparedRequest) -> Result<Answer, Error> {
         let changes = request.method.changes();
         let key = request.idempotency_key.as_deref();
         let repeatable = !changes || key.is_some();
         let send = || self.send_with_retries(&request, repeatable);
-        let mut answer = self.hedged(changes, key, send).await;
+        let mut answer = self.send_hedged(changes, key, send).await;
 
         // After a stale answer that the client did not ask for, try a node that is not cut off.
         let is_answered = !answer.as_ref().is_err_and(Error::is_outage);
-        if is_answered && self.leaves_cut_off_node(self.fallback_age(&answer).is_some()).await {
-            answer = Box::pin(self.hedged(changes, key, send)).await;
+        if is_answered && self.leave_cut_off_node(self.fallback_age(&answer).is_some()).await {
+            answer = Box::pin(self.send_hedged(changes, key, send)).await;
         }
 
+        // The token or the secret may be newer than the state of a node that is cut off.
         if let Err(error @ Error::Refused(refusal)) = &answer
             && self.doubts_stale_refusals
             && self.fallback_age(&answer).is_some()
@@ -285,28 +309,32 @@ impl Client {
     /// Returns the age of a stale answer or refusal that a node sent as a fallback, although this client did
     /// not ask for stale answers.
     fn fallback_age(&self, result: &Result<Answer, Error>) -> Option<Duration> {
+        if self.headers.contains_key(HEADER_CONSISTENCY) {
+            return None;
+        }
+
         let answer = match result {
             Ok(answer) => answer,
             Err(error) => error.refusal()?.answer(),
         };
-        let age = answer.stale_for().filter(|_| !self.headers.contains_key(HEADER_CONSISTENCY))?;
-        conclave_proto::duration::parse(age).ok()
+        conclave_proto::duration::parse(answer.stale_for()?).ok()
     }
 
-    async fn send_with_retries(&self, request: &Prepared, repeatable: bool) -> Result<Answer, Error> {
+    async fn send_with_retries(&self, request: &PreparedRequest, repeatable: bool) -> Result<Answer, Error> {
         let mut round_robin = self.round_robin(repeatable);
         loop {
             let (node, left) = round_robin.next().await?;
             match self.attempt(node, request, repeatable, left).await {
                 Ok(answer) => {
-                    round_robin.succeeded(node);
+                    round_robin.record_success(node);
                     return Ok(answer);
                 }
-                Err(failure) => round_robin.failed(node, failure)?,
+                Err(failure) => round_robin.record_failure(node, failure)?,
             }
         }
     }
 
+    /// Begins the attempts of a request. Also starts a search for a nearer node, if one is due.
     pub(crate) fn round_robin(&self, repeatable: bool) -> RoundRobin<'_> {
         self.survey_if_due();
         RoundRobin::new(self.addresses.len(), &self.preferred, self.timeout, self.rounds_max, repeatable)
@@ -318,7 +346,7 @@ impl Client {
     }
 
     /// Validates a request, and chooses its idempotency key, which all its retries share.
-    fn prepare(&self, request: Request) -> Result<Prepared, Error> {
+    fn prepare(&self, request: Request) -> Result<PreparedRequest, Error> {
         let idempotency_key = match request.repeat {
             Repeat::WithKey(key) => Some(key),
             Repeat::WithNewKey if self.idempotency && request.method.changes() => {
@@ -327,16 +355,16 @@ impl Client {
             Repeat::WithNewKey | Repeat::Never => None,
         };
         if let Some(key) = &idempotency_key {
-            let good = (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len())
-                && key.bytes().all(|b| b.is_ascii_graphic());
-            if !good {
+            let is_valid = (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len())
+                && key.bytes().all(|byte| byte.is_ascii_graphic());
+            if !is_valid {
                 return Err(Error::Configuration(format!(
                     "an idempotency key must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} ASCII characters without spaces"
                 )));
             }
         }
 
-        Ok(Prepared {
+        Ok(PreparedRequest {
             method: request.method,
             path: EncodedPath::parse(&request.path)?,
             query: request.query,
@@ -353,19 +381,19 @@ impl Client {
     async fn attempt(
         &self,
         node: usize,
-        request: &Prepared,
+        request: &PreparedRequest,
         repeatable: bool,
         left: Duration,
     ) -> Result<Answer, Failure> {
         let address = &self.addresses[node];
-        let others = repeatable && !request.long_running && self.addresses.len() > 1;
+        let can_try_others = repeatable && !request.long_running && self.addresses.len() > 1;
         let attempt = Attempt {
             address: address.as_str(),
             changes: request.method.changes(),
             any_status: request.any_status,
             requires_proof: self.requires_proof,
             idempotency_key: request.idempotency_key.as_deref(),
-            timeout: if others { left.min(ATTEMPT_TIMEOUT) } else { left },
+            timeout: if can_try_others { left.min(ATTEMPT_TIMEOUT) } else { left },
         };
 
         let mut headers = self.headers.clone();

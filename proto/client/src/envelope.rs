@@ -52,11 +52,8 @@ impl Client {
 
         let mut nonce = [0; NONCE_LEN];
         let failed = |_| {
-            Error::Configuration(
-                "the system's random number generator failed, or the data is too \
-                long"
-                    .into(),
-            )
+            let message = "the system's random number generator failed, or the data is too long";
+            Error::Configuration(message.to_owned())
         };
         SystemRandom::new().fill(&mut nonce).map_err(failed)?;
         let mut sealed = Zeroizing::new(serde_json::to_vec(data).unwrap_or_default());
@@ -99,8 +96,8 @@ impl Client {
 
         let key = text(KEY);
         let body = json!({ "ciphertext": text(DATA_KEY) });
-        let opened = self.send(Request::post(path(key, "decrypt")?, body)).await?;
-        let cipher = cipher(opened.data()["plaintext"].as_str().unwrap_or_default())?;
+        let data_key = self.send(Request::post(path(key, "decrypt")?, body)).await?;
+        let cipher = cipher(data_key.data()["plaintext"].as_str().unwrap_or_default())?;
         open(&cipher, &associated_data(key, name), text(CIPHERTEXT)).ok_or_else(|| {
             let message = "the secret cannot be decrypted: it was changed, or copied from another path";
             Error::Configuration(message.to_owned())
@@ -112,11 +109,7 @@ impl Client {
 fn path(key: &str, operation: &str) -> Result<String, Error> {
     let parts = key.rsplit_once('/').filter(|(mount, name)| !mount.is_empty() && !name.is_empty());
     let (mount, name) = parts.ok_or_else(|| {
-        Error::Configuration(
-            "the name of a transit key must be NAME or \
-            MOUNT/NAME"
-                .to_owned(),
-        )
+        Error::Configuration("the name of a transit key must be NAME or MOUNT/NAME".to_owned())
     })?;
     Ok(format!("{mount}/{operation}/{name}"))
 }
@@ -126,6 +119,7 @@ fn associated_data(key: &str, name: &str) -> String {
     format!("{VERSION} {VERSION_1}\n{key}\n{}", name.trim_matches('/'))
 }
 
+/// Creates the cipher for a data key in base64.
 fn cipher(data_key: &str) -> Result<LessSafeKey, Error> {
     let bytes = BASE64.decode(data_key).map(Zeroizing::new).ok();
     let key = bytes.and_then(|bytes| UnboundKey::new(&AES_256_GCM, &bytes).ok());
@@ -133,6 +127,7 @@ fn cipher(data_key: &str) -> Result<LessSafeKey, Error> {
     key.map(LessSafeKey::new).ok_or_else(|| Error::Configuration(message.to_owned()))
 }
 
+/// Decrypts and parses a secret's data. `ciphertext` is the base64 of the nonce, the encrypted data and the tag.
 fn open(cipher: &LessSafeKey, associated_data: &str, ciphertext: &str) -> Option<Map<String, Value>> {
     let mut sealed = Zeroizing::new(BASE64.decode(ciphertext).ok()?);
     let (nonce, sealed) = sealed.split_at_mut_checked(NONCE_LEN)?;

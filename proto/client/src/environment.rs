@@ -40,12 +40,14 @@ pub struct Environment {
 }
 
 impl Environment {
+    /// Reads the settings from the variables of this process.
     pub fn read() -> Result<Self, Error> {
         Self::from(|name| std::env::var(name).ok())
     }
 
     /// As [`Environment::read`], from any source of variables.
     pub fn from(variable: impl Fn(&str) -> Option<String>) -> Result<Self, Error> {
+        // Finds the variable with this suffix that takes precedence, and returns its name and value.
         let first = |suffix: &str| {
             PREFIXES.iter().find_map(|prefix| {
                 let name = format!("{prefix}{suffix}");
@@ -56,9 +58,8 @@ impl Environment {
 
         let skip_verify = match first("SKIP_VERIFY") {
             None => false,
-            Some((name, value)) => {
-                truth(&value).ok_or_else(|| Error::Configuration(format!("{name} must be true or false")))?
-            }
+            Some((name, value)) => parse_bool(&value)
+                .ok_or_else(|| Error::Configuration(format!("{name} must be true or false")))?,
         };
 
         if let Some((name, namespace)) = first("NAMESPACE")
@@ -73,7 +74,7 @@ impl Environment {
 
         let timeout = match first("CLIENT_TIMEOUT") {
             None => None,
-            Some((name, value)) => Some(timeout_of(&value).ok_or_else(|| {
+            Some((name, value)) => Some(parse_timeout(&value).ok_or_else(|| {
                 Error::Configuration(format!("{name} must be a number of seconds, or a duration such as 90s"))
             })?),
         };
@@ -94,7 +95,7 @@ impl Environment {
 }
 
 /// Parses a boolean as Go's `ParseBool` does, which Vault's own client uses.
-fn truth(text: &str) -> Option<bool> {
+fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
@@ -103,7 +104,7 @@ fn truth(text: &str) -> Option<bool> {
 }
 
 /// Parses a time limit. 0 is refused, because it would let no request through.
-fn timeout_of(text: &str) -> Option<Duration> {
+fn parse_timeout(text: &str) -> Option<Duration> {
     duration::parse(text).ok().filter(|timeout| !timeout.is_zero())
 }
 

@@ -10,13 +10,13 @@ use conclave_proto::path::PathError;
 
 use crate::answer::Answer;
 
-/// Ends the message of an error after which a change may have been made all the same.
+/// The note in an error message that the change may have been made despite the error.
 const MAY_HAVE_BEEN_MADE: &str = "The change may have been made";
 
-/// What a request without an answer has come to: [`Error::outcome`].
+/// The outcome of a failed request. See [`Error::outcome`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// The API has judged the request, and has refused it. Only this outcome says anything about secrets or rights.
+    /// The API has examined the request, and has refused it. Only this outcome says anything about secrets or rights.
     Refused(ErrorCode),
     /// The API could not be asked, or could not serve. Nothing was changed, and a later attempt may succeed.
     NotCarriedOut,
@@ -36,7 +36,7 @@ pub enum Error {
     #[error(transparent)]
     Path(#[from] PathError),
     /// No node responded, and nothing was changed: either nothing was sent, or the request was a read.
-    #[error("no node could be reached: {}", joined(.failures))]
+    #[error("no node could be reached: {}", join_failures(.failures))]
     Unreachable {
         /// The last failure at each node that was tried.
         failures: Vec<NodeFailure>,
@@ -73,6 +73,7 @@ pub enum Error {
 }
 
 impl Error {
+    /// Classifies the error by what has become of the request.
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::Configuration(_) | Self::Path(_) | Self::File(_) => Outcome::Local,
@@ -174,7 +175,7 @@ impl fmt::Display for NodeFailure {
     }
 }
 
-fn joined(failures: &[NodeFailure]) -> String {
+fn join_failures(failures: &[NodeFailure]) -> String {
     let all: Vec<_> = failures.iter().map(ToString::to_string).collect();
     all.join("; ")
 }
@@ -188,6 +189,7 @@ pub struct Refusal {
     pub(crate) answer: Answer,
     /// Whether the attempt that got this response may have changed something.
     pub(crate) uncertain: bool,
+    /// Whether an earlier attempt at the same change has an unknown outcome.
     pub(crate) follows_unknown: bool,
 }
 
@@ -198,8 +200,10 @@ impl Refusal {
 
     /// Returns a note for the user if an earlier attempt at the refused change may have succeeded.
     pub fn caveat(&self) -> Option<String> {
-        self.follows_unknown
-            .then(|| format!("{MAY_HAVE_BEEN_MADE} by an earlier attempt, which got no answer"))
+        if !self.follows_unknown {
+            return None;
+        }
+        Some(format!("{MAY_HAVE_BEEN_MADE} by an earlier attempt, which got no answer"))
     }
 
     pub fn status(&self) -> u16 {
@@ -231,6 +235,9 @@ impl fmt::Display for Refusal {
         } else {
             f.write_str(&self.errors.join("; "))?;
         }
-        self.caveat().map_or(Ok(()), |caveat| write!(f, ". {caveat}"))
+        if let Some(caveat) = self.caveat() {
+            write!(f, ". {caveat}")?;
+        }
+        Ok(())
     }
 }

@@ -33,7 +33,8 @@ impl Client {
         let preferred = self.preferred_node();
         let mut queries = JoinSet::new();
         let query = |queries: &mut JoinSet<_>, node: usize| {
-            let (http, address) = (self.http.clone(), self.addresses[node].clone());
+            let http = self.http.clone();
+            let address = self.addresses[node].clone();
             queries.spawn(async move { (node, health_problem(&http, &address, HEALTH_TIMEOUT).await) });
         };
 
@@ -45,9 +46,12 @@ impl Client {
         }
 
         // Ask all other nodes too, and prefer the first that serves.
-        (0..self.addresses.len())
-            .filter(|node| *node != preferred)
-            .for_each(|node| query(&mut queries, node));
+        for node in 0..self.addresses.len() {
+            if node != preferred {
+                query(&mut queries, node);
+            }
+        }
+
         let mut failures = Vec::new();
         loop {
             match result {
@@ -72,10 +76,11 @@ impl Client {
     }
 
     /// Resolves once the client prefers another node than `node`. Never resolves without fast failover.
-    pub(crate) async fn failed_over(&self, node: usize) {
+    pub(crate) async fn wait_for_failover(&self, node: usize) {
         if !self.has_fast_failover || self.addresses.len() == 1 {
             return std::future::pending().await;
         }
+
         let mut pause = PAUSE_MIN;
         loop {
             tokio::time::sleep(pause).await;
@@ -88,19 +93,20 @@ impl Client {
 
     /// Sends a request, and sends it a second time if the client fails over meanwhile. Returns the result
     /// that comes first, because the first node may only be slow. A change is sent twice only with an idempotency key.
-    pub(crate) async fn hedged<T, F: Future<Output = Result<T, Error>>>(
+    pub(crate) async fn send_hedged<T, F: Future<Output = Result<T, Error>>>(
         &self,
         changes: bool,
         idempotency_key: Option<&str>,
         send: impl Fn() -> F,
     ) -> Result<T, Error> {
-        if (changes && idempotency_key.is_none()) || !self.has_fast_failover {
+        let is_repeatable = !changes || idempotency_key.is_some();
+        if !is_repeatable || !self.has_fast_failover {
             return send().await;
         }
 
         let node = self.preferred_node();
         let second = async {
-            self.failed_over(node).await;
+            self.wait_for_failover(node).await;
             let result = Box::pin(send()).await;
             if !changes {
                 return result;

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::attempt::{Attempt, Failure};
 use crate::client::Client;
-use crate::error::{Error, NodeFailure};
+use crate::error::Error;
 use crate::origin;
 use crate::retry::Ending;
 
@@ -39,7 +39,9 @@ impl Client {
         let changes = !matches!(head.method.as_str(), "GET" | "HEAD" | "LIST" | "SCAN" | "OPTIONS");
 
         let mut headers = head.headers;
-        HOP_HEADERS.iter().for_each(|name| drop(headers.remove(name)));
+        for name in &HOP_HEADERS {
+            headers.remove(name);
+        }
         if changes && self.idempotency && !headers.contains_key(HEADER_IDEMPOTENCY_KEY) {
             let key = HeaderValue::from_str(&uuid::Uuid::new_v4().to_string()).expect("a UUID is ASCII");
             headers.insert(HeaderName::from_static(HEADER_IDEMPOTENCY_KEY), key);
@@ -49,7 +51,12 @@ impl Client {
         let key = headers.get(HEADER_IDEMPOTENCY_KEY).and_then(|key| key.to_str().ok()).map(str::to_owned);
         let repeatable = !changes || key.is_some();
         let target = head.uri.path_and_query().map_or("", |target| target.as_str());
-        let (method, headers, key, body) = (&head.method, &headers, key.as_deref(), &body);
+
+        // `send` may be called several times, so it captures only references.
+        let method = &head.method;
+        let headers = &headers;
+        let key = key.as_deref();
+        let body = &body;
         let send = move || async move {
             let mut round_robin = self.round_robin(repeatable);
             loop {
@@ -64,27 +71,31 @@ impl Client {
                 };
                 match self.forward_to(node, &attempt, method.clone(), target, headers, body.clone()).await {
                     Ok(answer) => {
-                        round_robin.succeeded(node);
-                        // The other client must not take a change for refused that an earlier attempt may have made.
+                        round_robin.record_success(node);
+                        // If an earlier attempt may have made the change, the other client must not be told that it was
+                        // refused.
                         return match round_robin.into_unknown() {
                             Some(unknown) if answer.status().is_client_error() => Err(unknown),
                             _ => Ok(answer),
                         };
                     }
-                    Err(failure) => round_robin.failed(node, failure)?,
+                    Err(failure) => round_robin.record_failure(node, failure)?,
                 }
             }
         };
 
-        let answer = self.hedged(changes, key, send).await?;
+        let answer = self.send_hedged(changes, key, send).await?;
+
+        // After a stale answer that the other client did not ask for, try a node that is not cut off.
         let is_fallback =
             answer.headers().contains_key(HEADER_STALE_FOR) && !headers.contains_key(HEADER_CONSISTENCY);
-        if self.leaves_cut_off_node(is_fallback).await {
-            return Box::pin(self.hedged(changes, key, send)).await;
+        if self.leave_cut_off_node(is_fallback).await {
+            return Box::pin(self.send_hedged(changes, key, send)).await;
         }
         Ok(answer)
     }
 
+    /// Sends the other client's request once to `node`.
     async fn forward_to(
         &self,
         node: usize,
@@ -106,7 +117,7 @@ impl Client {
         }
         let response = match timeout(attempt.timeout, request.send()).await {
             Ok(sent) => sent.map_err(|error| attempt.transport_failure(error))?,
-            Err(_) => return Err(timed_out(attempt)),
+            Err(_) => return Err(attempt.timeout_failure()),
         };
 
         if can_stream(&response, attempt) {
@@ -114,7 +125,7 @@ impl Client {
         }
         timeout(attempt.timeout, read_whole(response, attempt))
             .await
-            .unwrap_or_else(|_| Err(timed_out(attempt)))
+            .unwrap_or_else(|_| Err(attempt.timeout_failure()))
     }
 }
 
@@ -139,7 +150,7 @@ async fn read_whole(
     let status = response.status();
     let mut headers = std::mem::take(response.headers_mut());
 
-    if let Err(failure) = attempt.judge(status.as_u16(), &headers, &body) {
+    if let Err(failure) = attempt.classify(status.as_u16(), &headers, &body) {
         match failure.error.code() {
             Some(code) if status.is_client_error() => {
                 headers.entry(HEADER_ERROR).or_insert(HeaderValue::from_static(code.name()));
@@ -152,17 +163,6 @@ async fn read_whole(
     *whole.status_mut() = status;
     *whole.headers_mut() = headers;
     Ok(whole)
-}
-
-fn timed_out(attempt: &Attempt<'_>) -> Failure {
-    let (address, reason) = (attempt.address.to_owned(), "the response took too long".to_owned());
-    let error = match attempt.changes {
-        true => {
-            Error::Unknown { address, reason, idempotency_key: attempt.idempotency_key.map(str::to_owned) }
-        }
-        false => Error::Unreachable { failures: vec![NodeFailure { address, reason }] },
-    };
-    Failure { ending: Ending::Lost, error }
 }
 
 #[cfg(test)]

@@ -36,8 +36,8 @@ impl Kv {
     /// # Errors
     /// As [`Client::send`]. [`Error::Answer`]: the secret has other fields than `T`.
     pub async fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<Versioned<T>>, Error> {
-        let answer = match self.client.requiring_proof(true).send(Request::get(self.path("data", name))).await
-        {
+        let request = Request::get(self.path("data", name));
+        let answer = match self.client.requiring_proof(true).send(request).await {
             Err(error) if error.is_missing() => return Ok(None),
             answer => answer?,
         };
@@ -75,13 +75,15 @@ impl Kv {
 
     async fn write(&self, name: &str, data: &impl Serialize, options: Value) -> Result<u64, Error> {
         let body = json!({ "data": fields(data)?, "options": options });
-        Ok(version(self.client.send(Request::post(self.path("data", name), body)).await?.data()))
+        let answer = self.client.send(Request::post(self.path("data", name), body)).await?;
+        Ok(version(answer.data()))
     }
 
     /// Changes some fields and keeps the others; `null` removes one.
     pub async fn patch(&self, name: &str, data: &impl Serialize) -> Result<u64, Error> {
         let body = json!({ "data": fields(data)? });
-        Ok(version(self.client.send(Request::patch(self.path("data", name), body)).await?.data()))
+        let answer = self.client.send(Request::patch(self.path("data", name), body)).await?;
+        Ok(version(answer.data()))
     }
 
     /// Deletes the newest version, which can be undeleted.
@@ -98,8 +100,9 @@ impl Kv {
         }
     }
 
-    fn path(&self, folder: &str, name: &str) -> String {
-        let path = format!("{}/{folder}/{}", self.mount, name.trim_matches('/'));
+    /// Returns the API path of a secret below `route`, which is `data` or `metadata`.
+    fn path(&self, route: &str, name: &str) -> String {
+        let path = format!("{}/{route}/{}", self.mount, name.trim_matches('/'));
         path.trim_end_matches('/').to_owned()
     }
 }

@@ -5,8 +5,9 @@
 //! idempotency key, so that a retry is not applied twice. A write without one is never sent again once a
 //! node may have received it: its outcome is then *unknown*, not failed ([`Error::Unknown`]).
 //!
-//! [`Error::outcome`] says what a failed request has come to. Branch on that and on [`Error::code`], never on a status or
-//! a message. A response that the API has not sent, such as a proxy's error page, is an outage whatever its status is.
+//! [`Error::outcome`] says what has become of a failed request. Branch on that and on [`Error::code`], never on a
+//! status or a message. A response that the API has not sent, such as a proxy's error page, is an outage whatever
+//! its status is.
 //!
 //! This crate must never print a token, a secret or a path, be it in a log line, a `Debug` or an error
 //! message; never follow a redirect, which would pass on the token; and never wait without a time limit.

@@ -42,7 +42,8 @@ impl Client {
 
         let mut queries = JoinSet::new();
         for node in (0..self.addresses.len()).filter(|node| *node != present) {
-            let (http, address) = (self.http.clone(), self.addresses[node].clone());
+            let http = self.http.clone();
+            let address = self.addresses[node].clone();
             queries.spawn(async move { Some((round_trip(&http, &address).await?, node)) });
         }
 
@@ -61,12 +62,15 @@ impl Client {
     ///
     /// Returns whether a node that serves is preferred now. The request can then be repeated there, because a
     /// request with a stale answer has changed nothing.
-    pub(crate) async fn leaves_cut_off_node(&self, is_fallback: bool) -> bool {
+    pub(crate) async fn leave_cut_off_node(&self, is_fallback: bool) -> bool {
         let is_cut_off = &self.preferred.is_cut_off;
         // Only one request waits for the search. If it finds no node, the surveys keep looking.
-        let searches = is_fallback && self.addresses.len() > 1 && !is_cut_off.swap(true, Ordering::Relaxed);
-        let has_left = searches
-            && matches!(timeout(SEARCH_TIMEOUT, Box::pin(self.find_serving_node())).await, Ok(Ok(())));
+        let mut has_left = false;
+        if is_fallback && self.addresses.len() > 1 && !is_cut_off.swap(true, Ordering::Relaxed) {
+            let search = timeout(SEARCH_TIMEOUT, Box::pin(self.find_serving_node()));
+            has_left = matches!(search.await, Ok(Ok(())));
+        }
+
         is_cut_off.store(is_fallback && !has_left, Ordering::Relaxed);
         has_left
     }
@@ -85,7 +89,11 @@ async fn round_trip(http: &reqwest::Client, address: &Address) -> Option<Duratio
     let mut quickest = Duration::MAX;
     for _ in 0..QUERIES {
         let began = Instant::now();
-        health(http, address, HEALTH_TIMEOUT).await.ok().filter(|(_, body)| body["serving"] == true)?;
+        let (_, body) = health(http, address, HEALTH_TIMEOUT).await.ok()?;
+        if body["serving"] != true {
+            return None;
+        }
+
         quickest = quickest.min(began.elapsed());
         if quickest <= NEAR {
             break;

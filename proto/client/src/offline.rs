@@ -69,6 +69,7 @@ impl OfflineCache {
         (age <= self.age_max).then(|| Kept { content: content.to_vec(), age })
     }
 
+    /// Removes the answer that is stored under `question`.
     pub fn forget(&self, question: &[u8]) {
         if let Some(file) = self.file(question) {
             file.remove();
@@ -83,13 +84,14 @@ impl OfflineCache {
         }
     }
 
-    /// The root key from which the owner's file names and encryption key are derived, and the owner's folder.
+    /// Returns the owner's root key and folder. File names and the encryption key are derived from the root key.
     fn owner(&self) -> Option<(hmac::Key, PathBuf)> {
         let root = hmac::Key::new(hmac::HMAC_SHA256, self.owner.as_ref()?.expose().as_bytes());
         let name = hmac::sign(&root, b"conclave offline cache: owner");
         Some((root, self.folder.join(hex(&name.as_ref()[..16]))))
     }
 
+    /// Returns the file for the answer to `question`, or `None` if the cache has no owner.
     fn file(&self, question: &[u8]) -> Option<SealedFile> {
         let (root, folder) = self.owner()?;
         let name = hmac::sign(&root, &[b"conclave offline cache: question ", question].concat());

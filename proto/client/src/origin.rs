@@ -51,10 +51,10 @@ pub(crate) fn is_api_error(status: u16, body: &Value) -> bool {
     let has_messages = body["errors"].as_array().is_some_and(|errors| errors.iter().all(Value::is_string));
     // A gateway's error may have a list of that name too, but has other members beside it.
     let mut members = body.as_object().into_iter().flat_map(|body| body.keys());
-    let is_vaults = members.all(|name| matches!(name.as_str(), "errors" | "data" | "warnings"));
+    let has_only_vault_members = members.all(|name| matches!(name.as_str(), "errors" | "data" | "warnings"));
 
     // The 404 for a deleted version has an envelope instead.
-    (has_messages && is_vaults) || (body["request_id"].is_string() && is_envelope(body))
+    (has_messages && has_only_vault_members) || (body["request_id"].is_string() && is_envelope(body))
 }
 
 /// Returns the code of an error that the API has sent.

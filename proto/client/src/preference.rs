@@ -15,6 +15,7 @@ const CUT_OFF_SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The preferred node and the schedule of surveys, which the clones of a client share.
 pub(crate) struct Preference {
+    /// The position of the preferred node among the client's addresses.
     pub node: AtomicUsize,
     created: Instant,
     /// When the last survey began, in milliseconds after `created`, or 0 if there was none yet.
@@ -40,15 +41,20 @@ impl Preference {
 
     /// Returns true if a survey is due, but only to one caller, which must then run it.
     pub fn claim_survey(&self) -> bool {
-        let (last_ms, now) = (self.surveyed_ms.load(Ordering::Relaxed), self.created.elapsed());
+        let last_ms = self.surveyed_ms.load(Ordering::Relaxed);
+        let now = self.created.elapsed();
         let pause = match last_ms {
             0 => FIRST_SURVEY,
             _ if self.is_cut_off.load(Ordering::Relaxed) => CUT_OFF_SURVEY_INTERVAL,
             _ => SURVEY_INTERVAL,
         };
+        if now < Duration::from_millis(last_ms) + pause {
+            return false;
+        }
+
+        // Of several concurrent callers, only the first finds the old time.
         let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-        now >= Duration::from_millis(last_ms) + pause
-            && self.surveyed_ms.swap(now_ms, Ordering::Relaxed) == last_ms
+        self.surveyed_ms.swap(now_ms, Ordering::Relaxed) == last_ms
     }
 }
 

@@ -44,17 +44,19 @@ impl Client {
         renew: impl Fn() -> Request,
         lease_in: impl Fn(&Value) -> &Value,
     ) -> Result<Duration, Error> {
+        // A lifetime of 0 means that the token or lease never expires.
         if lasts.is_zero() {
             return std::future::pending().await;
         }
 
-        let (mut since, mut pause) = (Instant::now(), PAUSE_MIN);
+        let mut renewed_at = Instant::now();
+        let mut pause = PAUSE_MIN;
         loop {
             // Renew after two thirds of the lifetime, which leaves a third for an outage.
-            tokio::time::sleep((lasts * 2 / 3).saturating_sub(since.elapsed())).await;
+            tokio::time::sleep((lasts * 2 / 3).saturating_sub(renewed_at.elapsed())).await;
             let answer = match self.send(renew()).await {
                 Err(error) if matches!(error.outcome(), Outcome::Refused(_)) => return Err(error),
-                Err(error) if since.elapsed() >= lasts => return Err(error),
+                Err(error) if renewed_at.elapsed() >= lasts => return Err(error),
                 Err(_) => {
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(PAUSE_MAX);
@@ -64,8 +66,10 @@ impl Client {
             };
 
             pause = PAUSE_MIN;
-            let left = lasts.saturating_sub(since.elapsed());
-            (lasts, since) = (seconds(&lease_in(answer.body())["lease_duration"]), Instant::now());
+            let left = lasts.saturating_sub(renewed_at.elapsed());
+            lasts = seconds(&lease_in(answer.body())["lease_duration"]);
+            renewed_at = Instant::now();
+
             // A renewal that adds at most a second shows that the maximum lifetime is reached.
             if lasts <= left + Duration::from_secs(1) {
                 return Ok(lasts);

@@ -88,7 +88,7 @@ impl Request {
         &self.path
     }
 
-    /// Whether it asks for the names directly below its path.
+    /// Whether the request asks for the names directly below its path.
     pub fn is_list(&self) -> bool {
         self.query.iter().any(|(name, value)| name == "list" && value == "true")
     }

@@ -9,7 +9,7 @@ use conclave_proto::wire::STATUS_REMOVED;
 
 /// Default number of attempts at each node.
 pub(crate) const ROUNDS_MAX: usize = 6;
-/// The first wait between two rounds; each further one is twice as long.
+/// The first wait between two rounds. Each further wait is twice as long, up to `WAIT_MAX`.
 const WAIT_MIN: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// Limit for a server's `Retry-After`.
@@ -27,6 +27,7 @@ pub(crate) enum Ending {
     Blocked,
 }
 
+/// What to do after a failed attempt.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Return the error to the caller.

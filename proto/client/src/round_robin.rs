@@ -18,10 +18,11 @@ pub(crate) struct RoundRobin<'c> {
     deadline: Instant,
     history: History,
     waits: Box<dyn Iterator<Item = Duration> + Send>,
-    /// For each node, whether this request skips it, because the node is sealed or was removed.
-    sealed: Vec<bool>,
-    /// The node that this round began with, and how many nodes it has visited.
+    /// For each node, whether this request skips it, because the node is sealed, removed or blocked.
+    is_skipped: Vec<bool>,
+    /// The node with which each round begins.
     first: usize,
+    /// How many nodes this round has visited.
     visited: usize,
     /// The minimum pause before another round; `None`: no failure of this round allows a retry.
     retry_after: Option<Duration>,
@@ -41,7 +42,7 @@ impl<'c> RoundRobin<'c> {
             deadline: Instant::now() + timeout,
             history: History::default(),
             waits: Box::new(retry::waits(rounds_max)),
-            sealed: vec![false; nodes],
+            is_skipped: vec![false; nodes],
             first: preferred.node.load(Ordering::Relaxed),
             visited: 0,
             retry_after: None,
@@ -52,15 +53,15 @@ impl<'c> RoundRobin<'c> {
     /// begins.
     ///
     /// # Errors
-    /// The limits are reached: the error that results from all attempts.
+    /// If the limits are reached, returns the error that sums up all attempts.
     pub async fn next(&mut self) -> Result<(usize, Duration), Error> {
-        let count = self.sealed.len();
+        let count = self.is_skipped.len();
         loop {
             while self.visited < count {
                 let node = (self.first + self.visited) % count;
                 self.visited += 1;
                 let left = self.deadline.saturating_duration_since(Instant::now());
-                if !self.sealed[node] && !left.is_zero() {
+                if !self.is_skipped[node] && !left.is_zero() {
                     return Ok((node, left));
                 }
             }
@@ -79,7 +80,7 @@ impl<'c> RoundRobin<'c> {
     }
 
     /// Makes the next request begin with `node`, unless a better node was found meanwhile.
-    pub fn succeeded(&self, node: usize) {
+    pub fn record_success(&self, node: usize) {
         self.preferred.replace(self.first, node);
     }
 
@@ -92,7 +93,7 @@ impl<'c> RoundRobin<'c> {
     ///
     /// # Errors
     /// The request's final error, if no other attempt can help.
-    pub fn failed(&mut self, node: usize, failure: Failure) -> Result<(), Error> {
+    pub fn record_failure(&mut self, node: usize, failure: Failure) -> Result<(), Error> {
         // An idempotency key does not cover what another system has done.
         let may_have_acted = failure.error.code() == Some(ErrorCode::UpstreamUnknown);
 
@@ -100,11 +101,11 @@ impl<'c> RoundRobin<'c> {
             Verdict::Final => {
                 // A "not found" is a normal answer, so it too shows that this node works.
                 if failure.error.is_missing() {
-                    self.succeeded(node);
+                    self.record_success(node);
                 }
                 return Err(std::mem::take(&mut self.history).conclude_with(failure.error));
             }
-            Verdict::OtherNodes => self.sealed[node] = true,
+            Verdict::OtherNodes => self.is_skipped[node] = true,
             Verdict::Again { after } => {
                 self.retry_after = Some(self.retry_after.map_or(after, |other| other.min(after)));
             }
@@ -118,7 +119,9 @@ impl<'c> RoundRobin<'c> {
 #[derive(Default)]
 struct History {
     unreachable: Vec<NodeFailure>,
+    /// The last error that a node or a proxy has responded with.
     refused: Option<Error>,
+    /// The last error after which the change may have been made.
     unknown: Option<Error>,
 }
 

@@ -50,9 +50,9 @@ impl SealedFile {
 
         let folder = self.path.parent().unwrap_or(Path::new("."));
         fs::create_dir_all(folder)?;
-        let mut fresh = NamedTempFile::new_in(folder)?;
-        fresh.write_all(&[&[FORMAT], &nonce[..], &sealed].concat())?;
-        fresh.persist(&self.path)?;
+        let mut draft = NamedTempFile::new_in(folder)?;
+        draft.write_all(&[&[FORMAT], &nonce[..], &sealed].concat())?;
+        draft.persist(&self.path)?;
         Ok(())
     }
 

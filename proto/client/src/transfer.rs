@@ -15,7 +15,7 @@ use crate::intercept::Outgoing;
 use crate::origin;
 use crate::request::Method;
 
-/// Time limit for a whole transfer. Its parts have no limits, because a disk may be slow.
+/// Time limit for a whole transfer. Single reads and writes have no limit, because a disk may be slow.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 impl Client {
@@ -84,6 +84,7 @@ impl Client {
         let attempt = self.transfer_attempt(true);
         let url = self.addresses[0].endpoint(&EncodedPath::parse(path)?, query);
         self.intercept(Outgoing { is_upload: true, ..Outgoing::new(Method::Post, path, &url) })?;
+
         let request = self
             .http
             .request(Method::Post.http(), url)
@@ -94,6 +95,7 @@ impl Client {
         self.reporting_waits(request.send()).await.map_err(|error| attempt.transport_failure(error).error)
     }
 
+    /// Describes the only attempt of a transfer, which goes to the first address.
     fn transfer_attempt(&self, changes: bool) -> Attempt<'_> {
         Attempt {
             address: Address::as_str(&self.addresses[0]),

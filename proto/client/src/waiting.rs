@@ -7,11 +7,11 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 use crate::address::{Address, EncodedPath};
-use crate::attempt::reason_of;
+use crate::attempt::transport_reason;
 
 /// Time before the first health query of a waiting request.
 const FIRST_DELAY: Duration = Duration::from_millis(800);
-/// Time limit for a health query: together with `FIRST_DELAY` less than two seconds.
+/// Time limit for a health query. Together with `FIRST_DELAY`, it lets the first report come within two seconds.
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(800);
 /// Time between two health queries.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -40,10 +40,14 @@ pub(crate) async fn report_while<T>(
     let mut reported = String::new();
     let mut pause = FIRST_DELAY;
     loop {
+        let next_problems = async move {
+            tokio::time::sleep(pause).await;
+            health_problems(http, addresses).await
+        };
         tokio::select! {
             biased;
             done = &mut work => return done,
-            problems = async { tokio::time::sleep(pause).await; health_problems(http, addresses).await } => {
+            problems = next_problems => {
                 if !problems.is_empty() && problems != reported {
                     callback(&problems);
                 }
@@ -59,7 +63,8 @@ pub(crate) async fn report_while<T>(
 async fn health_problems(http: &reqwest::Client, addresses: &[Address]) -> String {
     let mut queries = JoinSet::new();
     for (node, address) in addresses.iter().enumerate() {
-        let (http, address) = (http.clone(), address.clone());
+        let http = http.clone();
+        let address = address.clone();
         queries.spawn(async move {
             let problem = health_problem(&http, &address, HEALTH_TIMEOUT).await;
             (node, problem.map(|why| format!("{}: {why}", address.as_str())))
@@ -71,16 +76,18 @@ async fn health_problems(http: &reqwest::Client, addresses: &[Address]) -> Strin
     problems.into_iter().filter_map(|(_, problem)| problem).collect::<Vec<_>>().join("; ")
 }
 
-/// The status and the body of a node's answer to a health query, or why there is none.
+/// Queries a node's health. Returns the response's status and body, or the reason why there is no response.
 pub(crate) async fn health(
     http: &reqwest::Client,
     address: &Address,
     limit: Duration,
 ) -> Result<(u16, Value), String> {
     let path = EncodedPath::parse(HEALTH).map_err(|error| error.to_string())?;
-    let response = http.get(address.endpoint(&path, &[])).timeout(limit).send().await.map_err(reason_of)?;
+    let response =
+        http.get(address.endpoint(&path, &[])).timeout(limit).send().await.map_err(transport_reason)?;
     let status = response.status().as_u16();
-    Ok((status, serde_json::from_slice(&response.bytes().await.map_err(reason_of)?).unwrap_or_default()))
+    let body = response.bytes().await.map_err(transport_reason)?;
+    Ok((status, serde_json::from_slice(&body).unwrap_or_default()))
 }
 
 /// Returns the reason why a node cannot serve, or `None` if it can.
@@ -90,14 +97,16 @@ pub(crate) async fn health_problem(
     limit: Duration,
 ) -> Option<String> {
     let (status, health) = match health(http, address, limit).await {
-        Ok(answered) => answered,
+        Ok(response) => response,
         Err(reason) => return Some(reason),
     };
 
     let reasons = health["reasons"].as_array().into_iter().flatten();
     let reasons: Vec<_> = reasons.filter_map(|reason| reason["message"].as_str()).collect();
     match (health["serving"].as_bool(), status) {
-        (Some(true), _) | (None, 200 | 429 | 472 | 473) => None,
+        (Some(true), _) => None,
+        // These are Vault's statuses for an active node, and for its kinds of standby nodes.
+        (None, 200 | 429 | 472 | 473) => None,
         // A gateway that does not pass health queries on says nothing about the nodes behind it.
         (None, 401 | 403 | 404 | 412) => None,
         _ if !reasons.is_empty() => Some(reasons.join(", ")),

@@ -12,7 +12,7 @@ use crate::attempt::{Attempt, Failure};
 use crate::client::Client;
 use crate::error::{Error, NodeFailure};
 use crate::origin;
-use crate::retry::{self, Ending, Verdict};
+use crate::retry::{self, Verdict};
 
 /// A node sends a heartbeat every 15 seconds. After this long without one it counts as failed.
 const SILENCE_MAX: Duration = Duration::from_secs(40);
@@ -64,11 +64,13 @@ pub struct Changed {
 /// A stream of events: [`Client::watch`].
 pub struct Watch {
     client: Client,
+    /// The event types to report, with `*` for any text.
     pattern: String,
     path: Option<String>,
     /// The next stream resumes after this event.
     last_event_id: Option<String>,
     stream: Option<Stream>,
+    /// The node that serves the stream, or that is tried next.
     node: usize,
     /// The pause before the next stream is opened.
     pause: Duration,
@@ -88,8 +90,15 @@ impl Client {
     /// token may read.
     pub fn watch(&self, path: impl Into<String>) -> Watch {
         let path = Some(path.into()).filter(|path| !path.is_empty());
-        let (client, pattern) = (self.clone(), "*".to_owned());
-        Watch { client, pattern, path, last_event_id: None, stream: None, node: 0, pause: Duration::ZERO }
+        Watch {
+            client: self.clone(),
+            pattern: "*".to_owned(),
+            path,
+            last_event_id: None,
+            stream: None,
+            node: 0,
+            pause: Duration::ZERO,
+        }
     }
 }
 
@@ -119,7 +128,7 @@ impl Watch {
             let node = self.node;
             self.stream = tokio::select! {
                 stream = self.find_node() => Some(stream?),
-                () = client.failed_over(node) => None,
+                () = client.wait_for_failover(node) => None,
             };
             if client.has_fast_failover && self.stream.is_some() {
                 client.preferred.replace(node, self.node);
@@ -146,7 +155,8 @@ impl Watch {
         self.begin().await?;
         let Some(stream) = &mut self.stream else { return Ok(Progress::Interrupted) };
 
-        let (client, node) = (&self.client, self.node);
+        let client = &self.client;
+        let node = self.node;
         let failed_over = async {
             while client.preferred_node() == node {
                 tokio::time::sleep(FAILOVER_INTERVAL).await;
@@ -166,7 +176,7 @@ impl Watch {
             return Ok(Progress::Interrupted);
         };
         self.last_event_id = Some(id);
-        Ok(event(&text).map_or(Progress::Quiet, Progress::Event))
+        Ok(parse_event(&text).map_or(Progress::Quiet, Progress::Event))
     }
 
     /// Opens a stream at any node, within the limits of the client.
@@ -189,19 +199,10 @@ impl Watch {
                 }
 
                 // Keep only the last failure of each node.
-                let reason = match error {
-                    Error::Unreachable { failures: mut one } => one.pop(),
-                    Error::Refused(refusal) => {
-                        let address = refusal.address().to_owned();
-                        Some(NodeFailure { address, reason: refusal.errors().join("; ") })
-                    }
-                    Error::Intercepted { ref address, .. } => {
-                        Some(NodeFailure { address: address.clone(), reason: error.to_string() })
-                    }
-                    other => return Err(other),
-                };
-                failures.retain(|known| reason.as_ref().is_none_or(|new| new.address != known.address));
-                failures.extend(reason);
+                if let Some(failure) = node_failure(error)? {
+                    failures.retain(|known| known.address != failure.address);
+                    failures.push(failure);
+                }
             }
 
             let Some(wait) = waits.next() else { return Err(Error::Unreachable { failures }) };
@@ -221,29 +222,37 @@ impl Watch {
             timeout: STREAM_TIMEOUT,
         };
 
-        let named = |name: &str, value: &Option<String>| value.clone().map(|value| (name.to_owned(), value));
-        let query: Vec<_> =
-            named("path", &self.path).into_iter().chain(named("since", &self.last_event_id)).collect();
+        let mut query = Vec::new();
+        if let Some(watched) = &self.path {
+            query.push(("path".to_owned(), watched.clone()));
+        }
+        if let Some(id) = &self.last_event_id {
+            query.push(("since".to_owned(), id.clone()));
+        }
+
         let request =
             self.client.http.get(address.endpoint(path, &query)).headers(self.client.headers.clone());
         let sent = request.header(ACCEPT, EVENT_STREAM).timeout(attempt.timeout).send();
         let Ok(response) = timeout(self.client.timeout, sent).await else {
-            let reason = "the response took too long".to_owned();
-            let failures = vec![NodeFailure { address: attempt.address.to_owned(), reason }];
-            return Err(Failure { ending: Ending::Lost, error: Error::Unreachable { failures } });
+            return Err(attempt.timeout_failure());
         };
         let response = response.map_err(|error| attempt.transport_failure(error))?;
+
         if !response.status().is_success() {
             return Err(attempt.read(response).await.expect_err("an error status is a failure"));
         }
         if !origin::is_marked(response.headers()) && !origin::has_media_type(response.headers(), EVENT_STREAM)
         {
-            return Err(attempt.intercepted(response.status().as_u16(), response.headers()));
+            return Err(attempt.proxy_failure(response.status().as_u16(), response.headers()));
         }
 
-        let index = response.headers().get(conclave_proto::wire::HEADER_INDEX);
         // A stream that breaks before its first event resumes at the index where it began.
-        self.last_event_id = self.last_event_id.take().or_else(|| Some(index?.to_str().ok()?.to_owned()));
+        if self.last_event_id.is_none()
+            && let Some(index) = response.headers().get(conclave_proto::wire::HEADER_INDEX)
+        {
+            self.last_event_id = index.to_str().ok().map(str::to_owned);
+        }
+
         Ok(Stream {
             response,
             begun: Instant::now(),
@@ -281,13 +290,29 @@ impl Stream {
     }
 }
 
+/// Describes a failed subscription as the failure of its node. Passes on any error that is not about a node.
+fn node_failure(error: Error) -> Result<Option<NodeFailure>, Error> {
+    match error {
+        Error::Unreachable { mut failures } => Ok(failures.pop()),
+        Error::Refused(refusal) => {
+            let address = refusal.address().to_owned();
+            Ok(Some(NodeFailure { address, reason: refusal.errors().join("; ") }))
+        }
+        Error::Intercepted { ref address, .. } => {
+            Ok(Some(NodeFailure { address: address.clone(), reason: error.to_string() }))
+        }
+        other => Err(other),
+    }
+}
+
 /// Parses an event. Returns `None` for a text that is not an event, such as the empty text of a heartbeat.
-fn event(text: &str) -> Option<Event> {
+fn parse_event(text: &str) -> Option<Event> {
     let body: Value = serde_json::from_str(text).ok()?;
     let event_type = body["data"]["event_type"].as_str()?.to_owned();
     if event_type == LIST_AGAIN {
         return Some(Event::ListAgain);
     }
+
     let metadata = &body["data"]["event"]["metadata"];
     let path = metadata["data_path"].as_str()?.to_owned();
     let version = metadata["current_version"].as_str().and_then(|version| version.parse().ok());
