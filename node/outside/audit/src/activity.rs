@@ -1,8 +1,8 @@
 //! Counts the recent requests of each client, as input for alerts. Only requests that are recorded in the
 //! audit log are counted.
 //!
-//! A thread that answers a request only counts it here; everything else is done by `task/activity.rs`, once a second. Memory grows with
-//! the number of clients and of the paths that they read in that second, and is bounded.
+//! A thread that answers a request only counts it here. A task of the server takes the counters once a second.
+//! Memory grows with the number of clients and of the paths that they read in that second, and is bounded.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -16,13 +16,14 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use parking_lot::Mutex;
 
 /// Number of shards. Each has its own lock, so that threads seldom wait for each other.
-const PARTS: usize = 16;
+const SHARDS: usize = 16;
 /// Maximum number of clients in one shard. The requests of further clients are not counted.
 const CLIENTS_MAX: usize = 1_024;
 /// Maximum number of read paths that are kept for one client. Further reads are counted without their paths.
 const PATHS_MAX: usize = 256;
 /// Maximum number of read paths that are kept for all clients of one shard together.
-const PATHS_OF_PART_MAX: usize = 4_096;
+const SHARD_PATHS_MAX: usize = 4_096;
+/// Maximum number of networks that are kept for one client.
 const NETWORKS_MAX: usize = 16;
 /// Maximum number of refused requests, and of audit changes, whose paths are reported for one client.
 const REFUSED_MAX: usize = 4;
@@ -90,20 +91,21 @@ pub struct Reads {
 /// The request counters of all clients of this node.
 #[derive(Default)]
 pub struct Activities {
-    parts: [Mutex<Part>; PARTS],
+    shards: [Mutex<Shard>; SHARDS],
     hasher: RandomState,
 }
 
 #[derive(Default)]
-struct Part {
+struct Shard {
     clients: HashMap<u64, ClientActivity>,
+    /// How many read paths the clients of this shard have asked to keep.
     paths: usize,
 }
 
 impl Activities {
     /// Counts a request.
     pub fn count(&self, observed: &Observed<'_>) {
-        let network = observed.from.map(network_of);
+        let network = observed.from.map(client_network);
         let key = match &observed.sender {
             // A service token's entry is the same object from one request to the next, so its memory address
             // serves as the key. The counters keep the entry alive, so no other entry can get that address
@@ -118,13 +120,13 @@ impl Activities {
         };
 
         // Memory addresses are multiples of their alignment, so the low bits would not spread the keys.
-        let part = (key >> 4) as usize % PARTS;
-        let Part { clients, paths } = &mut *self.parts[part].lock();
+        let shard = (key >> 4) as usize % SHARDS;
+        let Shard { clients, paths } = &mut *self.shards[shard].lock();
         if clients.len() >= CLIENTS_MAX && !clients.contains_key(&key) {
             return;
         }
 
-        let client_activity = clients.entry(key).or_insert_with(|| ClientActivity::of(observed));
+        let client_activity = clients.entry(key).or_insert_with(|| ClientActivity::new(observed));
         client_activity.requests += 1;
         if let Some(network) = network
             && client_activity.networks.len() < NETWORKS_MAX
@@ -137,13 +139,14 @@ impl Activities {
 
     /// Returns everything that was counted since the last call, and resets the counters.
     pub fn take(&self) -> Vec<ClientActivity> {
-        let taken = self.parts.iter().map(|part| std::mem::take(&mut *part.lock()));
-        taken.flat_map(|part| part.clients.into_values()).collect()
+        let taken = self.shards.iter().map(|shard| std::mem::take(&mut *shard.lock()));
+        taken.flat_map(|shard| shard.clients.into_values()).collect()
     }
 }
 
 impl ClientActivity {
-    fn of(observed: &Observed<'_>) -> Self {
+    /// Creates empty counters for the sender of a request.
+    fn new(observed: &Observed<'_>) -> Self {
         let request_id = observed.request_id.to_owned();
         match &observed.sender {
             Sender::Unknown { accessor } => {
@@ -164,22 +167,7 @@ impl ClientActivity {
     fn add(&mut self, observed: &Observed<'_>, hasher: &RandomState, paths: &mut usize) {
         match observed.request_kind {
             RequestKind::Other => {}
-            RequestKind::Read { is_stale } => {
-                let hash = hasher.hash_one(observed.path);
-                let reads = match self.reads.get_mut(&hash) {
-                    Some(reads) => reads,
-                    None => {
-                        // Without room for another path, the read is counted in a shared entry under the key
-                        // 0.
-                        let has_room = self.reads.len() < PATHS_MAX && *paths < PATHS_OF_PART_MAX;
-                        *paths += 1;
-                        let first = || Reads { first: observed.act(), count: 0, stale: 0 };
-                        self.reads.entry(if has_room { hash } else { 0 }).or_insert_with(first)
-                    }
-                };
-                reads.count += 1;
-                reads.stale += u64::from(is_stale);
-            }
+            RequestKind::Read { is_stale } => self.add_read(observed, is_stale, hasher, paths),
             RequestKind::Refused => {
                 self.refusals += 1;
                 if self.refused.len() < REFUSED_MAX {
@@ -192,6 +180,23 @@ impl ClientActivity {
                 }
             }
         }
+    }
+
+    fn add_read(&mut self, observed: &Observed<'_>, is_stale: bool, hasher: &RandomState, paths: &mut usize) {
+        let hash = hasher.hash_one(observed.path);
+        let reads = match self.reads.get_mut(&hash) {
+            Some(reads) => reads,
+            None => {
+                // Without room for another path, the read is counted in a shared entry under the key 0.
+                let has_room = self.reads.len() < PATHS_MAX && *paths < SHARD_PATHS_MAX;
+                *paths += 1;
+                let key = if has_room { hash } else { 0 };
+                self.reads.entry(key).or_insert_with(|| Reads { first: observed.act(), count: 0, stale: 0 })
+            }
+        };
+
+        reads.count += 1;
+        reads.stale += u64::from(is_stale);
     }
 }
 
@@ -206,7 +211,7 @@ impl Observed<'_> {
 
 /// Returns the /24 or /64 network of an address. All addresses in a network count as one, because a machine's
 /// address changes now and then.
-fn network_of(address: IpAddr) -> IpNet {
+fn client_network(address: IpAddr) -> IpNet {
     const WHOLE: &str = "the prefix is not longer than an address";
     match address.to_canonical() {
         IpAddr::V4(address) => Ipv4Net::new(address, 24).expect(WHOLE).trunc().into(),

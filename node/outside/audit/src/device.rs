@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use conclave_faults::{Bug, planted};
+use conclave_faults::plant;
 use conclave_kernel::ResolvedPath;
 use conclave_system::audit::{Chain, Head, LogHead, members};
 use metrics::gauge;
@@ -29,7 +29,7 @@ use super::timers::Timers;
 use super::writer::{State, Writer};
 use crate::settings::{DeviceSettings, Filter, Settings, Target};
 
-/// An audit log in files of which only a number is kept.
+/// An audit log that keeps only a limited number of rotated files (`rotate_max_files`).
 #[derive(Clone)]
 pub struct LimitedLog {
     pub device: String,
@@ -42,7 +42,8 @@ pub struct LimitedLog {
 }
 
 impl LimitedLog {
-    fn of(settings: &DeviceSettings, folder: &Path) -> Option<Self> {
+    /// Returns `None` unless the device writes to a file and limits the number of its rotated files.
+    fn from_settings(settings: &DeviceSettings, folder: &Path) -> Option<Self> {
         let Target::File { name, rotation, .. } = &settings.target else { return None };
         let files = (rotation.files_max? as u64).saturating_add(1);
         let bytes_max = rotation.bytes.map(|bytes| bytes.saturating_mul(files));
@@ -77,8 +78,11 @@ impl Device {
         let fault = |error: io::Error| OpenError { device: settings.name.clone(), reason: error.to_string() };
 
         let heads = make_folder(folder).and_then(|()| HeadFile::open(folder, &settings.name));
-        let heads =
-            heads.map_err(|error| fault(writable_folder(folder).err().map_or(error, io::Error::other)))?;
+        // If the folder is not writable, report that instead, because that message says how to fix it.
+        let heads = heads.map_err(|error| match writable_folder(folder) {
+            Ok(()) => fault(error),
+            Err(message) => fault(io::Error::other(message)),
+        })?;
 
         let opened = open_sink(settings, folder, node, &heads).map_err(fault)?;
         let mut device = Self::start(settings, folder, node, heads, opened).map_err(fault)?;
@@ -91,19 +95,20 @@ impl Device {
         Ok(device)
     }
 
+    /// Resumes the device's hash chain at the head of its log, and starts its writer.
     fn start(
         settings: &DeviceSettings,
         folder: &Path,
         node: &str,
         heads: HeadFile,
-        opened: Opened,
+        opened: OpenedSink,
     ) -> io::Result<Self> {
-        let (sink, head, is_file) = opened;
-        let head = head.filter(|_| !planted::is(Bug::TrailBegunAnew));
+        let OpenedSink { sink, mut head, is_file } = opened;
+        plant!(TrailBegunAnew => head = None);
         let chain = Chain::resume(node, &settings.name, head.as_ref());
 
-        // A rotation saves the head, and must be possible on a full disk. So its file takes its space now.
-        let limited_log = LimitedLog::of(settings, folder);
+        // A rotation saves the head, and must be possible on a full disk. So the head file gets its space now.
+        let limited_log = LimitedLog::from_settings(settings, folder);
         if limited_log.is_some() {
             let _repeated_at_rotation = heads.write(&chain.head());
         }
@@ -230,26 +235,31 @@ impl Device {
 
     fn enqueue(&self, records: Records, in_place: bool) -> Option<oneshot::Receiver<bool>> {
         let size = records.size();
-        let records = records.shortened(self.record_bytes_max);
+        let records = records.shorten(self.record_bytes_max);
         if records.size() < size && !self.state.has_shortened.swap(true, Ordering::Relaxed) {
             self.warn_of_shortening();
         }
 
         let count = records.iter().count() as u64;
         let is_awaited = self.required && !self.queue.is_stuck_for(self.limit);
-        let (taken, waits) = is_awaited.then(oneshot::channel).unzip();
-        let has_room =
-            if in_place { self.queue.put_in_place(&records, taken) } else { self.queue.put(&records, taken) };
+        let (sender, receiver) = is_awaited.then(oneshot::channel).unzip();
+        let has_room = if in_place {
+            self.queue.put_in_place(&records, sender)
+        } else {
+            self.queue.put(&records, sender)
+        };
 
         // The records count as failed if they were dropped, or if a required device hangs.
-        if !has_room || self.required && !is_awaited {
+        if !has_room || (self.required && !is_awaited) {
             self.state.failures.increment(count);
+            return None;
         }
-        waits.filter(|_| has_room)
+        receiver
     }
 
     fn warn_of_shortening(&self) {
-        let (device, record_bytes_max) = (&*self.name, self.record_bytes_max);
+        let device = &*self.name;
+        let record_bytes_max = self.record_bytes_max;
         tracing::warn!(
             device,
             record_bytes_max,
@@ -298,42 +308,55 @@ fn is_on_one_file_system(one: &Path, other: &Path) -> bool {
     matches!((one.metadata(), other.metadata()), (Ok(one), Ok(other)) if one.dev() == other.dev())
 }
 
-type Opened = (Box<dyn Sink>, Option<Head>, bool);
+struct OpenedSink {
+    sink: Box<dyn Sink>,
+    /// The head at which the hash chain continues, or `None` if a new chain begins.
+    head: Option<Head>,
+    /// Whether the sink is a file, whose head can be read from the log itself.
+    is_file: bool,
+}
 
-/// Opens a device's sink. Returns the sink, the head of its audit log, and whether the head can be read from
-/// the log itself, which is true only for a file.
-fn open_sink(settings: &DeviceSettings, folder: &Path, node: &str, heads: &HeadFile) -> io::Result<Opened> {
-    Ok(match &settings.target {
+/// Opens a device's sink, and finds the head of its audit log.
+fn open_sink(
+    settings: &DeviceSettings,
+    folder: &Path,
+    node: &str,
+    heads: &HeadFile,
+) -> io::Result<OpenedSink> {
+    let sink: Box<dyn Sink> = match &settings.target {
         Target::File { name, mode, sync, rotation } => {
             set_vaults_log_aside(&folder.join(name))?;
             let mut sink = FileSink::open(folder.join(name), *mode, *sync, *rotation)?;
-            let head = match sink.head() {
-                Ok(head) => head.or_else(|| heads.read()),
-                Err(error) => {
-                    tracing::error!(
-                        %error,
-                        device = settings.name,
-                        "cannot continue an audit log, which starts a new hash chain: check the file with \
-                         `conclave audit verify`"
-                    );
-                    None
-                }
-            };
-            (Box::new(sink), head, true)
+            let head = find_file_head(&mut sink, heads, &settings.name);
+            return Ok(OpenedSink { sink: Box::new(sink), head, is_file: true });
         }
-        Target::Stream(stream) => (Box::new(*stream), heads.read(), false),
+        Target::Stream(stream) => Box::new(*stream),
         Target::Syslog { endpoint, sender, .. } => {
-            let sink = SyslogSink::new(endpoint.clone(), sender.clone(), settings.limit, node);
-            (Box::new(sink), heads.read(), false)
+            Box::new(SyslogSink::new(endpoint.clone(), sender.clone(), settings.limit, node))
         }
-        Target::Socket { endpoint } => {
-            (Box::new(SocketSink::new(endpoint.clone(), settings.limit)), heads.read(), false)
-        }
+        Target::Socket { endpoint } => Box::new(SocketSink::new(endpoint.clone(), settings.limit)),
         Target::Http { url, authorities, headers } => {
-            let sink = HttpSink::new(url, authorities.as_ref(), headers, settings.limit)?;
-            (Box::new(sink), heads.read(), false)
+            Box::new(HttpSink::new(url, authorities.as_ref(), headers, settings.limit)?)
         }
-    })
+    };
+
+    Ok(OpenedSink { sink, head: heads.read(), is_file: false })
+}
+
+/// Returns the head of a file's newest lines, or the saved head if the file is empty.
+fn find_file_head(sink: &mut FileSink, heads: &HeadFile, device: &str) -> Option<Head> {
+    match sink.head() {
+        Ok(head) => head.or_else(|| heads.read()),
+        Err(error) => {
+            tracing::error!(
+                %error,
+                device,
+                "cannot continue an audit log, which starts a new hash chain: check the file with \
+                 `conclave audit verify`"
+            );
+            None
+        }
+    }
 }
 
 #[cfg(test)]
@@ -381,8 +404,14 @@ mod tests {
             target: Target::Socket { endpoint: Endpoint::Tcp("nowhere:1".to_owned()) },
         };
         let heads = HeadFile::open(folder.path(), "a").unwrap();
-        let device =
-            Device::start(&settings, folder.path(), "n1", heads, (Box::new(sink), None, false)).unwrap();
+        let device = Device::start(
+            &settings,
+            folder.path(),
+            "n1",
+            heads,
+            OpenedSink { sink: Box::new(sink), head: None, is_file: false },
+        )
+        .unwrap();
         (folder, device)
     }
 

@@ -90,20 +90,20 @@ impl FileSink {
         let mut end = vec![0; usize::try_from(length - begin).map_err(io::Error::other)?];
         self.file.read_exact_at(&mut end, begin)?;
 
-        let (whole, newest) = newest(&end);
-        if whole < end.len() {
+        let (complete_end, newest_start) = newest(&end);
+        if complete_end < end.len() {
             tracing::warn!(
-                bytes = end.len() - whole,
+                bytes = end.len() - complete_end,
                 "removed incomplete audit records, which were never acknowledged"
             );
-            self.length = begin + whole as u64;
+            self.length = begin + complete_end as u64;
             self.file.set_len(self.length)?;
         }
 
-        if whole == 0 {
+        if complete_end == 0 {
             return Ok(None);
         }
-        Head::of_lines(&end[newest..whole])
+        Head::of_lines(&end[newest_start..complete_end])
             .map(Some)
             .ok_or_else(|| io::Error::other("the newest lines in the file were changed"))
     }
@@ -114,7 +114,8 @@ impl FileSink {
             tracing::error!("the file of an audit device was removed: writing to a new one");
             self.file = open_file(&self.path, self.mode)?;
             status = self.file.metadata()?;
-            (self.torn_at, self.begun_ns) = (None, None);
+            self.torn_at = None;
+            self.begun_ns = None;
         }
 
         // Remove the incomplete line that an earlier failed write left.
@@ -137,7 +138,8 @@ impl FileSink {
             && let Err(error) = self.file.sync_data()
         {
             // The lines may be on disk or not, so their numbers are not used again.
-            (self.lost, self.undone) = (true, false);
+            self.lost = true;
+            self.undone = false;
             return Err(error);
         }
 
@@ -160,7 +162,11 @@ impl FileSink {
 
         // If no new file can be opened, writing continues in the old file. Rename it back, so that the next
         // start finds its lines.
-        self.reopen().or_else(|error| fs::rename(&rotated, &self.path).and(Err(error)))
+        if let Err(error) = self.reopen() {
+            fs::rename(&rotated, &self.path)?;
+            return Err(error);
+        }
+        Ok(())
     }
 
     /// Drops older lines from the page cache after the file has grown from `before` to `after` bytes.
@@ -202,9 +208,12 @@ impl Sink for FileSink {
 
     fn is_rotation_due(&self) -> bool {
         let Rotation { bytes, age, .. } = self.rotation;
-        let is_old = |(age, begun_ns): (Duration, i128)| wall_clock_ns() - begun_ns >= age.as_nanos() as i128;
-        (bytes.is_some_and(|bytes| self.length >= bytes) || age.zip(self.begun_ns).is_some_and(is_old))
-            && self.can_rotate()
+        let is_large = bytes.is_some_and(|bytes| self.length >= bytes);
+        let is_old = || match (age, self.begun_ns) {
+            (Some(age), Some(begun_ns)) => wall_clock_ns() - begun_ns >= age.as_nanos() as i128,
+            _ => false,
+        };
+        (is_large || is_old()) && self.can_rotate()
     }
 
     fn can_rotate(&self) -> bool {
@@ -219,7 +228,9 @@ impl Sink for FileSink {
         self.rotation_failed_at = Some(Instant::now());
         save_head()?;
         self.rename_and_reopen()?;
-        self.rotation.files_max.map_or(Ok(None), |files_max| Surplus::of(&self.path, files_max))
+
+        let Some(files_max) = self.rotation.files_max else { return Ok(None) };
+        Surplus::find(&self.path, files_max)
     }
 
     fn reopen(&mut self) -> io::Result<()> {
@@ -274,7 +285,8 @@ pub fn writable_folder(folder: &Path) -> Result<(), String> {
     let status = nearest.metadata().ok().filter(fs::Metadata::is_dir);
     let owner = status.ok_or_else(|| format!("{shown} is not a directory"))?.uid();
 
-    let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let user = rustix::process::geteuid().as_raw();
+    let group = rustix::process::getegid().as_raw();
     rustix::fs::access(nearest, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| match error {
         rustix::io::Errno::ACCESS if owner != user => format!(
             "cannot write to {shown}: it belongs to user {owner}, and the server runs as user {user}. Run \
@@ -289,13 +301,14 @@ pub fn writable_folder(folder: &Path) -> Result<(), String> {
 /// Renames the file at `path` if it is an audit log of Vault. A node that replaces Vault finds such a log
 /// under its own file name, and records appended after Vault's could be neither searched nor verified.
 pub fn set_vaults_log_aside(path: &Path) -> io::Result<()> {
-    let is_vaults = |line: &[u8]| {
+    let is_vault_record = |line: &[u8]| {
         let record: serde_json::Value = serde_json::from_slice(line).unwrap_or_default();
         record["request"].is_object() && record["chain"].is_null()
     };
-    let begins_so = || io::Result::Ok(Lines::new(lines::open(path)?)?.read()?.is_some_and(is_vaults));
+    let begins_with_vault_record =
+        || io::Result::Ok(Lines::new(lines::open(path)?)?.read()?.is_some_and(is_vault_record));
     // Errors are ignored here, because opening the file for writing reports them.
-    if !begins_so().unwrap_or(false) {
+    if !begins_with_vault_record().unwrap_or(false) {
         return Ok(());
     }
 

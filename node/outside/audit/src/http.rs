@@ -26,11 +26,11 @@ pub struct HttpSink {
 }
 
 impl HttpSink {
-    /// Creates a sink that posts to `url`. The headers in `sent` are added to each request.
+    /// Creates a sink that posts to `url`. `headers` are added to each request.
     pub fn new(
         url: &str,
         authorities: Option<&Authorities>,
-        sent: &DeviceHeaders,
+        headers: &DeviceHeaders,
         limit: Duration,
     ) -> io::Result<Self> {
         let runtime =
@@ -44,10 +44,10 @@ impl HttpSink {
             .retries(0)
             .limit(limit)
             .answer_bytes_max(DOCUMENT_BYTES_MAX);
-        if !sent.get().contains_key("content-type") {
+        if !headers.get().contains_key("content-type") {
             request = request.header("content-type", MEDIA_TYPE);
         }
-        for (name, value) in sent.get() {
+        for (name, value) in headers.get() {
             request = request.header(name.as_str(), &String::from_utf8_lossy(value.as_bytes()));
         }
         Ok(Self { client, request, runtime })

@@ -1,7 +1,7 @@
 //! The audit log: every request leaves a record before its effect and one before its answer (I9).
 //!
 //! ```text
-//! pipeline/audited/mod.rs -> Devices::offer -> each device's queue -> its writer: chain, write, sync once for many
+//! the request pipeline -> Devices::offer -> each device's queue -> its writer: chain, write, sync once for many
 //! ```
 //!
 //! Each device has its own thread and a bounded queue. So even if a device hangs, no request waits for it
@@ -11,7 +11,6 @@
 mod activity;
 mod device;
 mod file;
-mod headers;
 mod heads;
 mod http;
 mod lines;
@@ -23,7 +22,6 @@ pub mod search;
 pub mod settings;
 mod sink;
 mod socket;
-mod stream;
 mod syslog;
 mod timers;
 pub mod verify;
@@ -34,19 +32,19 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use crate::settings::options;
 pub use activity::{Activities, ClientActivity, Observed, Reads, RequestKind, Sender};
 use arc_swap::ArcSwapOption;
 use conclave_kernel::{Barrier, Operation, ResolvedPath};
 use conclave_runtime::clock::wall_clock_ns;
 use conclave_system::audit::{
-    AuditedHeaders, AuditedRequest, DeviceTable, Enabled, LogHead, Salt, operation_name,
+    AuditedHeader, AuditedHeaders, AuditedRequest, DeviceTable, Enabled, LogHead, Salt, operation_name,
 };
 use device::Device;
 pub use device::LimitedLog;
 pub use file::writable_folder;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use hyper::HeaderMap;
 use parking_lot::Mutex;
 pub use queue::idle::before_sleep;
 pub use records::Records;
@@ -54,7 +52,7 @@ pub use room::reserve_bytes;
 pub use rotation::bytes_of_log;
 use tokio::sync::oneshot;
 
-use crate::settings::{DeviceSettings, Settings, SettingsError, check_device};
+use crate::settings::{DeviceSettings, Settings, SettingsError, check_device, options};
 
 /// Why the audit log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -130,7 +128,7 @@ impl AuditLog {
             data_reserve: AtomicU64::new(0),
             devices: ArcSwapOption::empty(),
         };
-        audit_log.assemble(&[], false, AuditedHeaders::new());
+        audit_log.publish_devices(&[], false, AuditedHeaders::new());
         Ok(Arc::new(audit_log))
     }
 
@@ -171,8 +169,8 @@ impl AuditLog {
         let accessor = enabled.accessor.clone();
         let open = move || {
             let mut before = audit_log.settings.devices.clone();
-            before.extend(table.devices.iter().filter_map(|other| audit_log.settings_of(other).ok()));
-            let settings = audit_log.settings_of(&enabled).map_err(|error| error.to_string())?;
+            before.extend(table.devices.iter().filter_map(|other| audit_log.parse_settings(other).ok()));
+            let settings = audit_log.parse_settings(&enabled).map_err(|error| error.to_string())?;
             check_device(&settings, &before).map_err(|error| error.to_string())?;
             audit_log.open_device(&settings).map_err(|error| error.to_string())
         };
@@ -216,7 +214,7 @@ impl AuditLog {
                 continue;
             }
 
-            let settings = self.settings_of(enabled);
+            let settings = self.parse_settings(enabled);
             let required = settings.as_ref().map_or(true, |settings| settings.required);
             let device = settings.map_err(|error| error.to_string()).and_then(|settings| {
                 // Check again on this node, because each node's configuration may differ.
@@ -238,7 +236,7 @@ impl AuditLog {
 
         // Dropping the devices that are no longer in the table closes them.
         *opened = used;
-        self.assemble(&opened, lacking, table.headers.clone());
+        self.publish_devices(&opened, lacking, table.headers.clone());
         self.revision.store(table.revision, Ordering::Release);
     }
 
@@ -250,10 +248,11 @@ impl AuditLog {
     /// Returns the first storage format whose releases can all open this device. Returns `None` if every
     /// release can open it, or if its options are invalid.
     pub fn since_format(&self, enabled: &Enabled) -> Option<u32> {
-        options::since_format(enabled, &self.settings_of(enabled).ok()?.target)
+        options::since_format(enabled, &self.parse_settings(enabled).ok()?.target)
     }
 
-    fn settings_of(&self, enabled: &Enabled) -> Result<DeviceSettings, SettingsError> {
+    /// Converts the options of an enabled device into its settings on this node.
+    fn parse_settings(&self, enabled: &Enabled) -> Result<DeviceSettings, SettingsError> {
         options::settings(enabled, &self.settings.folder, &self.settings.extra_folders)
     }
 
@@ -264,11 +263,16 @@ impl AuditLog {
     }
 
     /// Publishes the configured devices and `enabled` as the set that new requests use.
-    fn assemble(&self, enabled: &[(String, Arc<Device>)], lacking: bool, headers: AuditedHeaders) {
+    fn publish_devices(&self, enabled: &[(String, Arc<Device>)], lacking: bool, headers: AuditedHeaders) {
         let mut list = self.configured.clone();
         list.extend(enabled.iter().map(|(_, device)| Arc::clone(device)));
-        let some = !list.is_empty() || lacking;
-        self.devices.store(some.then(|| Arc::new(Devices { list, headers, lacking })));
+
+        // A required device that could not be opened must block requests, so it counts even without any device.
+        if list.is_empty() && !lacking {
+            self.devices.store(None);
+        } else {
+            self.devices.store(Some(Arc::new(Devices { list, headers, lacking })));
+        }
     }
 
     /// Whether an enabled, required device could not be opened on this node, and should be tried again.
@@ -285,7 +289,7 @@ impl AuditLog {
     /// Offers a test record to each failing required device. Load balancers send this node no clients
     /// meanwhile, so no other record would show that a device works again.
     pub fn probe_failing(&self) {
-        self.each(|device| {
+        self.for_each_device(|device| {
             if device.is_required() && device.is_failing() {
                 let request_id = uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string();
                 let _nobody_waits = device.offer(probe(&request_id));
@@ -301,18 +305,20 @@ impl AuditLog {
     /// Describes where this node's audit files are, for a search.
     pub fn folder(&self) -> search::Folder {
         let mut folder = search::Folder { path: self.settings.folder.clone(), ..Default::default() };
-        self.each(|device| {
+        self.for_each_device(|device| {
             let Some(name) = device.file_name() else { return };
             folder.current.push(name.to_owned());
-            folder.filtered.extend(device.has_filter().then(|| device.name().to_owned()));
+            if device.has_filter() {
+                folder.filtered.push(device.name().to_owned());
+            }
         });
         folder
     }
 
-    /// Returns the logs of which only a number of files is kept. Does not use the disk.
+    /// Returns the logs that keep only a limited number of files. Does not use the disk.
     pub fn limited_logs(&self) -> Vec<LimitedLog> {
         let mut logs = Vec::new();
-        self.each(|device| logs.extend(device.limited_log()));
+        self.for_each_device(|device| logs.extend(device.limited_log()));
         logs
     }
 
@@ -320,28 +326,28 @@ impl AuditLog {
     /// for that. On the disk of the node's data, they leave `data_reserve` bytes free.
     pub fn give_way(&self, data_reserve: u64) {
         self.data_reserve.store(data_reserve, Ordering::Relaxed);
-        self.each(|device| device.give_way(data_reserve));
+        self.for_each_device(|device| device.give_way(data_reserve));
     }
 
     /// Tells every device to reopen its target, as is needed after an external rotation.
     pub fn reopen(&self) {
-        self.each(Device::reopen);
+        self.for_each_device(Device::reopen);
     }
 
     /// Returns the head of each device's log. Heads that are saved elsewhere reveal a log that was rewritten
     /// or truncated.
     pub fn standings(&self) -> Vec<LogHead> {
         let mut standings = Vec::new();
-        self.each(|device| standings.push(device.standing()));
+        self.for_each_device(|device| standings.push(device.standing()));
         standings
     }
 
     /// Updates the devices' gauges. Called just before the metrics are rendered.
     pub fn observe(&self) {
-        self.each(Device::observe);
+        self.for_each_device(Device::observe);
     }
 
-    fn each(&self, visit: impl FnMut(&Device)) {
+    fn for_each_device(&self, visit: impl FnMut(&Device)) {
         if let Some(devices) = &*self.devices.load() {
             devices.list.iter().map(Arc::as_ref).for_each(visit);
         }
@@ -361,6 +367,21 @@ impl Devices {
 
     pub fn count(&self) -> usize {
         self.list.len()
+    }
+
+    /// Returns the headers of a request that operators have configured to be recorded. Costs nothing if none
+    /// are configured.
+    pub fn recorded_headers<'a>(&'a self, request_headers: &HeaderMap) -> Vec<AuditedHeader<'a>> {
+        let mut recorded = Vec::new();
+        for (name, settings) in &self.headers {
+            let values = request_headers.get_all(name).iter();
+            let values: Vec<_> =
+                values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect();
+            if !values.is_empty() {
+                recorded.push(AuditedHeader { name, hmac: settings.hmac, values });
+            }
+        }
+        recorded
     }
 
     /// Returns the salts of these devices. Takes them from `cache` if it is for the same devices, and
@@ -396,14 +417,21 @@ impl Devices {
         mut records: impl FnMut(usize) -> Records,
     ) -> Offered<'_> {
         let required = self.list.iter().filter(|device| device.is_required()).count();
-        let offered = self.list.iter().enumerate().map(|(position, device)| {
-            let is_only = required == 1 && device.is_required();
-            let offer = if is_only { Device::offer_as_only } else { Device::offer };
+        let mut waits = Vec::new();
+        for (position, device) in self.list.iter().enumerate() {
             let records = records(position);
-            let taken = if device.wants(&records, paths) { offer(device, records) } else { None };
-            (&**device, taken)
-        });
-        let waits: Vec<_> = offered.filter(|(device, _)| device.is_required()).collect();
+            let taken = if !device.wants(&records, paths) {
+                None
+            } else if required == 1 && device.is_required() {
+                device.offer_as_only(records)
+            } else {
+                device.offer(records)
+            };
+
+            if device.is_required() {
+                waits.push((&**device, taken));
+            }
+        }
         Offered { is_required: self.lacking || !waits.is_empty(), waits }
     }
 }
@@ -414,14 +442,18 @@ impl Offered<'_> {
     /// # Errors
     /// [`NotTaken`]: there are required devices, and none has taken them within its limit.
     pub async fn taken(self) -> Result<(), NotTaken> {
-        let is_taken = !self.is_required
-            || match <[_; 1]>::try_from(self.waits) {
-                Ok([(device, taken)]) => device.await_taken(taken).await,
-                Err(waits) => {
-                    let waits = waits.into_iter().map(|(device, taken)| device.await_taken(taken));
-                    waits.collect::<FuturesUnordered<_>>().any(|is_taken| async move { is_taken }).await
-                }
-            };
+        if !self.is_required {
+            return Ok(());
+        }
+
+        // The usual case of one required device needs no set of futures, which would allocate.
+        let is_taken = match <[_; 1]>::try_from(self.waits) {
+            Ok([(device, taken)]) => device.await_taken(taken).await,
+            Err(waits) => {
+                let waits = waits.into_iter().map(|(device, taken)| device.await_taken(taken));
+                waits.collect::<FuturesUnordered<_>>().any(|is_taken| async move { is_taken }).await
+            }
+        };
         if is_taken { Ok(()) } else { Err(NotTaken) }
     }
 }
@@ -434,13 +466,13 @@ impl Salts {
 
 /// Returns a test record, like the one that Vault writes when a device is enabled.
 pub fn probe(request_id: &str) -> Records {
-    let asked = AuditedRequest {
+    let request = AuditedRequest {
         id: request_id,
         operation: operation_name(Operation::Write),
         path: "sys/audit/test",
         ..AuditedRequest::default()
     };
-    Records::of(|out| asked.write(None).request(wall_clock_ns(), None, out))
+    Records::of(|out| request.write(None).request(wall_clock_ns(), None, out))
 }
 
 #[cfg(test)]

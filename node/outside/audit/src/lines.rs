@@ -25,9 +25,11 @@ pub struct Lines<'r> {
 impl<'r> Lines<'r> {
     pub fn new(file: impl Read + 'r) -> io::Result<Self> {
         let mut file = BufReader::with_capacity(BUFFER_BYTES, file);
-        let reader: Box<dyn BufRead + 'r> = match file.fill_buf()?.starts_with(&GZIP) {
-            true => Box::new(BufReader::with_capacity(BUFFER_BYTES, MultiGzDecoder::new(file))),
-            false => Box::new(file),
+        let is_gzip = file.fill_buf()?.starts_with(&GZIP);
+        let reader: Box<dyn BufRead + 'r> = if is_gzip {
+            Box::new(BufReader::with_capacity(BUFFER_BYTES, MultiGzDecoder::new(file)))
+        } else {
+            Box::new(file)
         };
         Ok(Self { reader, line: Vec::new() })
     }
@@ -51,7 +53,7 @@ pub struct Stamp {
 
 impl Stamp {
     /// Parses the stamp of a line. Returns `None` if the line is not an audit record.
-    pub fn of(line: &[u8]) -> Option<Self> {
+    pub fn parse(line: &[u8]) -> Option<Self> {
         #[derive(Deserialize)]
         struct Line {
             time: String,
@@ -72,7 +74,7 @@ impl Stamp {
     pub fn first_in(file: impl Read) -> io::Result<Option<Self>> {
         let mut lines = Lines::new(file)?;
         for _ in 0..FIRST_LINES {
-            if let Some(stamp) = lines.read()?.and_then(Self::of) {
+            if let Some(stamp) = lines.read()?.and_then(Self::parse) {
                 return Ok(Some(stamp));
             }
         }

@@ -45,17 +45,18 @@ impl Records {
     }
 
     /// Shortens each record that is longer than `bytes_max`.
-    pub fn shortened(self, bytes_max: usize) -> Self {
+    pub fn shorten(self, bytes_max: usize) -> Self {
         if self.iter().all(|record| record.len() <= bytes_max) {
             return self;
         }
 
         let mut short = Self::default();
         for record in self.iter() {
-            short.add(|out| match record.len() > bytes_max {
-                true => out.extend(shortened(record)),
-                false => out.extend_from_slice(record),
-            });
+            if record.len() > bytes_max {
+                short.add(|out| out.extend(shortened(record)));
+            } else {
+                short.add(|out| out.extend_from_slice(record));
+            }
         }
         short
     }
@@ -83,7 +84,7 @@ mod tests {
         let mut records = Records::from(br#"{"type":"request"}"#.to_vec());
         records.add(|out| out.extend_from_slice(long.as_bytes()));
         assert_eq!(records.iter().map(<[u8]>::len).sum::<usize>(), records.size());
-        let short = records.shortened(5_000);
+        let short = records.shorten(5_000);
         let short: Vec<_> = short.iter().collect();
         assert_eq!(short[0], br#"{"type":"request"}"#);
         assert!(short[1].starts_with(br#"{"type":"response","x":"xxx"#) && short[1].len() < 1_000);

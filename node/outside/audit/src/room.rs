@@ -1,7 +1,8 @@
-//! Decides when an audit log gives way to a disk that is running out of space.
+//! Decides when an audit log *gives way*: when it deletes its oldest files early, because its disk is running
+//! out of space.
 //!
-//! Only a log with `rotate_max_files` does, because its operator has agreed that old records are deleted. Any
-//! other log keeps its records, and fails when its disk is full.
+//! Only a log with `rotate_max_files` gives way, because its operator has agreed that old records are deleted.
+//! Any other log keeps its records, and fails when its disk is full.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,8 +11,8 @@ use std::time::{Duration, Instant};
 use super::rotation::{self, Surplus};
 
 const MIB: u64 = 1024 * 1024;
-/// A log of at most this size keeps its files, so that a client that fills the disk with other data does not
-/// erase the records of that. On a small disk the limit is lower.
+/// A log of at most this size keeps its files, so that a client that fills the disk with other data cannot
+/// erase the records of its own requests. On a small disk the limit is lower.
 const SMALL_LOG_BYTES_MAX: u64 = 16 * MIB;
 const SMALL_LOG_BYTES_MIN: u64 = MIB / 8;
 /// With less free space than this, the next write may fail.
@@ -73,9 +74,12 @@ impl Room {
             Some((since, bytes)) if since.elapsed() < FREEING_TIME && !is_disk_full => bytes,
             _ => 0,
         };
+        let available = free.saturating_add(being_freed);
+
+        // Compare the available space with the reserve. At most one of `spare` and `lacking` is not 0.
         let reserve = reserve_bytes(size).max(data_reserve);
-        let spare = free.saturating_add(being_freed).saturating_sub(reserve);
-        let lacking = reserve.saturating_sub(free.saturating_add(being_freed));
+        let spare = available.saturating_sub(reserve);
+        let lacking = reserve.saturating_sub(available);
         self.unmeasured_bytes = (spare / 4).max(UNMEASURED_BYTES_MIN);
 
         let current = rotation::length(&self.path);
@@ -83,9 +87,10 @@ impl Room {
             return Ok(None);
         }
 
-        let small_log = match is_disk_full {
-            true => SMALL_LOG_BYTES_MIN,
-            false => (size / 64).clamp(SMALL_LOG_BYTES_MIN, SMALL_LOG_BYTES_MAX),
+        let small_log = if is_disk_full {
+            SMALL_LOG_BYTES_MIN
+        } else {
+            (size / 64).clamp(SMALL_LOG_BYTES_MIN, SMALL_LOG_BYTES_MAX)
         };
         let rotated = rotation::rotated_lengths(&self.path)?;
         if rotated.is_empty() && current > small_log / 2 {
@@ -93,7 +98,7 @@ impl Room {
         }
 
         let deleted = count_to_delete(&rotated, current, lacking, small_log);
-        let surplus = Surplus::of(&self.path, rotated.len() - deleted)?;
+        let surplus = Surplus::find(&self.path, rotated.len() - deleted)?;
         Ok(surplus.map(|surplus| Step::Delete { surplus, is_disk_full }))
     }
 

@@ -23,23 +23,31 @@ pub struct Surplus {
 impl Surplus {
     /// Returns the rotated files of the log at `path` that are older than the newest `files_max`, or `None`
     /// if there are no such files.
-    pub fn of(path: &Path, files_max: usize) -> io::Result<Option<Self>> {
-        let mut files: Vec<_> = rotated(path)?.into_iter().map(|(_, file)| file).collect();
+    pub fn find(path: &Path, files_max: usize) -> io::Result<Option<Self>> {
+        let mut files: Vec<_> = list_rotated(path)?.into_iter().map(|(_, file)| file).collect();
         let kept = files.split_off(files.len().saturating_sub(files_max));
-        let current = Some(path.to_owned()).filter(|current| length(current) > 0);
-        let oldest_kept = kept.into_iter().next().or(current);
-        Ok((!files.is_empty()).then_some(Self { files, oldest_kept }))
+        if files.is_empty() {
+            return Ok(None);
+        }
+
+        let mut oldest_kept = kept.into_iter().next();
+        if oldest_kept.is_none() && length(path) > 0 {
+            oldest_kept = Some(path.to_owned());
+        }
+        Ok(Some(Self { files, oldest_kept }))
     }
 
     /// Returns the number of the oldest line that is kept, or `None` if it cannot be read. If no line is
     /// kept, this is `next_number`.
     pub fn first_kept(&self, next_number: u64) -> Option<u64> {
         let Some(oldest) = &self.oldest_kept else { return Some(next_number) };
-        Some(Stamp::first_in(lines::open(oldest).ok()?).ok()??.number)
+        let file = lines::open(oldest).ok()?;
+        let first = Stamp::first_in(file).ok().flatten()?;
+        Some(first.number)
     }
 
-    /// Deletes the files, and returns how many bytes they had. A file that cannot be deleted does not keep
-    /// the others.
+    /// Deletes the files, and returns how many bytes they had. If a file cannot be deleted, the
+    /// others are still deleted.
     pub fn delete_now(self) -> io::Result<u64> {
         let mut bytes = 0;
         let mut outcome = Ok(());
@@ -70,7 +78,7 @@ impl Surplus {
 /// Returns the path that the file at `path` gets when it is rotated at `now`. The new name sorts after all
 /// earlier ones, even if the clock went back.
 pub fn next_path(path: &Path, now: Timestamp) -> io::Result<PathBuf> {
-    let newest = rotated(path)?.pop().map(|(time, _)| time);
+    let newest = list_rotated(path)?.pop().map(|(time, _)| time);
     let earliest = newest.and_then(|newest| newest.checked_add(SignedDuration::from_millis(1)).ok());
     let mut next = path.as_os_str().to_owned();
     next.push(format!("-{}", now.max(earliest.unwrap_or(now)).strftime(SUFFIX)));
@@ -84,7 +92,7 @@ pub fn length(file: &Path) -> u64 {
 
 /// Returns the lengths of the rotated files of the log at `path`, oldest first.
 pub fn rotated_lengths(path: &Path) -> io::Result<Vec<u64>> {
-    Ok(rotated(path)?.iter().map(|(_, file)| length(file)).collect())
+    Ok(list_rotated(path)?.iter().map(|(_, file)| length(file)).collect())
 }
 
 /// Returns how many bytes the log at `path` takes with its rotated files, as far as they can be listed.
@@ -94,11 +102,10 @@ pub fn bytes_of_log(path: &Path) -> u64 {
 
 /// Lists the rotated files of the log at `path`, oldest first, including those that an operator has
 /// compressed. Files with other names are left out, so they are never deleted.
-fn rotated(path: &Path) -> io::Result<Vec<(Timestamp, PathBuf)>> {
-    let (Some(folder), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
-        return Ok(Vec::new());
-    };
-    let time_of = |other: &str| {
+fn list_rotated(path: &Path) -> io::Result<Vec<(Timestamp, PathBuf)>> {
+    let Some(folder) = path.parent() else { return Ok(Vec::new()) };
+    let Some(name) = path.file_name().and_then(|name| name.to_str()) else { return Ok(Vec::new()) };
+    let rotation_time = |other: &str| {
         let suffix = other.strip_prefix(name)?.strip_prefix('-')?;
         let time = DateTime::strptime(SUFFIX, suffix.strip_suffix(".gz").unwrap_or(suffix)).ok()?;
         TimeZone::UTC.to_timestamp(time).ok()
@@ -107,7 +114,9 @@ fn rotated(path: &Path) -> io::Result<Vec<(Timestamp, PathBuf)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        files.extend(entry.file_name().to_str().and_then(time_of).map(|time| (time, entry.path())));
+        if let Some(time) = entry.file_name().to_str().and_then(rotation_time) {
+            files.push((time, entry.path()));
+        }
     }
     files.sort();
     Ok(files)
@@ -131,7 +140,7 @@ mod tests {
         for other in ["a.log", "a.log-20261217", "a.log.1", "b.log-20200101T000000.000Z"] {
             fs::write(folder.path().join(other), "").unwrap();
         }
-        assert_eq!(Surplus::of(&path, 2).unwrap().unwrap().files, [folder.path().join(&names[0])]);
-        assert!(Surplus::of(&path, 3).unwrap().is_none());
+        assert_eq!(Surplus::find(&path, 2).unwrap().unwrap().files, [folder.path().join(&names[0])]);
+        assert!(Surplus::find(&path, 3).unwrap().is_none());
     }
 }

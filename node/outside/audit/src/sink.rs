@@ -1,11 +1,12 @@
 //! The destination of a device's lines. A sink may block: see [`super::writer`].
 
-use std::io;
+use std::io::{self, Write as _};
 
 use super::rotation::Surplus;
+use crate::settings::Stream;
 
 /// Splits `lines` into single lines, each with its newline.
-pub fn each(lines: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub fn split_lines(lines: &[u8]) -> impl Iterator<Item = &[u8]> {
     lines.split_inclusive(|byte| *byte == b'\n')
 }
 
@@ -14,7 +15,7 @@ pub trait Sink: Send {
     /// Writes all lines, each with its newline, so that they survive the failures that the sink is set to survive.
     ///
     /// # Errors
-    /// The system's error; then see [`Sink::undoes`] and [`Sink::may_take_later`].
+    /// The system's error. [`Sink::undoes`] and [`Sink::may_take_later`] then say how to go on.
     fn write(&mut self, lines: &[u8]) -> io::Result<()>;
 
     /// Whether each write waits for the disk. Its cost then hardly depends on the number of lines.
@@ -72,5 +73,19 @@ pub trait Sink: Send {
     /// The system's error. The sink then continues as before.
     fn reopen(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+/// The `file` device with standard output or standard error as its file, which is how containers ship records.
+impl Sink for Stream {
+    /// Writes under the lock of standard output. The node's own log takes the same lock, so none of its lines
+    /// lands inside a record.
+    fn write(&mut self, lines: &[u8]) -> io::Result<()> {
+        // Take this lock for standard error too, because both streams are often one pipe.
+        let mut output = io::stdout().lock();
+        match self {
+            Self::Stdout => output.write_all(lines).and_then(|()| output.flush()),
+            Self::Stderr => io::stderr().write_all(lines),
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use super::sink::{Sink, each};
+use super::sink::{Sink, split_lines};
 use super::wire::{Connection, Framed};
 use crate::settings::Endpoint;
 
@@ -19,7 +19,8 @@ impl SocketSink {
 
 impl Sink for SocketSink {
     fn write(&mut self, lines: &[u8]) -> io::Result<()> {
-        let framed: Vec<_> = each(lines).map(|line| Framed { in_stream: line, as_message: line }).collect();
+        let framed: Vec<_> =
+            split_lines(lines).map(|line| Framed { in_stream: line, as_message: line }).collect();
         self.connection.send(&framed)
     }
 

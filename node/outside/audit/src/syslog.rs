@@ -9,7 +9,7 @@ use std::time::Duration;
 use conclave_kernel::time::time_text;
 use conclave_runtime::clock::wall_clock_ms;
 
-use super::sink::{Sink, each};
+use super::sink::{Sink, split_lines};
 use super::wire::{Connection, Framed};
 use crate::settings::{Endpoint, LOCAL_SYSLOG, SyslogSender};
 
@@ -40,10 +40,14 @@ impl SyslogSink {
         }
     }
 
+    /// Wraps a line in a syslog message. In a stream, a local message ends with a newline, and any other message
+    /// follows its length.
     fn frame_line(&self, line: &[u8], time: &str) -> Frame {
         let line = line.trim_ascii_end();
         let SyslogSender { tag, .. } = &self.sender;
-        let (priority, process) = (self.sender.priority(), self.process);
+        let priority = self.sender.priority();
+        let process = self.process;
+
         if self.is_local {
             let head = format!("<{priority}>{tag}[{process}]: ");
             return Frame {
@@ -62,7 +66,7 @@ impl SyslogSink {
 impl Sink for SyslogSink {
     fn write(&mut self, lines: &[u8]) -> io::Result<()> {
         let time = time_text(wall_clock_ms());
-        let frames: Vec<_> = each(lines).map(|line| self.frame_line(line, &time)).collect();
+        let frames: Vec<_> = split_lines(lines).map(|line| self.frame_line(line, &time)).collect();
         let framed: Vec<_> = frames
             .iter()
             .map(|frame| Framed { in_stream: &frame.bytes, as_message: &frame.bytes[frame.message.clone()] })

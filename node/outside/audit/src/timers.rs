@@ -19,7 +19,8 @@ pub(super) struct Timers(PerCpu<Mutex<Vec<Pin<Box<Sleep>>>>>);
 impl Timers {
     /// Returns the output of `future`, or `None` if it does not finish within `limit`.
     pub(super) async fn timeout<F: Future>(&self, limit: Duration, future: F) -> Option<F::Output> {
-        let (deadline, spare) = (Instant::now() + limit, self.0.local());
+        let deadline = Instant::now() + limit;
+        let spare = self.0.local();
         let mut timer = spare.lock().pop().unwrap_or_else(|| Box::pin(sleep_until(deadline)));
         timer.as_mut().reset(deadline);
 

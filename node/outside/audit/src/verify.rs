@@ -52,6 +52,7 @@ pub fn run(files: &[PathBuf], from: u64, anchors: Option<&Path>) -> Result<Value
 fn read_anchors(path: &Path) -> Result<Vec<Head>, String> {
     let fault =
         |error: &dyn std::fmt::Display| format!("cannot read the anchors in {}: {error}", path.display());
+
     /// The response of `sys/audit-anchors`.
     #[derive(Deserialize)]
     struct Answer {

@@ -21,12 +21,12 @@ use crate::settings::Endpoint;
 
 /// If the other side had closed the connection before the last write, its reset would have arrived within
 /// this time.
-const PROOF_DELAY: Duration = Duration::from_secs(1);
+const CONFIRMATION_DELAY: Duration = Duration::from_secs(1);
 /// The interval at which a closing stream is polled for whether the connection has ended.
 const CLOSING_POLL: Duration = Duration::from_millis(1);
 /// Maximum number of written bytes that are kept to be sent again. Bytes that are not written yet do not
 /// count.
-const UNPROVEN_BYTES_MAX: usize = 8 * 1024 * 1024;
+const UNCONFIRMED_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum number of reads in one check for the end of a stream. The data that the other side sends is
 /// discarded.
 const READS_MAX: usize = 64;
@@ -49,15 +49,18 @@ pub struct Connection {
     limit: Duration,
     wire: Option<Wire>,
     /// How many lines of the current batch were already sent as datagrams. A retry of the batch skips them.
-    messages: usize,
-    stream: Outgoing,
+    datagrams_sent: usize,
+    outgoing: Outgoing,
 }
 
-/// Outgoing bytes of a stream: first those that were written and may be lost if the stream turns out to be broken, then the rest.
+/// The outgoing bytes of a stream. Written bytes are kept until they count as received, because they are lost if
+/// the stream turns out to be broken.
 #[derive(Default)]
 struct Outgoing {
     bytes: Vec<u8>,
+    /// How many of the bytes were written to the open stream.
     written: usize,
+    /// When the last complete write ended.
     written_at: Option<Instant>,
     /// The offset of the batch of lines that is not completely written yet, if there is one.
     unfinished: Option<usize>,
@@ -81,20 +84,20 @@ enum StreamState {
 
 impl Connection {
     pub fn new(endpoint: Endpoint, limit: Duration) -> Self {
-        Self { endpoint, limit, wire: None, messages: 0, stream: Outgoing::default() }
+        Self { endpoint, limit, wire: None, datagrams_sent: 0, outgoing: Outgoing::default() }
     }
 
     /// Closes the connection; the next lines open a new one.
     pub fn close(&mut self) {
         if self.settle().is_ok() {
-            self.stream = Outgoing::default();
+            self.outgoing = Outgoing::default();
         }
         self.wire = None;
     }
 
     /// Whether [`Connection::settle`] has anything to do.
     pub fn is_unsettled(&self) -> bool {
-        !self.stream.bytes.is_empty()
+        !self.outgoing.bytes.is_empty()
     }
 
     /// Checks whether the other side was still there for the last write, and sends the unconfirmed lines
@@ -104,18 +107,18 @@ impl Connection {
     /// The unconfirmed lines could not be sent again.
     pub fn settle(&mut self) -> io::Result<()> {
         let state = match &mut self.wire {
-            Some(Wire::Stream(stream)) => stream.state(self.stream.proven_at()),
+            Some(Wire::Stream(stream)) => stream.state(self.outgoing.confirmed_at()),
             Some(_) => return Ok(()),
             None => StreamState::Broken,
         };
         match state {
-            StreamState::Open if self.stream.proven_at() <= Instant::now() => self.stream.prove(),
+            StreamState::Open if self.outgoing.confirmed_at() <= Instant::now() => self.outgoing.confirm(),
             StreamState::Open => {}
             StreamState::Closed => {
-                self.stream.prove();
-                self.lose();
+                self.outgoing.confirm();
+                self.disconnect();
             }
-            StreamState::Broken => self.lose(),
+            StreamState::Broken => self.disconnect(),
         }
 
         if self.is_unsettled() { self.write() } else { Ok(()) }
@@ -127,20 +130,20 @@ impl Connection {
 
         if matches!(self.wire()?, Wire::Stream(_)) {
             // If a batch is unfinished, this call is its retry, and the lines are in the buffer already.
-            if self.stream.unfinished.is_none() {
-                self.stream.add(lines);
+            if self.outgoing.unfinished.is_none() {
+                self.outgoing.add(lines);
             }
             return self.write();
         }
 
-        for line in lines.iter().skip(self.messages) {
+        for line in lines.iter().skip(self.datagrams_sent) {
             if let Err(error) = self.wire()?.send(line.as_message) {
                 self.wire = None;
                 return Err(error);
             }
-            self.messages += 1;
+            self.datagrams_sent += 1;
         }
-        self.messages = 0;
+        self.datagrams_sent = 0;
         Ok(())
     }
 
@@ -149,31 +152,32 @@ impl Connection {
     pub fn may_send_later(&mut self, error: &io::Error) -> bool {
         let is_too_long = error.raw_os_error() == Some(rustix::io::Errno::MSGSIZE.raw_os_error());
         if is_too_long {
-            self.messages = 0;
+            self.datagrams_sent = 0;
         }
         !is_too_long
     }
 
     /// Writes the rest of the stream's bytes.
     fn write(&mut self) -> io::Result<()> {
-        let before = self.stream.written;
+        let before = self.outgoing.written;
         let written = match self.wire()? {
-            Wire::Stream(_) => self.write_on(),
+            Wire::Stream(_) => self.write_unwritten(),
             _ => Err(io::Error::other("there is no stream any more")),
         };
         if let Err(error) = &written {
-            // A slow receiver gets the rest later; one that took nothing at all for so long may be gone.
-            let is_slow = error.kind() == io::ErrorKind::WouldBlock && self.stream.written > before;
+            // A slow receiver gets the rest later. A receiver that took nothing within the time limit may be gone.
+            let is_slow = error.kind() == io::ErrorKind::WouldBlock && self.outgoing.written > before;
             if !is_slow {
-                self.lose();
+                self.disconnect();
             }
         }
         written
     }
 
     /// Writes and flushes the unwritten bytes on the open stream, without handling a failure.
-    fn write_on(&mut self) -> io::Result<()> {
-        let (Some(Wire::Stream(stream)), out) = (&mut self.wire, &mut self.stream) else { return Ok(()) };
+    fn write_unwritten(&mut self) -> io::Result<()> {
+        let Some(Wire::Stream(stream)) = &mut self.wire else { return Ok(()) };
+        let out = &mut self.outgoing;
         while out.written < out.bytes.len() {
             match stream.write(&out.bytes[out.written..]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -182,6 +186,7 @@ impl Connection {
                 Err(error) => return Err(error),
             }
         }
+
         stream.flush()?;
         out.unfinished = None;
         out.written_at = Some(Instant::now());
@@ -189,9 +194,9 @@ impl Connection {
     }
 
     /// Drops the connection. All bytes that are not known to have arrived will be written again.
-    fn lose(&mut self) {
+    fn disconnect(&mut self) {
         self.wire = None;
-        self.stream.written = 0;
+        self.outgoing.written = 0;
     }
 
     /// Returns the open connection, and connects first if there is none.
@@ -205,26 +210,30 @@ impl Connection {
 
 impl Outgoing {
     fn add(&mut self, lines: &[Framed<'_>]) {
-        if self.bytes.len() > UNPROVEN_BYTES_MAX {
-            self.prove();
+        if self.bytes.len() > UNCONFIRMED_BYTES_MAX {
+            self.confirm();
         }
         self.unfinished = Some(self.bytes.len());
         self.bytes.reserve(lines.iter().map(|line| line.in_stream.len()).sum());
-        lines.iter().for_each(|line| self.bytes.extend_from_slice(line.in_stream));
+        for line in lines {
+            self.bytes.extend_from_slice(line.in_stream);
+        }
     }
 
     /// Returns the moment from which the last write counts as received, unless a reset has come by then.
-    fn proven_at(&self) -> Instant {
-        self.written_at.map_or_else(Instant::now, |at| at + PROOF_DELAY)
+    fn confirmed_at(&self) -> Instant {
+        self.written_at.map_or_else(Instant::now, |at| at + CONFIRMATION_DELAY)
     }
 
     /// Treats all completely written batches as received, and drops them from the buffer.
-    fn prove(&mut self) {
-        let proven = self.unfinished.unwrap_or(self.bytes.len());
-        self.bytes.drain(..proven);
-        self.written = self.written.saturating_sub(proven);
-        self.unfinished = self.unfinished.map(|_| 0);
-        self.bytes.shrink_to(UNPROVEN_BYTES_MAX);
+    fn confirm(&mut self) {
+        let confirmed = self.unfinished.unwrap_or(self.bytes.len());
+        self.bytes.drain(..confirmed);
+        self.written = self.written.saturating_sub(confirmed);
+        if let Some(offset) = &mut self.unfinished {
+            *offset = 0;
+        }
+        self.bytes.shrink_to(UNCONFIRMED_BYTES_MAX);
     }
 }
 
@@ -239,9 +248,9 @@ impl Wire {
 }
 
 impl Stream {
-    /// Checks whether the other side has closed or reset the stream. The check may wait until `proven_at`,
-    /// which comes from [`Outgoing::proven_at`].
-    fn state(&mut self, proven_at: Instant) -> StreamState {
+    /// Checks whether the other side has closed or reset the stream. The check may wait until `confirmed_at`,
+    /// which comes from [`Outgoing::confirmed_at`].
+    fn state(&mut self, confirmed_at: Instant) -> StreamState {
         // The system reports this error only once, and a read that finds the end of the stream would hide it.
         let fault = match self {
             Self::Unix(stream) => stream.take_error(),
@@ -253,8 +262,8 @@ impl Stream {
         }
 
         // Read without blocking, to see whether the stream has ended.
-        let mut heard = [0; 1024];
-        let end = (0..READS_MAX).find_map(|_| match self.read(&mut heard) {
+        let mut discarded = [0; 1024];
+        let end = (0..READS_MAX).find_map(|_| match self.read(&mut discarded) {
             Ok(0) => Some(StreamState::Closed),
             Ok(_) => None,
             Err(error) => match error.kind() {
@@ -270,8 +279,8 @@ impl Stream {
         }
 
         match (end.unwrap_or(StreamState::Open), self) {
-            (StreamState::Closed, Self::Tcp(stream)) => finish_closing(stream, proven_at),
-            (StreamState::Closed, Self::Tls(stream)) => finish_closing(&stream.sock, proven_at),
+            (StreamState::Closed, Self::Tcp(stream)) => finish_closing(stream, confirmed_at),
+            (StreamState::Closed, Self::Tls(stream)) => finish_closing(&stream.sock, confirmed_at),
             (state, _) => state,
         }
     }
@@ -288,10 +297,10 @@ impl Stream {
 /// Finds out whether a TCP peer that has closed the connection received all lines, since its close may have
 /// crossed the last lines on the network. This side closes too, and waits a round trip. The peer then either
 /// acknowledges that close and all data before it, or resets the connection.
-fn finish_closing(stream: &TcpStream, proven_at: Instant) -> StreamState {
+fn finish_closing(stream: &TcpStream, confirmed_at: Instant) -> StreamState {
     // A connection that has ended has no peer any more, and cannot be shut down.
     let _has_ended = stream.shutdown(Shutdown::Write);
-    while stream.peer_addr().is_ok() && Instant::now() < proven_at {
+    while stream.peer_addr().is_ok() && Instant::now() < confirmed_at {
         std::thread::sleep(CLOSING_POLL);
     }
     if matches!(stream.take_error(), Ok(None)) { StreamState::Closed } else { StreamState::Broken }
@@ -327,18 +336,18 @@ impl Write for Stream {
 
 fn connect(endpoint: &Endpoint, limit: Duration) -> io::Result<Wire> {
     Ok(match endpoint {
-        Endpoint::Unix(path) => unix(path, limit)?,
+        Endpoint::Unix(path) => connect_unix(path, limit)?,
         Endpoint::Udp(authority) => {
-            let to = waiting(dns::OTHERS.first(authority))?;
+            let to = block_on(dns::OTHERS.first(authority))?;
             let any = if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
             let socket = UdpSocket::bind(any)?;
             socket.connect(to)?;
             socket.set_write_timeout(Some(limit))?;
             Wire::Udp(socket)
         }
-        Endpoint::Tcp(authority) => Wire::Stream(Stream::Tcp(tcp(authority, limit)?)),
+        Endpoint::Tcp(authority) => Wire::Stream(Stream::Tcp(connect_tcp(authority, limit)?)),
         Endpoint::Tls { authority, authorities } => {
-            let stream = tcp(authority, limit)?;
+            let stream = connect_tcp(authority, limit)?;
             let host = authority.rsplit_once(':').map_or(authority.as_str(), |(host, _)| host);
             let name = ServerName::try_from(dns::without_brackets(host).to_owned());
             let name = name.map_err(io::Error::other)?;
@@ -360,7 +369,7 @@ fn connect(endpoint: &Endpoint, limit: Duration) -> io::Result<Wire> {
 
 /// Connects to a Unix socket for datagrams, as `/dev/log` takes them, or as a stream if the socket is of that
 /// type.
-fn unix(path: &Path, limit: Duration) -> io::Result<Wire> {
+fn connect_unix(path: &Path, limit: Duration) -> io::Result<Wire> {
     let socket = UnixDatagram::unbound()?;
     match socket.connect(path) {
         Ok(()) => {
@@ -376,9 +385,9 @@ fn unix(path: &Path, limit: Duration) -> io::Result<Wire> {
     }
 }
 
-fn tcp(authority: &str, limit: Duration) -> io::Result<TcpStream> {
+fn connect_tcp(authority: &str, limit: Duration) -> io::Result<TcpStream> {
     let connected = dns::OTHERS.connect(authority, limit, |stream| std::future::ready(stream.into_std()));
-    let stream = waiting(connected)?;
+    let stream = block_on(connected)?;
     stream.set_nonblocking(false)?;
     stream.set_write_timeout(Some(limit))?;
     stream.set_read_timeout(Some(limit))?;
@@ -386,7 +395,7 @@ fn tcp(authority: &str, limit: Duration) -> io::Result<TcpStream> {
 }
 
 /// Blocks on an attempt to connect. Connecting is rare, so each attempt gets a temporary runtime.
-fn waiting<T>(connected: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+fn block_on<T>(connected: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(connected)
 }
 
@@ -399,7 +408,7 @@ mod tests {
 
     #[test]
     fn a_line_that_is_under_way_when_the_collector_closes_is_sent_again() {
-        let collector = waiting(async {
+        let collector = block_on(async {
             let socket = TcpSocket::new_v4()?;
             // So most of the first line stays under way.
             socket.set_recv_buffer_size(1)?;
@@ -417,7 +426,7 @@ mod tests {
         let (closing, _) = collector.accept().unwrap();
         closing.shutdown(Shutdown::Write).unwrap();
         let resets = std::thread::spawn(move || {
-            std::thread::sleep(PROOF_DELAY / 20);
+            std::thread::sleep(CONFIRMATION_DELAY / 20);
             drop(closing);
         });
         send(b"2");

@@ -28,7 +28,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 const SETTLE_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of writes whose requests have not been notified yet: beyond it, the device's thread waits.
 const WRITTEN_MAX: usize = 64;
-/// A device is busy if one write has had the records of this many requests. A single client never makes it so.
+/// A device counts as busy if one write has had the records of this many requests. A single client never reaches
+/// this number.
 const BUSY_REQUESTS: usize = 4;
 /// At most, a log deletes its rotated files, rotates its current file, and deletes that too.
 const GIVING_WAY_STEPS_MAX: usize = 3;
@@ -100,7 +101,8 @@ impl WriteOutcome {
 
 /// The loop of the device's thread: writes the queued records until the device is closed.
 fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc::Sender<WriteOutcome>) {
-    let (mut is_unsettled, mut should_gather) = (false, false);
+    let mut is_unsettled = false;
+    let mut should_gather = false;
     loop {
         queue.wait(is_unsettled.then_some(SETTLE_DELAY));
         if should_gather {
@@ -111,7 +113,7 @@ fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc:
         let Some(work) = queue.take() else {
             if writer.is_file {
                 // The file may be renamed before the next start.
-                writer.note_head();
+                writer.save_head();
             }
             return;
         };
@@ -175,10 +177,7 @@ async fn serve(writer: Weak<Mutex<Writer>>, queue: Arc<Queue>, mut outcomes: mps
                 // them all.
                 yield_now().await;
                 let Some(writer) = writer.upgrade() else { continue };
-                // A rotation or a measurement waits for the disk, so it is left to the device's thread.
-                let only_writes = |writer: &Writer| !writer.sink.is_rotation_due() && !writer.is_measurement_due();
-                let written = writer.try_lock().filter(|writer| only_writes(writer)).map(|mut writer| writer.write_in_place());
-                match written {
+                match try_write_in_place(&writer) {
                     Some(written) => written.notify(),
                     None => queue.wake_for_jobs(),
                 }
@@ -187,10 +186,21 @@ async fn serve(writer: Weak<Mutex<Writer>>, queue: Arc<Queue>, mut outcomes: mps
     }
 }
 
+/// Writes the next group on the calling thread. Returns `None` if the group must be left to the device's thread.
+fn try_write_in_place(writer: &Mutex<Writer>) -> Option<WriteOutcome> {
+    let mut writer = writer.try_lock()?;
+    // A rotation or a measurement waits for the disk, which a thread that answers requests must not do.
+    if writer.sink.is_rotation_due() || writer.is_measurement_due() {
+        return None;
+    }
+    Some(writer.write_in_place())
+}
+
 impl Writer {
     /// Starts the device's thread, and its task on the current runtime.
     pub(super) fn start(self) -> io::Result<()> {
-        let (runtime, queue) = (Handle::current(), Arc::clone(&self.queue));
+        let runtime = Handle::current();
+        let queue = Arc::clone(&self.queue);
         let writer = Arc::new(Mutex::new(self));
         let (written, outcomes) = mpsc::channel(WRITTEN_MAX);
         runtime.spawn(serve(Arc::downgrade(&writer), Arc::clone(&queue), outcomes));
@@ -221,6 +231,7 @@ impl Writer {
 
     fn write_group(&mut self, group: &Group) -> bool {
         let before = self.chain.clone();
+        debug_assert!(self.lines.is_empty(), "no line of an earlier write is written again");
         self.chain.link(group.requests(), &mut self.lines);
         self.write_lines(before)
     }
@@ -242,7 +253,7 @@ impl Writer {
                 state.records.increment(count);
                 *state.head.lock() = self.chain.head();
                 if !self.is_file {
-                    self.note_head();
+                    self.save_head();
                 }
                 if state.fault.lock().take().is_some() {
                     tracing::warn!(device = self.name, "an audit device works again");
@@ -270,16 +281,20 @@ impl Writer {
         };
 
         // Record the deletion in the log before any file is deleted.
-        let first_kept = surplus.first_kept(self.chain.number() + 1);
-        if first_kept.is_none_or(|first_kept| self.record(Retention { first_kept, lacks_space: false })) {
-            surplus.delete();
+        if let Some(first_kept) = surplus.first_kept(self.chain.number() + 1)
+            && !self.record_deletion(Retention { first_kept, lacks_space: false })
+        {
+            return;
         }
+        surplus.delete();
     }
 
     /// Writes the record of a deletion. Returns whether the device took it.
-    fn record(&mut self, retention: Retention) -> bool {
-        let (before, mut record) = (self.chain.clone(), Vec::new());
+    fn record_deletion(&mut self, retention: Retention) -> bool {
+        let mut record = Vec::new();
         retention.write(wall_clock_ns(), &mut record);
+
+        let before = self.chain.clone();
         self.chain.link([[record.as_slice()]], &mut self.lines);
         self.write_lines(before)
     }
@@ -315,7 +330,9 @@ impl Writer {
         let mut unrecorded = first_kept.map(|first_kept| Retention { first_kept, lacks_space: true });
 
         // The record comes first, unless only the deletion can make room for it.
-        if unrecorded.is_some_and(|retention| self.record(retention)) {
+        if let Some(retention) = unrecorded
+            && self.record_deletion(retention)
+        {
             unrecorded = None;
         }
         if unrecorded.is_some() && !is_disk_full {
@@ -328,7 +345,7 @@ impl Writer {
             return false;
         }
         if let Some(retention) = unrecorded {
-            self.record(retention);
+            self.record_deletion(retention);
         }
 
         *self.state.gave_way_at.lock() = Some(Instant::now());
@@ -372,7 +389,7 @@ impl Writer {
         }
     }
 
-    fn note_head(&self) {
+    fn save_head(&self) {
         if let Err(error) = self.heads.write(&self.chain.head()) {
             tracing::warn!(device = self.name, %error, "the head of an audit log could not be saved");
         }
@@ -380,7 +397,7 @@ impl Writer {
 
     fn reopen(&mut self) {
         // Save the head, because the new file may still be empty when the node stops.
-        self.note_head();
+        self.save_head();
         match self.sink.reopen() {
             Ok(()) => tracing::info!(device = self.name, "reopened an audit device"),
             Err(error) => {

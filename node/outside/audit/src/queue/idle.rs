@@ -13,24 +13,26 @@ use super::Queue;
 thread_local! {
     /// The queues to which this thread has added records since it last slept. `None` if no runtime has ever
     /// called [`before_sleep`] on this thread.
-    static LEFT: RefCell<Option<Vec<Arc<Queue>>>> = const { RefCell::new(None) };
+    static TO_WAKE: RefCell<Option<Vec<Arc<Queue>>>> = const { RefCell::new(None) };
 }
 
 /// Wakes the devices that have records of this thread to write. A runtime calls it on each of its threads that has
 /// nothing to do.
 pub fn before_sleep() {
-    LEFT.with_borrow_mut(|left| {
-        left.get_or_insert_default().drain(..).for_each(|queue| queue.wake_for_jobs())
+    TO_WAKE.with_borrow_mut(|queues| {
+        for queue in queues.get_or_insert_default().drain(..) {
+            queue.wake_for_jobs();
+        }
     });
 }
 
 /// Registers `queue` to be woken before this thread goes to sleep. Returns false if no runtime calls
 /// `before_sleep` on this thread, so that the caller must wake the device itself.
-pub(super) fn promises_to_wake(queue: &Arc<Queue>) -> bool {
-    LEFT.with_borrow_mut(|left| {
-        let Some(left) = left else { return false };
-        if !left.iter().any(|known| Arc::ptr_eq(known, queue)) {
-            left.push(Arc::clone(queue));
+pub(super) fn defer_wake(queue: &Arc<Queue>) -> bool {
+    TO_WAKE.with_borrow_mut(|queues| {
+        let Some(queues) = queues else { return false };
+        if !queues.iter().any(|known| Arc::ptr_eq(known, queue)) {
+            queues.push(Arc::clone(queue));
         }
         true
     })

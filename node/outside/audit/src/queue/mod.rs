@@ -32,8 +32,9 @@ const DOZE: Duration = Duration::from_millis(1);
 /// Replaces [`DOZE`] while records are written in place. Also how long such a write may take before it counts
 /// as hanging.
 pub(super) const WATCH: Duration = Duration::from_millis(20);
-/// How long a busy device gathers records for one sync at most, and how often it looks whether more have come.
+/// How long a busy device gathers records for one sync at most.
 const GATHERING_MAX: Duration = Duration::from_millis(1);
+/// How often a device that gathers records checks whether more have come.
 const GATHERING_STEP: Duration = Duration::from_micros(200);
 
 /// The concatenated records of several requests, which are written in one batch.
@@ -75,8 +76,8 @@ impl Group {
     pub(super) fn requests(&self) -> impl Iterator<Item = impl Iterator<Item = &[u8]>> {
         let mut rest = &self.text[..];
         self.jobs.iter().map(move |job| {
-            let (bytes, behind) = rest.split_at(job.bytes);
-            rest = behind;
+            let (bytes, later_jobs) = rest.split_at(job.bytes);
+            rest = later_jobs;
             each_record(bytes, job.first_end)
         })
     }
@@ -101,6 +102,7 @@ pub(super) struct Queue {
     busy_since: AtomicU64,
 }
 
+/// The queued records and the requests to the device's thread, which the queue's lock protects.
 #[derive(Default)]
 struct Waiting {
     groups: VecDeque<Group>,
@@ -109,7 +111,9 @@ struct Waiting {
     bytes: usize,
     /// Empty groups, whose memory is reused.
     spare: Vec<Group>,
+    /// Whether the thread was asked to reopen its sink.
     reopen: bool,
+    /// Whether the thread was asked to measure its disk.
     measure: bool,
     closed: bool,
     /// Whether the thread should check the queue now. The code that sets this flag wakes the thread.
@@ -145,12 +149,12 @@ impl Queue {
     /// Queues the records of a request, and returns whether there was room. `taken` later tells the request
     /// whether the device accepted them.
     pub(super) fn put(self: &Arc<Self>, records: &Records, taken: Option<oneshot::Sender<bool>>) -> bool {
-        let is_cared_for = idle::promises_to_wake(self);
+        let is_wake_deferred = idle::defer_wake(self);
         let mut waiting = self.waiting.lock();
         if !waiting.add(records, taken) {
             return false;
         }
-        if waiting.asleep || waiting.is_watching || !is_cared_for || waiting.bytes >= GROUP_BYTES {
+        if waiting.asleep || waiting.is_watching || !is_wake_deferred || waiting.bytes >= GROUP_BYTES {
             self.wake(waiting);
         }
         true
@@ -167,6 +171,7 @@ impl Queue {
         if waiting.asleep || waiting.bytes >= GROUP_BYTES {
             self.wake(waiting);
         } else if waiting.jobs == 1 {
+            // Only the first job notifies the task, which then takes all jobs that have come meanwhile.
             drop(waiting);
             self.in_place.notify_one();
         }
@@ -277,6 +282,7 @@ impl Queue {
         let group = waiting.groups.pop_front().unwrap_or_default();
         waiting.bytes -= group.text.len();
         waiting.jobs -= group.jobs.len();
+        debug_assert_eq!(waiting.jobs == 0, waiting.groups.is_empty(), "every queued group has a job");
         group
     }
 
@@ -308,8 +314,8 @@ impl Queue {
     /// need not wait in vain as the first one did.
     pub(super) fn is_stuck_for(&self, limit: Duration) -> bool {
         let since = self.busy_since.load(Ordering::Relaxed);
-        since != 0
-            && self.now_ms().saturating_sub(since) > u64::try_from(limit.as_millis()).unwrap_or(u64::MAX)
+        let limit_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
+        since != 0 && self.now_ms().saturating_sub(since) > limit_ms
     }
 
     /// Returns the milliseconds since `began` plus 1, so that the result is never 0, which means "idle".

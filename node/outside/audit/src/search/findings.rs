@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::hashes::LogSalts;
 use super::paths::Paths;
 use super::query::{Issuing, Query, time_text};
-use super::record::{Record, Subject, is_created, may_have_references, quick_path};
+use super::record::{Record, Subject, is_created_token, may_have_references, quick_path};
 use super::spelling::{marks, named_object};
 
 /// How many records are kept for each row of the result: two for a request, and some to spare.
@@ -89,13 +89,12 @@ struct Tally {
 
 impl<'q> Findings<'q> {
     pub fn new(query: &'q Query, salts: LogSalts) -> Self {
-        let (records, tallies) = Default::default();
         Self {
             query,
-            paths: Paths::of(&query.paths),
+            paths: Paths::from_patterns(&query.paths),
             salts,
-            records,
-            tallies,
+            records: BTreeMap::new(),
+            tallies: BTreeMap::new(),
             truncated: false,
             invalid_lines: 0,
         }
@@ -107,8 +106,8 @@ impl<'q> Findings<'q> {
         self.salts.learn(log, line);
 
         // Skip a line without parsing it if its path shows that it cannot be selected.
-        let may_be_object = |path| !self.query.objects.is_empty() && named_object(path).is_some();
-        if quick_path(line).is_some_and(|path| !self.paths.may_select(path) && !may_be_object(path))
+        if let Some(path) = quick_path(line)
+            && !self.may_select(path)
             && !may_have_references(line)
         {
             return;
@@ -124,22 +123,23 @@ impl<'q> Findings<'q> {
         }
 
         let subject = record.subject(query.unversioned.contains(&*record.request.mount_accessor));
-        let mut paths = self.selected_paths(log, &record, &subject);
+        let paths = self.selected_paths(log, &record, &subject);
         self.add_targets(log, &record, !paths.is_empty());
         if paths.is_empty() || !self.has_operation(&record.request.operation, subject.reads) {
             return;
         }
 
         // Getting a credential that the cluster cannot revoke counts as a read.
-        let advice = record.advice(&query.issuing).filter(|_| record.has_succeeded());
+        let has_succeeded = record.has_succeeded();
+        let advice = if has_succeeded { record.advice(&query.issuing) } else { None };
         let reads = subject.reads || advice.is_some();
-        let effect = query.by_effect.then(|| self.effect(&record, reads)).flatten();
+        let effect = if query.by_effect { self.effect(&record, reads) } else { None };
         if (query.reads && !reads) || (query.by_effect && effect.is_none()) {
             return;
         }
 
-        let version = (subject.has_versions && record.has_succeeded()).then(|| record.version()).flatten();
-        if version.zip(query.versions.get(&*subject.path)).is_some_and(|(one, all)| !all.contains(&one)) {
+        let version = if subject.has_versions && has_succeeded { record.version() } else { None };
+        if !self.has_version(&subject.path, version) {
             return;
         }
 
@@ -148,13 +148,28 @@ impl<'q> Findings<'q> {
             version,
             who: record.auth.who(),
             entity_id: record.auth.entity_id.clone(),
-            advice: advice.filter(|_| query.summary).map(str::to_owned),
+            advice: None,
             effect: effect.map(|effect| effect.to_string()),
         };
         if query.summary {
-            paths.drain(..).for_each(|path| self.count(log, access(path), &record));
+            for path in paths {
+                self.count(log, Access { advice: advice.map(str::to_owned), ..access(path) }, &record);
+            }
         } else {
             self.keep(&record, access(record.request.path.to_string()));
+        }
+    }
+
+    /// Whether the query might select a request to this API path. This is a quick check before a record is parsed.
+    fn may_select(&self, path: &str) -> bool {
+        self.paths.may_select(path) || (!self.query.objects.is_empty() && named_object(path).is_some())
+    }
+
+    /// Whether the query selects this version of the secret at `path`. An unknown version is always selected.
+    fn has_version(&self, path: &str, version: Option<u64>) -> bool {
+        match (version, self.query.versions.get(path)) {
+            (Some(version), Some(wanted)) => wanted.contains(&version),
+            _ => true,
         }
     }
 
@@ -172,26 +187,23 @@ impl<'q> Findings<'q> {
 
             let target_version = if target.is_requested { record.version() } else { target.version };
             let reads = target.operation.is_none();
-            if (query.reads && !reads)
-                || !self.has_operation(target.operation.as_deref().unwrap_or("read"), reads)
-            {
+            let operation = target.operation.as_deref().unwrap_or("read");
+            if (query.reads && !reads) || !self.has_operation(operation, reads) {
                 continue;
             }
             let is_selected = self.paths.selects(&target.path) || self.paths.selects(&target.data_path);
-            let versions = target_version.zip(query.versions.get(&target.path));
-            if !is_selected || versions.is_some_and(|(one, all)| !all.contains(&one)) {
+            if !is_selected || !self.has_version(&target.path, target_version) {
                 continue;
             }
 
+            let effect = if reads { AuditEffect::Read } else { AuditEffect::Wrote };
             let access = Access {
                 path: target.path.clone(),
                 version: target_version,
                 who: record.auth.who(),
                 entity_id: record.auth.entity_id.clone(),
                 advice: None,
-                effect: query
-                    .by_effect
-                    .then(|| if reads { AuditEffect::Read } else { AuditEffect::Wrote }.to_string()),
+                effect: query.by_effect.then(|| effect.to_string()),
             };
             if query.summary {
                 self.count(log, access, record);
@@ -241,30 +253,41 @@ impl<'q> Findings<'q> {
     /// Returns the paths under which a summary lists a request. The result is empty if the query's paths do
     /// not select the request.
     fn selected_paths(&self, log: usize, record: &Record<'_>, subject: &Subject<'_>) -> Vec<String> {
-        let within = if subject.is_recursive { self.paths.within(&subject.path) } else { Vec::new() };
-        let objects = &self.query.objects;
-        let is_marked = || {
-            let salt = self.salts.get(log).filter(|_| !objects.is_empty());
-            salt.is_some_and(|salt| marks(&salt, record).0.iter().any(|mark| objects.contains(mark)))
-        };
-        let is_object = || !record.is_of_kv() && (self.paths.selects_object(&subject.path) || is_marked());
-        if within.is_empty()
-            && (self.paths.selects(&subject.path) || self.paths.selects(&record.request.path) || is_object())
-        {
+        if subject.is_recursive {
+            let within = self.paths.within(&subject.path);
+            if !within.is_empty() {
+                return within;
+            }
+        }
+
+        let is_object =
+            || !record.is_of_kv() && (self.paths.selects_object(&subject.path) || self.has_mark(log, record));
+        if self.paths.selects(&subject.path) || self.paths.selects(&record.request.path) || is_object() {
             return vec![subject.path.to_string()];
         }
-        within
+        Vec::new()
     }
 
-    /// Whether the operation `done` matches the query's operation. `reads` says whether the request returned
+    /// Whether the record names one of the query's objects, by any of the object's names or IDs.
+    fn has_mark(&self, log: usize, record: &Record<'_>) -> bool {
+        let objects = &self.query.objects;
+        if objects.is_empty() {
+            return false;
+        }
+        let Some(salt) = self.salts.get(log) else { return false };
+        let (marks, _) = marks(&salt, record);
+        marks.iter().any(|mark| objects.contains(mark))
+    }
+
+    /// Whether a request's `operation` matches the query's. `reads` says whether the request returned
     /// secret values, which counts as `read` for any operation.
-    fn has_operation(&self, done: &str, reads: bool) -> bool {
-        let is_it = |wanted: &OneOf<AuditOperation>| match wanted.known() {
-            Some(AuditOperation::Write) => done == "create" || done == "update",
-            Some(AuditOperation::Read) => done == "read" || reads,
-            _ => done == wanted.as_str(),
-        };
-        self.query.operation.as_ref().is_none_or(is_it)
+    fn has_operation(&self, operation: &str, reads: bool) -> bool {
+        let Some(wanted) = &self.query.operation else { return true };
+        match wanted.known() {
+            Some(AuditOperation::Write) => operation == "create" || operation == "update",
+            Some(AuditOperation::Read) => operation == "read" || reads,
+            _ => operation == wanted.as_str(),
+        }
     }
 
     /// Adds a row to the list of requests, and drops the oldest row if there are too many.
@@ -291,16 +314,16 @@ impl<'q> Findings<'q> {
     /// Counts a request in the summary of its log.
     fn count(&mut self, log: usize, access: Access, record: &Record<'_>) {
         let tallies = self.tallies.entry(log).or_default();
-        let one = Tally {
+        let single = Tally {
             count: 1,
             first_ns: record.time_ns,
             last_ns: record.time_ns,
             accessor_hash: accessor_hash(record),
         };
         if let Some(tally) = tallies.get_mut(&access) {
-            *tally = tally.plus(&one);
+            *tally = tally.plus(&single);
         } else if tallies.len() < self.query.limit {
-            tallies.insert(access, one);
+            tallies.insert(access, single);
         } else {
             self.truncated = true;
         }
@@ -315,10 +338,10 @@ impl<'q> Findings<'q> {
         let rows = self.records.into_values();
         let requests = rows.filter(|row| row.result.is_some() || !answered.contains(&request(row))).collect();
 
-        let summary = combined(self.tallies.into_values().flatten(), Tally::with_other_device);
+        let summary = combine_tallies(self.tallies.into_values().flatten(), Tally::with_other_device);
         let devices = self.salts.into_devices().collect();
         Found { requests, summary, devices, truncated: self.truncated, invalid_lines: self.invalid_lines }
-            .cut(self.query.limit)
+            .truncate(self.query.limit)
     }
 }
 
@@ -328,11 +351,12 @@ fn accessor_hash(record: &Record<'_>) -> Option<String> {
 
 impl Tally {
     fn plus(&self, other: &Self) -> Self {
+        let is_same_token = self.accessor_hash == other.accessor_hash;
         Self {
             count: self.count + other.count,
             first_ns: self.first_ns.min(other.first_ns),
             last_ns: self.last_ns.max(other.last_ns),
-            accessor_hash: self.accessor_hash.clone().filter(|_| self.accessor_hash == other.accessor_hash),
+            accessor_hash: if is_same_token { self.accessor_hash.clone() } else { None },
         }
     }
 
@@ -350,7 +374,8 @@ impl Tally {
     }
 }
 
-fn combined(
+/// Combines all tallies that have the same `Access` into one.
+fn combine_tallies(
     all: impl Iterator<Item = (Access, Tally)>,
     combine: fn(&Tally, &Tally) -> Tally,
 ) -> Vec<(Access, Tally)> {
@@ -367,14 +392,14 @@ impl Found {
         self.requests
             .extend(other.requests.into_iter().map(|row| Row { node: Some(node.to_owned()), ..row }));
         self.requests.sort_by_key(|row| row.time_ns);
-        self.summary = combined(self.summary.into_iter().chain(other.summary), Tally::plus);
+        self.summary = combine_tallies(self.summary.into_iter().chain(other.summary), Tally::plus);
         self.truncated |= other.truncated;
         self.devices.extend(other.devices);
-        self.cut(limit)
+        self.truncate(limit)
     }
 
     /// Keeps the newest `limit` rows.
-    fn cut(mut self, limit: usize) -> Self {
+    fn truncate(mut self, limit: usize) -> Self {
         self.truncated |= self.requests.len().max(self.summary.len()) > limit;
         self.requests.drain(..self.requests.len().saturating_sub(limit));
         self.summary.sort_by_key(|(_, tally)| Reverse(tally.last_ns));
@@ -387,7 +412,10 @@ impl Found {
     /// given ID. It is needed because the display name of a child token does not say whose token it is.
     pub fn into_rows(self, query: &Query, mut owner: impl FnMut(&str) -> Option<String>) -> AuditRows {
         let mut describe = |access: Access, accessor_hash| AuditAccess {
-            owner: access.entity_id.as_deref().filter(|_| is_created(&access.who)).and_then(&mut owner),
+            owner: match &access.entity_id {
+                Some(entity_id) if is_created_token(&access.who) => owner(entity_id),
+                _ => None,
+            },
             path: access.path,
             version: access.version,
             who: access.who,

@@ -60,8 +60,8 @@ impl Folder {
     /// Returns the folder whose disk the audit log fills: the folder of the first file device, or else the
     /// audit folder.
     pub fn in_use(&self) -> PathBuf {
-        self.path
-            .join(self.current.first().and_then(|name| Path::new(name).parent()).unwrap_or(Path::new("")))
+        let extra_folder = self.current.first().and_then(|name| Path::new(name).parent());
+        self.path.join(extra_folder.unwrap_or(Path::new("")))
     }
 
     /// Calls `visit` with each line and a number that identifies the line's log. Reads the newest file first,
@@ -89,8 +89,8 @@ impl Folder {
         // For each log that was cut for lack of disk space: the number of the oldest line that was kept.
         let mut cut_at = BTreeMap::<usize, u64>::new();
         for file in self.files(&mut coverage) {
-            let unused = logs.len();
-            let (log, next) = logs.entry(file.first.log.clone()).or_insert((unused, None));
+            let unused_number = logs.len();
+            let (log, next) = logs.entry(file.first.log.clone()).or_insert((unused_number, None));
             let next = next.replace(file.first.clone());
 
             let name = &file.name;
@@ -122,7 +122,10 @@ impl Folder {
                         coverage
                             .gaps
                             .push(format!("time ran out in {name}: ask for a shorter time with -since"));
-                        coverage.to_ns = coverage.from_ns.and(coverage.to_ns);
+                        // If no file was read completely, the search covers no period at all.
+                        if coverage.from_ns.is_none() {
+                            coverage.to_ns = None;
+                        }
                         break;
                     }
                     // The file was the oldest, and a rotation has just deleted it.
@@ -141,7 +144,9 @@ impl Folder {
                 coverage.add_cut(&oldest, *first_kept);
             }
         }
-        pauses.messages(since_ns).into_iter().for_each(|message| coverage.gap(message));
+        for message in pauses.messages(since_ns) {
+            coverage.gap(message);
+        }
         coverage
     }
 
@@ -149,7 +154,7 @@ impl Folder {
     /// may briefly show it under two names.
     fn files(&self, coverage: &mut Coverage) -> Vec<LogFile> {
         let mut files = Vec::new();
-        let mut look_at = |name: String, is_current: bool| {
+        let mut add_file = |name: String, is_current: bool| {
             let is_ours =
                 self.current.iter().any(|current| name.starts_with(current)) && !name.ends_with(".head");
             match self.peek(&name, is_current) {
@@ -161,17 +166,27 @@ impl Folder {
         };
 
         // Open the current files before listing the folder, so that no rotation can hide a file.
-        self.current.iter().for_each(|name| look_at(name.clone(), true));
+        for name in &self.current {
+            add_file(name.clone(), true);
+        }
 
         let folders = self.current.iter().filter_map(|name| Path::new(name).parent()).chain([Path::new("")]);
         let mut errors = Vec::new();
         for folder in folders.collect::<BTreeSet<_>>() {
-            let listed =
+            let entries =
                 fs::read_dir(self.path.join(folder)).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-            let paths = listed.iter().flatten().map(|entry| folder.join(entry.file_name()));
-            let names = paths.filter_map(|path| path.into_os_string().into_string().ok());
-            names.filter(|name| !self.current.contains(name)).for_each(|name| look_at(name, false));
-            errors.extend(listed.err().filter(|error| error.kind() != io::ErrorKind::NotFound));
+            match entries {
+                Ok(entries) => {
+                    let paths = entries.iter().map(|entry| folder.join(entry.file_name()));
+                    for name in paths.filter_map(|path| path.into_os_string().into_string().ok()) {
+                        if !self.current.contains(&name) {
+                            add_file(name, false);
+                        }
+                    }
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => errors.push(error),
+            }
         }
         for error in errors {
             coverage.gap(format!("its audit folder cannot be read: {error}"));
@@ -204,8 +219,10 @@ impl Folder {
         must_stop: &dyn Fn() -> bool,
         visit: &mut dyn FnMut(&[u8]),
     ) -> io::Result<Option<Stamp>> {
-        let mut opened =
-            file.held.as_ref().map_or_else(|| lines::open(&self.path.join(&file.name)), File::try_clone)?;
+        let mut opened = match &file.held {
+            Some(held) => held.try_clone()?,
+            None => lines::open(&self.path.join(&file.name))?,
+        };
         opened.rewind()?;
 
         // Read only up to the length that the file had when it was listed, because a busy log keeps growing.
@@ -223,7 +240,7 @@ impl Folder {
                 line.clone_into(&mut last);
             }
         }
-        Ok(Stamp::of(&last))
+        Ok(Stamp::parse(&last))
     }
 }
 
@@ -231,7 +248,9 @@ impl Coverage {
     /// Adds a file that was read up to the record `last`. `next` is the first record of the next file of the
     /// same log. Reports a gap if records are missing between the two.
     fn add(&mut self, file: &LogFile, last: Option<Stamp>, next: Option<Stamp>) {
-        (self.files, self.bytes) = (self.files + 1, self.bytes + file.status.len());
+        self.files += 1;
+        self.bytes += file.status.len();
+
         let Some(last) = last else { return };
         self.to_ns = self.to_ns.max(Some(nanoseconds(last.time)));
         if let Some(next) = next.filter(|next| next.number.saturating_sub(last.number) > 1) {

@@ -30,10 +30,12 @@ impl LogSalts {
     /// Derives the salt of a log from the device name in one of its lines. Returns whether this call added
     /// the salt.
     pub(super) fn learn(&mut self, log: usize, line: &[u8]) -> bool {
-        let Some(source) = self.source.as_ref().filter(|_| !self.by_log.contains_key(&log)) else {
+        let Some(source) = &self.source else { return false };
+        if self.by_log.contains_key(&log) {
             return false;
-        };
-        let Some(Stamp { log: (_, device), .. }) = Stamp::of(line) else { return false };
+        }
+
+        let Some(Stamp { log: (_, device), .. }) = Stamp::parse(line) else { return false };
         let salt = Arc::new(source(&device));
         self.by_log.insert(log, (device, salt));
         true
@@ -50,7 +52,7 @@ impl LogSalts {
 
 /// Returns the keyed hash of `text`, or `text` itself if it is a hash already. Both occur, because a mount
 /// can have fields recorded in clear.
-pub(super) fn hashed(salt: &Salt, text: &str) -> String {
+pub(super) fn ensure_hashed(salt: &Salt, text: &str) -> String {
     if text.starts_with(HASH_PREFIX) { text.to_owned() } else { salt.hash(text) }
 }
 

@@ -13,12 +13,13 @@ use serde_json::json;
 
 use super::hashes::HASH_PREFIX;
 use super::query::Query;
-use super::record::{Record, is_created, quick_path};
+use super::record::{Record, is_created_token, quick_path};
 
 const CREATE: &str = "auth/token/create";
 /// Maximum number of entities, and of token creations, that one search keeps.
 const KEPT_MAX: usize = 50_000;
 
+/// The entities that a name stands for, and the token creations from which its other tokens follow.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Identities {
     entity_ids: BTreeSet<String>,
@@ -31,8 +32,10 @@ pub struct Identities {
     pub truncated: bool,
 }
 
+/// The token that has created another token. `token` and `accessor` are keyed hashes.
 #[derive(Serialize, Deserialize)]
 struct Creator {
+    /// Whether the creator has the name that is searched for.
     has_the_name: bool,
     entity_id: Option<String>,
     token: String,
@@ -41,7 +44,7 @@ struct Creator {
 }
 
 /// Whether a request to `path` creates a token or an access key.
-fn creates(path: &str) -> bool {
+fn creates_token(path: &str) -> bool {
     path.starts_with(CREATE) || path == ACCESS_KEY_PATH
 }
 
@@ -53,8 +56,8 @@ impl Identities {
         // front.
         let finder = Finder::new(&quoted.as_bytes()[1..]).into_owned();
         move |line| {
-            let may_tell = finder.find(line).is_some() || quick_path(line).is_none_or(creates);
-            if may_tell && let Some(record) = Record::parse(line) {
+            let may_be_relevant = finder.find(line).is_some() || quick_path(line).is_none_or(creates_token);
+            if may_be_relevant && let Some(record) = Record::parse(line) {
                 self.learn(name, &record);
             }
         }
@@ -67,11 +70,11 @@ impl Identities {
 
         // A search for one token or access key must not select all requests of its entity.
         let is_credential = name.starts_with(HASH_PREFIX) || name.starts_with("AKIA");
-        // Anybody can give any name to a token that they create, so only that of a login says whose entity it is.
-        if let Some(id) = auth
-            .entity_id
-            .as_ref()
-            .filter(|_| has_the_name && !is_credential && !is_created(&auth.display_name))
+        // Anybody can give any name to a token that they create, so only a login's name identifies an entity.
+        if has_the_name
+            && !is_credential
+            && !is_created_token(&auth.display_name)
+            && let Some(id) = &auth.entity_id
         {
             if self.entity_ids.len() < KEPT_MAX {
                 self.entity_ids.insert(id.clone());
@@ -80,14 +83,14 @@ impl Identities {
             }
         }
 
-        // The root token descends from nobody, and may have made very many.
-        if !creates(&record.request.path) || (auth.display_name == "root" && !has_the_name) {
+        // The root token descends from nobody, and may have created very many tokens.
+        if !creates_token(&record.request.path) || (auth.display_name == "root" && !has_the_name) {
             return;
         }
 
         // Remember who created a token or an access key, unless the entity already leads to it.
         let text = |names: &[&str]| serde_json::from_slice::<String>(record.member(names)?).ok();
-        let child = match record.granted() {
+        let child = match record.granted_token() {
             Some(child)
                 if child.entity_id.is_some() && child.entity_id == auth.entity_id && !is_credential =>
             {
@@ -99,7 +102,8 @@ impl Identities {
         };
         let Some(child) = child else { return };
         if self.creators.len() < KEPT_MAX {
-            let (entity_id, token) = (auth.entity_id.clone(), auth.client_token.to_string());
+            let entity_id = auth.entity_id.clone();
+            let token = auth.client_token.to_string();
             let accessor = auth.accessor.to_string();
             self.creators.insert(child, Creator { has_the_name, entity_id, token, accessor });
         } else {

@@ -28,7 +28,7 @@ pub fn run(files: &[String], request: &Value) -> Result<Value, String> {
         |name: &String| name == STANDARD_INPUT || fs::metadata(name).is_ok_and(|status| !status.is_file());
     let can_follow = !files.iter().any(is_pipe);
     let mut is_known = None;
-    if let Some(name) = query.by.clone().filter(|_| can_follow) {
+    if can_follow && let Some(name) = query.by.clone() {
         let mut identities = Identities::default();
         each_line(files, identities.learner(&name))?;
         is_known = Some(identities.is_known);

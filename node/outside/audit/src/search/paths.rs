@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use super::spelling::{canonical, whole};
+use super::spelling::{canonical, whole_object};
 
 /// The path segments between a versioned mount and the path of a secret.
 pub(super) const FOLDERS: [&str; 12] = [
@@ -21,6 +21,7 @@ pub(super) const FOLDERS: [&str; 12] = [
     "consumers",
 ];
 
+/// The paths that a query selects.
 #[derive(Default)]
 pub(super) struct Paths {
     exact: BTreeSet<String>,
@@ -30,18 +31,25 @@ pub(super) struct Paths {
 impl Paths {
     /// Builds the selection from patterns. A pattern that ends in `*` or `/` is a prefix. Without any
     /// pattern, all paths are selected.
-    pub(super) fn of(patterns: &[String]) -> Self {
+    pub(super) fn from_patterns(patterns: &[String]) -> Self {
         let mut paths = Self::default();
         let typed = patterns.iter().map(|pattern| pattern.trim_start_matches('/'));
         let spellings: BTreeSet<_> =
             typed.flat_map(|pattern| [pattern.to_owned(), canonical(pattern)]).collect();
         for pattern in spellings.iter().map(String::as_str) {
-            match pattern.strip_suffix('*').or_else(|| pattern.ends_with('/').then_some(pattern)) {
-                Some(prefix) => paths.prefixes.push(prefix.to_owned()),
-                None => _ = paths.exact.insert(pattern.to_owned()),
+            if let Some(prefix) = pattern.strip_suffix('*') {
+                paths.prefixes.push(prefix.to_owned());
+            } else if pattern.ends_with('/') {
+                paths.prefixes.push(pattern.to_owned());
+            } else {
+                paths.exact.insert(pattern.to_owned());
             }
         }
-        paths.prefixes.extend(patterns.is_empty().then(String::new));
+
+        // Without a pattern, the empty prefix selects every path.
+        if patterns.is_empty() {
+            paths.prefixes.push(String::new());
+        }
         paths
     }
 
@@ -57,13 +65,14 @@ impl Paths {
     /// and the paths of its parts.
     pub(super) fn selects_object(&self, path: &str) -> bool {
         let path = canonical(path);
-        self.selects(&path) || whole(&path).is_some_and(|object| self.exact.contains(object))
+        self.selects(&path) || whole_object(&path).is_some_and(|object| self.exact.contains(object))
     }
 
     /// Whether a request to this API path might be selected, judged without knowing its mount. This is a
     /// quick check before a record is parsed.
     pub(super) fn may_select(&self, path: &str) -> bool {
-        let without_folder = |(slash, _)| {
+        // Any slash may end the mount's path. Check whether dropping a segment such as `data` after it helps.
+        let selects_without_folder = |(slash, _)| {
             let (mount, below) = path.split_at(slash + 1);
             let below = below.split_once('/').filter(|(folder, _)| FOLDERS.contains(folder));
             below.is_some_and(|(_, rest)| self.selects(&[mount, rest].concat()))
@@ -71,7 +80,7 @@ impl Paths {
         path.starts_with("sys/")
             || self.selects(path)
             || self.selects_object(path)
-            || path.match_indices('/').any(without_folder)
+            || path.match_indices('/').any(selects_without_folder)
     }
 
     /// Returns the parts of the selection that lie at or below `path`: single secrets, and folders with a

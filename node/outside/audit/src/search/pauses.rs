@@ -29,11 +29,13 @@ struct Pause {
 }
 
 impl Pauses {
+    /// Begins the next file, whose first record has the time `first_ns`.
     pub(super) fn begin_file(&mut self, first_ns: i64) {
         self.open = None;
         self.beginnings_ns.insert(first_ns);
     }
 
+    /// Examines the next line of the current file, which `device` has written.
     pub(super) fn add(&mut self, device: &str, line: &[u8]) {
         // The next request's record ends the pause. A response does not, because responses to earlier
         // requests may still follow the disabling.
@@ -50,6 +52,7 @@ impl Pauses {
         let record = Record::parse(line)
             .filter(|record| record.request.operation == "delete" && record.has_succeeded());
         let Some(record) = record else { return };
+
         let id = record.request.id.into_owned();
         if disabled.trim_end_matches('/') == device {
             self.found.insert(id.clone(), Pause { from_ns: record.time_ns, to_ns: None });
@@ -66,9 +69,12 @@ impl Pauses {
             // A pause ends with the next request in its file, or when a later file begins.
             let next_file_ns = self.beginnings_ns.range(from_ns.saturating_add(1)..).next().copied();
             let to_ns = next_file_ns.into_iter().chain(*to_ns).min();
+            if to_ns.is_some() && to_ns <= since_ns {
+                return None;
+            }
+
             let to = to_ns.map_or_else(|| "now".to_owned(), time_text);
-            let is_asked = to_ns.is_none() || since_ns < to_ns;
-            is_asked.then(|| format!("the file device was disabled from {} to {to}", time_text(*from_ns)))
+            Some(format!("the file device was disabled from {} to {to}", time_text(*from_ns)))
         };
         pauses.filter_map(|(_, pause)| message(pause)).collect()
     }

@@ -11,7 +11,7 @@ use conclave_api::system::{AuditProvenance, AuditSighting};
 use conclave_system::audit::Salt;
 use serde::{Deserialize, Serialize};
 
-use super::hashes::{LogSalts, SaltSource, hashed, hashes_in};
+use super::hashes::{LogSalts, SaltSource, ensure_hashed, hashes_in};
 use super::query::{Issuing, time_text};
 use super::record::{Record, quick_path};
 use super::spelling::{mark, marks, named_object};
@@ -32,6 +32,7 @@ const ISSUED_FIELDS: [&str; 6] = [
 /// wrapped secret may have such fields.
 const COMMON_FIELDS: [&str; 7] =
     ["certificate", "access_key", "secret_key", "password", "service_account_token", "token", "key"];
+/// The advice for a credential that has no record of its own.
 const DEPENDENT: &str = "it has no record, and may work until it expires: disable its entity";
 const UNWRAP: &str = "sys/wrapping/unwrap";
 
@@ -181,7 +182,7 @@ impl Pass {
 
         // Each device has its own salt, so the leads are hashed again for each log.
         if is_new_log {
-            provenance.own.extend(own.iter().map(|text| hashed(&salt, text)));
+            provenance.own.extend(own.iter().map(|text| ensure_hashed(&salt, text)));
             provenance.made.extend(made.iter().map(|id| salt.hash(id)));
             for (family, name) in objects.iter().filter_map(|path| named_object(path)) {
                 provenance
@@ -192,16 +193,16 @@ impl Pass {
 
         // Parse only the lines that can add something. All logins are parsed, because they name certificates
         // and users in clear.
-        let may_tell = |path: &str| {
-            (!own.is_empty()
-                && (path.contains("/login") || hashes_in(line).any(|hash| provenance.contains(hash))))
-                || (!objects.is_empty() && named_object(path).is_some())
+        let may_name_credential = |path: &str| {
+            !own.is_empty()
+                && (path.contains("/login") || hashes_in(line).any(|hash| provenance.contains(hash)))
         };
-        if quick_path(line).is_none_or(may_tell)
+        let may_name_object = |path: &str| !objects.is_empty() && named_object(path).is_some();
+        if quick_path(line).is_none_or(|path| may_name_credential(path) || may_name_object(path))
             && let Some(record) = Record::parse(line).filter(Record::is_response)
         {
-            let (marks, is_one) = marks(&salt, &record);
-            if is_one && marks.iter().any(|mark| provenance.objects.contains(mark)) {
+            let (marks, name_one_object) = marks(&salt, &record);
+            if name_one_object && marks.iter().any(|mark| provenance.objects.contains(mark)) {
                 provenance.add(|provenance| &mut provenance.objects, &marks);
             }
             self.follow(&salt, &record);
@@ -215,10 +216,12 @@ impl Pass {
         let Leads { issuing, provenance, .. } = &mut self.leads;
         let token = record.hashes(salt, &["auth"], ["client_token", "accessor"]);
         let is_login = record.is_login();
-        let used = match (is_login, record.request.path == UNWRAP) {
-            (true, _) => proofs(salt, record),
-            (_, true) => [token.clone(), record.hashes(salt, &["request", "data"], ["token"])].concat(),
-            _ => token.clone(),
+        let used = if is_login {
+            login_hashes(salt, record)
+        } else if record.request.path == UNWRAP {
+            [token.clone(), record.hashes(salt, &["request", "data"], ["token"])].concat()
+        } else {
+            token.clone()
         };
         if provenance.is_own(&token) {
             provenance.add(|provenance| &mut provenance.own, &token);
@@ -240,10 +243,12 @@ impl Pass {
         let wrapper = record.hashes(salt, &["response", "wrap_info"], ["token", "accessor"]);
         // Lookups and renewals name credentials too, which their caller has not made.
         let issues = record.request.path == UNWRAP || issuing.iter().any(|issuing| record.issues(issuing));
-        let issued = match (is_login, issues) {
-            (true, _) => token,
-            (_, true) => issued(salt, record),
-            _ => Vec::new(),
+        let issued = if is_login {
+            token
+        } else if issues {
+            issued_hashes(salt, record)
+        } else {
+            Vec::new()
         };
         if provenance.is_own(&issued) {
             let is_dependent = issuing.iter().any(|issuing| issuing.is_dependent && record.issues(issuing));
@@ -263,7 +268,9 @@ impl Pass {
             }
         }
 
-        if descends && let Some(granted) = record.granted().filter(|granted| granted.token_type == "batch") {
+        if descends
+            && let Some(granted) = record.granted_token().filter(|granted| granted.token_type == "batch")
+        {
             let until_ns = record.time_ns.saturating_add(granted.token_ttl.saturating_mul(1_000_000_000));
             provenance.batch_until_ns = provenance.batch_until_ns.max(until_ns);
         }
@@ -276,7 +283,7 @@ impl Pass {
 }
 
 /// Returns the hashed names of the credential that a response issues.
-fn issued(salt: &Salt, record: &Record<'_>) -> Vec<String> {
+fn issued_hashes(salt: &Salt, record: &Record<'_>) -> Vec<String> {
     let mut names = record.hashes(salt, &["response", "data"], ISSUED_FIELDS);
     if record.request.path != UNWRAP {
         names.extend(record.hashes(salt, &["response", "data"], COMMON_FIELDS));
@@ -284,38 +291,50 @@ fn issued(salt: &Salt, record: &Record<'_>) -> Vec<String> {
     names.extend(record.hashes(salt, &["response", "auth"], ["client_token", "accessor"]));
     names.extend(record.hashes(salt, &["response", "wrap_info"], ["wrapped_accessor"]));
     names.extend(record.hashes(salt, &["response", "secret"], ["lease_id"]));
-    names.extend(user(salt, record).filter(|_| record.request.operation == "create"));
+    if record.request.operation == "create" {
+        names.extend(user_hash(salt, record));
+    }
     names
 }
 
 /// Returns the hashed names of the credential that a login presents.
-fn proofs(salt: &Salt, record: &Record<'_>) -> Vec<String> {
+fn login_hashes(salt: &Salt, record: &Record<'_>) -> Vec<String> {
     let mut names = record.hashes(salt, &["request", "data"], ["secret_id"]);
     // Only certificate logins are trusted here, because other methods take metadata from their callers.
-    let serial =
-        record.auth.metadata["serial_number"].as_str().filter(|_| record.request.mount_type == "cert");
-    names.extend(serial.and_then(hexadecimal).map(|serial| salt.hash(&serial)));
-    names.extend(user(salt, record));
+    if record.request.mount_type == "cert"
+        && let Some(serial) = record.auth.metadata["serial_number"].as_str().and_then(serial_to_hex)
+    {
+        names.push(salt.hash(&serial));
+    }
+    names.extend(user_hash(salt, record));
     names
 }
 
 /// Returns a hash that stands for the userpass user that a request creates or logs in.
-fn user(salt: &Salt, record: &Record<'_>) -> Option<String> {
+fn user_hash(salt: &Salt, record: &Record<'_>) -> Option<String> {
     let request = &record.request;
-    let (_, name) = request.path.rsplit_once('/').filter(|_| request.mount_type == "userpass")?;
+    if request.mount_type != "userpass" {
+        return None;
+    }
+    let (_, name) = request.path.rsplit_once('/')?;
     Some(salt.hash(&format!("{}users/{}", request.mount_point, name.to_lowercase())))
 }
 
 /// Converts a serial number from decimal, as logins record it, to hexadecimal with colons, as PKI writes it.
-fn hexadecimal(decimal: &str) -> Option<String> {
+fn serial_to_hex(decimal: &str) -> Option<String> {
+    // A serial number can be longer than any integer type. So build its bytes, the least significant first, by
+    // multiplying them by 10 and adding each digit.
     let mut bytes = Vec::<u8>::new();
     for digit in decimal.chars() {
         let mut carry = digit.to_digit(10)?;
         for byte in &mut bytes {
             carry += u32::from(*byte) * 10;
-            (*byte, carry) = (carry as u8, carry >> 8);
+            *byte = carry as u8;
+            carry >>= 8;
         }
-        bytes.extend((carry > 0).then_some(carry as u8));
+        if carry > 0 {
+            bytes.push(carry as u8);
+        }
     }
     Some(bytes.iter().rev().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":"))
 }

@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+/// The default for the maximum number of rows in a result.
 const LIMIT: u64 = 1_000;
 const PATHS_MAX: usize = 10_000;
 

@@ -11,7 +11,7 @@ use memchr::memmem::Finder;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::hashes::hashed;
+use super::hashes::ensure_hashed;
 use super::paths::FOLDERS;
 use super::query::{Issuing, nanoseconds};
 
@@ -114,8 +114,12 @@ pub(super) fn quick_path(line: &[u8]) -> Option<&str> {
     const BEFORE: &[u8] = br#","namespace":{"id":"root"},"path":""#;
     static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(BEFORE));
     let rest = &line[FINDER.find(line)? + BEFORE.len()..];
-    let end =
-        memchr::memchr2(b'"', b'\\', rest).filter(|end| rest[*end] == b'"' && line.ends_with(b"}\n"))?;
+
+    // A path with an escape, or a line that is incomplete, is left to the parser.
+    let end = memchr::memchr2(b'"', b'\\', rest)?;
+    if rest[end] != b'"' || !line.ends_with(b"}\n") {
+        return None;
+    }
     str::from_utf8(&rest[..end]).ok()
 }
 
@@ -164,9 +168,12 @@ impl<'l> Record<'l> {
     pub(super) fn issues(&self, issuing: &Issuing) -> bool {
         let Request { path, operation, mount_point, mount_type, .. } = &self.request;
         let operations: &[&str] = if issuing.is_read { &["read"] } else { &["create", "update"] };
-        let below = match issuing.mount_type.as_str() {
-            "" => Some(&**path),
-            wanted => path.strip_prefix(&**mount_point).filter(|_| mount_type == wanted),
+        let below = if issuing.mount_type.is_empty() {
+            Some(&**path)
+        } else if *mount_type == issuing.mount_type {
+            path.strip_prefix(&**mount_point)
+        } else {
+            None
         };
         operations.contains(&&**operation)
             && below.is_some_and(|below| endpoint::capture(&issuing.pattern, below).is_some())
@@ -174,7 +181,8 @@ impl<'l> Record<'l> {
 
     /// Returns what to do about the credential that the request issued, if the cluster cannot revoke it.
     pub(super) fn advice<'i>(&self, issuing: &'i [Issuing]) -> Option<&'i str> {
-        issuing.iter().find_map(|issuing| issuing.advice.as_deref().filter(|_| self.issues(issuing)))
+        let found = issuing.iter().find(|issuing| issuing.advice.is_some() && self.issues(issuing))?;
+        found.advice.as_deref()
     }
 
     /// Returns what the request is about. `is_unversioned` says that its mount is known to keep no versions.
@@ -195,10 +203,8 @@ impl<'l> Record<'l> {
                 || self.member(&["request", "data", "recursive"]).is_some_and(|flag| flag != b"false");
             let is_dry_run =
                 |part| self.member(&[part, "data", "dry_run"]).is_some_and(|flag| flag == b"true");
-            return Subject {
-                is_recursive,
-                ..plain(source, !is_dry_run("request") && !is_dry_run("response"))
-            };
+            let reads = !is_dry_run("request") && !is_dry_run("response");
+            return Subject { is_recursive, ..plain(source, reads) };
         }
         if let Some(secret) = OTHER_ROUTES.iter().find_map(|route| path.strip_prefix(route)) {
             return plain(secret, false);
@@ -207,7 +213,7 @@ impl<'l> Record<'l> {
         // In a versioned mount, drop the segment such as `data/` that follows the mount's path.
         let is_kv = self.is_of_kv();
         let reads = is_kv && operation == "read";
-        let below = path.strip_prefix(&**mount_point).filter(|_| !is_unversioned).unwrap_or_default();
+        let below = if is_unversioned { "" } else { path.strip_prefix(&**mount_point).unwrap_or_default() };
         match below.split_once('/').filter(|(folder, _)| FOLDERS.contains(folder)) {
             Some((folder, rest)) => Subject {
                 path: format!("{mount_point}{rest}").into(),
@@ -229,7 +235,7 @@ impl<'l> Record<'l> {
     }
 
     /// The token that the response hands out.
-    pub(super) fn granted(&self) -> Option<Auth<'l>> {
+    pub(super) fn granted_token(&self) -> Option<Auth<'l>> {
         serde_json::from_slice(self.member(&["response", "auth"])?).ok()
     }
 
@@ -245,8 +251,8 @@ impl<'l> Record<'l> {
         let texts = members(object, names)
             .into_iter()
             .filter_map(|json| serde_json::from_slice::<String>(json?).ok());
-        let of_nothing = salt.hash("");
-        texts.map(|text| hashed(salt, &text)).filter(|hash| *hash != of_nothing).collect()
+        let empty_hash = salt.hash("");
+        texts.map(|text| ensure_hashed(salt, &text)).filter(|hash| *hash != empty_hash).collect()
     }
 
     /// Returns the raw JSON of the nested field at the path `names`.
@@ -280,6 +286,6 @@ impl Auth<'_> {
 }
 
 /// Whether a display name belongs to a token that was created by another token, and not by a login.
-pub(super) fn is_created(display_name: &str) -> bool {
+pub(super) fn is_created_token(display_name: &str) -> bool {
     display_name == "token" || display_name.starts_with("token-")
 }

@@ -17,6 +17,7 @@ use super::query::Query;
 
 #[derive(Default)]
 pub struct Searcher {
+    /// Held during a search, so that only one runs at a time.
     turn: Arc<Mutex<()>>,
 }
 

@@ -2,7 +2,7 @@
 
 use conclave_system::audit::Salt;
 
-use super::hashes::{hashed, hashes_in};
+use super::hashes::{ensure_hashed, hashes_in};
 use super::record::Record;
 
 /// Pairs of an older or alternative route and the usual route.
@@ -20,7 +20,7 @@ pub(super) fn canonical(path: &str) -> String {
 }
 
 /// Returns the path of the whole object, if a canonical path names a part of an object.
-pub(super) fn whole(path: &str) -> Option<&str> {
+pub(super) fn whole_object(path: &str) -> Option<&str> {
     let (object, part) = path.rsplit_once('/')?;
     let (folder, _) = object.rsplit_once('/')?;
     let is_tuning = part == "tune" && path.starts_with("sys/");
@@ -49,27 +49,32 @@ pub fn named_object(path: &str) -> Option<(&str, &str)> {
 /// Returns the *mark* of a name or an ID: its family and its keyed hash. The mark is the same whether a
 /// record has the name in clear or hashed.
 pub(super) fn mark(salt: &Salt, family: &str, name: &str) -> String {
-    format!("{family} {}", hashed(salt, name))
+    format!("{family} {}", ensure_hashed(salt, name))
 }
 
 /// Returns the marks of the objects that a request is about, and whether all these marks permanently name one
 /// and the same object.
 pub(super) fn marks(salt: &Salt, record: &Record<'_>) -> (Vec<String>, bool) {
     let path = &*record.request.path;
-    let Some((family, name)) = named_object(path).filter(|_| !record.is_of_kv()) else {
+    if record.is_of_kv() {
         return (Vec::new(), false);
-    };
+    }
+    let Some((family, name)) = named_object(path) else { return (Vec::new(), false) };
 
     if name.is_empty() && (path.ends_with("/merge") || path.ends_with("/batch-delete")) {
         let body = record.member(&["request", "data"]).unwrap_or_default();
         return (hashes_in(body).map(|id| mark(salt, family, id)).collect(), false);
     }
 
-    let mut names =
-        Vec::from_iter([name.to_owned(), name.to_lowercase()].into_iter().filter(|name| !name.is_empty()));
+    let mut names = Vec::new();
+    if !name.is_empty() {
+        names.extend([name.to_owned(), name.to_lowercase()]);
+    }
     for part in ["request", "response"] {
         names.extend(record.hashes(salt, &[part, "data"], ["id", "name", "issuer_id", "issuer_name"]));
     }
+
     // The name `default` is not permanent: another issuer may become the default.
-    (names.iter().map(|name| mark(salt, family, name)).collect(), record.has_succeeded() && name != "default")
+    let name_one_object = record.has_succeeded() && name != "default";
+    (names.iter().map(|name| mark(salt, family, name)).collect(), name_one_object)
 }

@@ -117,7 +117,11 @@ fn a_secret_is_meant_as_people_type_it() {
         let found =
             search(&[&text(&[record("response", 1, "a", "root", path)])], &json!({ "paths": [pattern] }));
         assert_eq!(found["requests"] != json!([]), is_match, "{pattern} {path}");
-        assert_eq!(Paths::of(&[pattern.to_owned()]).may_select(path), is_match, "{pattern} {path}");
+        assert_eq!(
+            Paths::from_patterns(&[pattern.to_owned()]).may_select(path),
+            is_match,
+            "{pattern} {path}"
+        );
     }
 }
 

@@ -42,9 +42,9 @@ impl Filter {
 
         let words = WORD.as_ref().map_err(ToString::to_string)?.find_iter(text).map(|word| word.as_str());
         let mut parser = Parser(words.collect::<Vec<_>>().into_iter().peekable());
-        let parsed = parser.any().and_then(|filter| match parser.0.next() {
+        let parsed = parser.expression().and_then(|filter| match parser.0.next() {
             None => Ok(filter),
-            other => Err(expected("and, or, or the end", other)),
+            other => Err(syntax_error("and, or, or the end", other)),
         });
         parsed.map_err(|error| format!("filter: {error}. An example: {EXAMPLE}"))
     }
@@ -80,18 +80,19 @@ struct Parser<'t>(Peekable<IntoIter<&'t str>>);
 
 impl Parser<'_> {
     /// Parses a whole expression. `and` binds more tightly than `or`.
-    fn any(&mut self) -> Result<Filter, String> {
-        self.joined("or", |parser| parser.joined("and", Self::term).map(Filter::All)).map(Filter::Any)
+    fn expression(&mut self) -> Result<Filter, String> {
+        self.separated_by("or", |parser| parser.separated_by("and", Self::term).map(Filter::All))
+            .map(Filter::Any)
     }
 
-    /// Parses one or more parts that are separated by the word `by`.
-    fn joined(
+    /// Parses one or more parts that are separated by the word `separator`.
+    fn separated_by(
         &mut self,
-        by: &str,
+        separator: &str,
         part: fn(&mut Self) -> Result<Filter, String>,
     ) -> Result<Vec<Filter>, String> {
         let mut parts = vec![part(self)?];
-        while self.takes(by) {
+        while self.accept(separator) {
             parts.push(part(self)?);
         }
         Ok(parts)
@@ -99,17 +100,21 @@ impl Parser<'_> {
 
     /// Parses a negation, an expression in parentheses, or a comparison.
     fn term(&mut self) -> Result<Filter, String> {
-        if self.takes("not") {
+        if self.accept("not") {
             return Ok(Filter::Not(Box::new(self.term()?)));
         }
-        if self.takes("(") {
-            let inner = self.any()?;
-            return if self.takes(")") { Ok(inner) } else { Err(expected(")", self.0.next())) };
+        if self.accept("(") {
+            let inner = self.expression()?;
+            return if self.accept(")") { Ok(inner) } else { Err(syntax_error(")", self.0.next())) };
         }
+        self.comparison()
+    }
 
+    /// Parses the comparison of a property with a value.
+    fn comparison(&mut self) -> Result<Filter, String> {
         // Translate the comparison into a regular expression. Only `in` has the property on its right side.
         let first = self.0.next();
-        let negated = self.takes("not");
+        let negated = self.accept("not");
         let (property, negated, pattern) = match self.0.next() {
             Some("in") => (self.0.next(), negated, escape(&value(first)?)),
             Some("contains") => (first, negated, escape(&value(self.0.next())?)),
@@ -117,16 +122,16 @@ impl Parser<'_> {
             Some(sign @ ("==" | "!=")) if !negated => {
                 (first, sign == "!=", format!("^{}$", escape(&value(self.0.next())?)))
             }
-            Some("is") if !negated => match (self.takes("not"), self.0.next()) {
+            Some("is") if !negated => match (self.accept("not"), self.0.next()) {
                 (negated, Some("empty")) => (first, negated, "^$".to_owned()),
-                (_, other) => return Err(expected("empty", other)),
+                (_, other) => return Err(syntax_error("empty", other)),
             },
-            other => return Err(expected("==, !=, contains, in, matches or is empty", other)),
+            other => return Err(syntax_error("==, !=, contains, in, matches or is empty", other)),
         };
 
         let position = Filter::PROPERTIES.iter().position(|known| Some(*known) == property);
         let position = position
-            .ok_or_else(|| expected(&format!("one of {}", Filter::PROPERTIES.join(", ")), property))?;
+            .ok_or_else(|| syntax_error(&format!("one of {}", Filter::PROPERTIES.join(", ")), property))?;
         let compiled = RegexBuilder::new(&pattern).size_limit(PATTERN_BYTES_MAX).build();
         let compiled =
             compiled.map_err(|_| format!("{pattern:?} is no regular expression, or too large a one"))?;
@@ -135,7 +140,7 @@ impl Parser<'_> {
     }
 
     /// Consumes the next word if it is `word`, and returns whether it did.
-    fn takes(&mut self, word: &str) -> bool {
+    fn accept(&mut self, word: &str) -> bool {
         self.0.next_if_eq(&word).is_some()
     }
 }
@@ -148,10 +153,10 @@ fn value(word: Option<&str>) -> Result<String, String> {
         '`' => word[1..].strip_suffix('`').map(str::to_owned),
         first => first.is_alphanumeric().then(|| word.to_owned()),
     });
-    text.ok_or_else(|| expected("a value", word))
+    text.ok_or_else(|| syntax_error("a value", word))
 }
 
-fn expected(what: &str, found: Option<&str>) -> String {
+fn syntax_error(what: &str, found: Option<&str>) -> String {
     format!("expected {what}, found {}", found.map_or("the end".to_owned(), |word| format!("{word:?}")))
 }
 

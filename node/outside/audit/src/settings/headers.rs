@@ -8,9 +8,9 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 /// Headers that belong to the connection, and are not for operators to set.
-const OF_CONNECTION: [&str; 4] = ["connection", "content-length", "host", "transfer-encoding"];
+const CONNECTION_HEADERS: [&str; 4] = ["connection", "content-length", "host", "transfer-encoding"];
 /// Prefixes by which OpenBao would read the value from elsewhere.
-const ELSEWHERE: [&str; 2] = ["file://", "env://"];
+const REFERENCE_PREFIXES: [&str; 2] = ["file://", "env://"];
 const FORM: &str = "headers must be a JSON object, such as {\"Authorization\": \"Bearer ...\"}, with a \
                     string or a list of strings for each name";
 /// The placeholder that is shown instead of a header's value.
@@ -27,23 +27,23 @@ impl DeviceHeaders {
     /// An error message that contains no header value.
     pub fn parse(text: &str) -> Result<Self, String> {
         // Drop the parser's own error message, because it quotes the unexpected input.
-        Self::of(&serde_json::from_str(text).map_err(|_| FORM)?)
+        Self::from_json(&serde_json::from_str(text).map_err(|_| FORM)?)
     }
 
-    fn of(value: &Value) -> Result<Self, String> {
+    fn from_json(value: &Value) -> Result<Self, String> {
         let mut headers = HeaderMap::new();
         for (name, values) in value.as_object().ok_or(FORM)? {
             // The error leaves out the name: if the operator has swapped names and values, it would put a
             // secret into the log.
             let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| "a header has an invalid name")?;
-            if OF_CONNECTION.contains(&name.as_str()) {
+            if CONNECTION_HEADERS.contains(&name.as_str()) {
                 return Err(format!("the header {name} is set by the connection itself: remove it"));
             }
 
             let values = values.as_array().map_or(std::slice::from_ref(values), Vec::as_slice);
             for value in values {
                 let text = value.as_str().ok_or(FORM)?;
-                if ELSEWHERE.iter().any(|scheme| text.starts_with(scheme)) {
+                if REFERENCE_PREFIXES.iter().any(|scheme| text.starts_with(scheme)) {
                     return Err(format!(
                         "the value of the header {name} is sent literally: set the value itself, not a \
                          reference to it"
@@ -72,7 +72,7 @@ impl DeviceHeaders {
 
 impl<'de> Deserialize<'de> for DeviceHeaders {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Self::of(&Value::deserialize(from)?).map_err(D::Error::custom)
+        Self::from_json(&Value::deserialize(from)?).map_err(D::Error::custom)
     }
 }
 

@@ -225,7 +225,7 @@ pub struct DeviceSection {
 
 impl Settings {
     /// Builds the settings from the configuration file: fills in defaults, and validates the devices. `file`
-    /// is the setting `audit_file`, a shorthand for one required file device. `written` has the `[[audit]]`
+    /// is the setting `audit_file`, a shorthand for one required file device. `sections` has the `[[audit]]`
     /// sections.
     ///
     /// # Errors
@@ -233,12 +233,12 @@ impl Settings {
     pub fn complete(
         folder: Option<PathBuf>,
         file: Option<String>,
-        written: Vec<DeviceSection>,
+        sections: Vec<DeviceSection>,
         data_dir: &Path,
     ) -> Result<Self, SettingsError> {
-        let short = file
+        let shorthand = file
             .map(|name| DeviceSection { path: Some(name), ..DeviceSection::new(Type::File, FILE_DEVICE) });
-        let devices = short.into_iter().chain(written).map(DeviceSection::complete);
+        let devices = shorthand.into_iter().chain(sections).map(DeviceSection::complete);
         let devices: Vec<_> = devices.collect::<Result<_, _>>()?;
 
         if devices.len() > DEVICES_MAX {
@@ -311,10 +311,13 @@ impl DeviceSection {
     }
 
     /// Returns the name of a setting that is set but does not apply to this type of device.
-    fn foreign(&self) -> Option<&'static str> {
+    fn inapplicable_setting(&self) -> Option<&'static str> {
         let is_file = self.r#type == Type::File;
-        let (is_syslog, is_http) = (self.r#type == Type::Syslog, self.r#type == Type::Http);
-        let set = [
+        let is_syslog = self.r#type == Type::Syslog;
+        let is_http = self.r#type == Type::Http;
+
+        // Each row has a setting, whether it is set, and whether it applies to this type.
+        let settings = [
             ("path", self.path.is_some(), is_file),
             ("mode", self.mode.is_some(), is_file),
             ("sync", self.sync.is_some(), is_file),
@@ -329,12 +332,12 @@ impl DeviceSection {
             ("message_max_bytes", self.message_max_bytes.is_some(), is_syslog),
             ("headers", self.headers.is_some(), is_http),
         ];
-        set.into_iter().find(|(_, is_set, is_known)| *is_set && !is_known).map(|(name, ..)| name)
+        settings.into_iter().find(|(_, is_set, applies)| *is_set && !applies).map(|(name, ..)| name)
     }
 
     /// Returns the target of a `file` device: a file, or a standard stream. `name` is the device's name, for
     /// error messages.
-    fn file(self, name: &str) -> Result<Target, SettingsError> {
+    fn file_target(self, name: &str) -> Result<Target, SettingsError> {
         let mode = self.mode.as_deref().map_or(Some(FILE_MODE), file_mode);
         let mode =
             mode.ok_or_else(|| fault(name, "mode must be 0600, or 0640 for the server's group to read it"))?;
@@ -363,18 +366,19 @@ impl DeviceSection {
         Ok(Target::File { name, mode, sync: self.sync.unwrap_or(true), rotation })
     }
 
+    /// Returns where the device writes its records. `name` is the device's name, for error messages.
     fn target(self, name: &str) -> Result<Target, SettingsError> {
-        if let Some(foreign) = self.foreign() {
+        if let Some(setting) = self.inapplicable_setting() {
             return Err(fault(
                 name,
-                &format!("the setting {foreign:?} does not apply to its type: remove it"),
+                &format!("the setting {setting:?} does not apply to its type: remove it"),
             ));
         }
         if self.r#type == Type::File {
-            return self.file(name);
+            return self.file_target(name);
         }
 
-        let named = self.ca_file.map(Authorities::File).or(self.ca_pem.map(Authorities::Text));
+        let authorities = self.ca_file.map(Authorities::File).or(self.ca_pem.map(Authorities::Text));
         let sender =
             SyslogSender::new(self.facility.as_deref(), self.tag).map_err(|error| fault(name, &error))?;
         let address = match (self.address, self.r#type) {
@@ -388,18 +392,11 @@ impl DeviceSection {
         };
 
         if self.r#type == Type::Http {
-            let authorities = match (address.split_once("://"), named) {
-                (Some(("https", _)), named) => Some(named.unwrap_or(Authorities::System)),
-                (Some(("http", _)), None) => None,
-                (Some(("http", _)), Some(_)) => {
-                    return Err(fault(name, "certificate authorities have no use with http: use https"));
-                }
-                _ => return Err(fault(name, "address must be a URL")),
-            };
+            let authorities = http_authorities(name, &address, authorities)?;
             return Ok(Target::Http { url: address, authorities, headers: self.headers.unwrap_or_default() });
         }
 
-        let endpoint = endpoint(name, &address, named)?;
+        let endpoint = parse_endpoint(name, &address, authorities)?;
         let message_max_bytes = self.message_max_bytes.unwrap_or(MESSAGE_MAX_BYTES);
         if !(MESSAGE_MAX_BYTES..=MESSAGE_MAX_BYTES_MAX).contains(&message_max_bytes) {
             let bounds = format!("message_max_bytes must be {MESSAGE_MAX_BYTES} to {MESSAGE_MAX_BYTES_MAX}");
@@ -409,6 +406,23 @@ impl DeviceSection {
             Type::Syslog => Target::Syslog { endpoint, sender, message_max_bytes },
             _ => Target::Socket { endpoint },
         })
+    }
+}
+
+/// Returns the certificate authorities of an `http` device, or `None` if its URL uses no TLS. `named` has the
+/// authorities that the operator has set, if any.
+fn http_authorities(
+    name: &str,
+    url: &str,
+    named: Option<Authorities>,
+) -> Result<Option<Authorities>, SettingsError> {
+    match (url.split_once("://"), named) {
+        (Some(("https", _)), named) => Ok(Some(named.unwrap_or(Authorities::System))),
+        (Some(("http", _)), None) => Ok(None),
+        (Some(("http", _)), Some(_)) => {
+            Err(fault(name, "certificate authorities have no use with http: use https"))
+        }
+        _ => Err(fault(name, "address must be a URL")),
     }
 }
 
@@ -428,16 +442,9 @@ fn has_scheme(address: &str) -> bool {
 
 /// Parses the address of a `syslog` or `socket` device. `named` has the certificate authorities that the
 /// operator has set, if any.
-fn endpoint(name: &str, address: &str, named: Option<Authorities>) -> Result<Endpoint, SettingsError> {
+fn parse_endpoint(name: &str, address: &str, named: Option<Authorities>) -> Result<Endpoint, SettingsError> {
     let (scheme, rest) = address.split_once(':').unwrap_or((address, ""));
-    let is_host = rest.rsplit_once(':').is_some_and(|(host, port)| {
-        // An IPv6 address needs brackets, which separate its colons from the port's.
-        let is_name = match host.strip_prefix('[').map(|host| host.strip_suffix(']')) {
-            Some(address) => address.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok()),
-            None => !host.is_empty() && !host.contains(':'),
-        };
-        is_name && port.parse::<u16>().is_ok()
-    });
+    let is_host = is_host_and_port(rest);
     match (scheme, named) {
         ("unix", None) if rest.starts_with('/') => Ok(Endpoint::Unix(rest.into())),
         ("udp", None) if is_host => Ok(Endpoint::Udp(rest.to_owned())),
@@ -455,6 +462,16 @@ fn endpoint(name: &str, address: &str, named: Option<Authorities>) -> Result<End
     }
 }
 
+fn is_host_and_port(text: &str) -> bool {
+    let Some((host, port)) = text.rsplit_once(':') else { return false };
+    // An IPv6 address needs brackets, which separate its colons from the port's.
+    let is_host = match host.strip_prefix('[') {
+        Some(rest) => rest.strip_suffix(']').is_some_and(|address| address.parse::<Ipv6Addr>().is_ok()),
+        None => !host.is_empty() && !host.contains(':'),
+    };
+    is_host && port.parse::<u16>().is_ok()
+}
+
 /// Checks that a device has a valid name, and shares neither its name nor its file with a device in `before`.
 pub fn check_device(device: &DeviceSettings, before: &[DeviceSettings]) -> Result<(), SettingsError> {
     let name = device.name.as_str();
@@ -465,13 +482,14 @@ pub fn check_device(device: &DeviceSettings, before: &[DeviceSettings]) -> Resul
             "a name must be 1 to 64 letters, digits, '-', '_' or '.', and begin with a letter or a digit",
         ));
     }
+
     if before.iter().any(|other| other.name == name) {
         return Err(fault(name, "another device has this name"));
     }
     if let Target::File { name: path, .. } = &device.target {
-        let same =
+        let has_same_file =
             |other: &DeviceSettings| matches!(&other.target, Target::File { name, .. } if name == path);
-        if before.iter().any(same) {
+        if before.iter().any(has_same_file) {
             return Err(fault(name, "another device writes to the same file"));
         }
     }

@@ -18,6 +18,8 @@ use crate::settings::{
 /// The option whose values are secrets.
 const HEADERS: &str = "headers";
 const FILTER: &str = "filter";
+/// The first storage format whose releases know the options `rotate_*` and `filter`.
+const ROTATION_AND_FILTER_FORMAT: u32 = 7;
 
 /// Options of Vault that are fixed here, because audit records are the same for all devices. Each row has the
 /// option, its accepted values, and the explanation that an error message gives for other values.
@@ -47,7 +49,7 @@ const FIXED: [(&str, &[&str], &str); 6] = [
 const TOLERATED: [&str; 3] = ["hmac_accessor", "elide_list_responses", "skip_test"];
 
 /// Lists the options of a type of device, for an error message.
-fn known(r#type: Type) -> &'static str {
+fn option_names(r#type: Type) -> &'static str {
     match r#type {
         Type::File => {
             "file_path, mode, sync, rotate_bytes, rotate_duration, rotate_max_files, filter, required, limit_ms"
@@ -65,14 +67,18 @@ fn known(r#type: Type) -> &'static str {
 pub fn remove_idle(enabled: &mut Enabled, is_configured: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     enabled.options.retain(|option, value| {
-        let instead = match FIXED.iter().find(|(fixed, ..)| *fixed == option.as_str()) {
-            _ if !is_configured && !TOLERATED.contains(&option.as_str()) => return true,
+        if !is_configured && !TOLERATED.contains(&option.as_str()) {
+            return true;
+        }
+
+        let explanation = match FIXED.iter().find(|(fixed, ..)| *fixed == option.as_str()) {
+            // An accepted value stays, except that `skip_test` is dropped without a warning.
             Some((_, values, _)) if values.contains(&value.as_str()) => return option != "skip_test",
-            Some((.., instead)) => *instead,
+            Some((.., explanation)) => *explanation,
             None if option == "mode" && file_mode(value).is_none() => "it can be 0600 or 0640",
             None => return true,
         };
-        warnings.push(format!("the option {option:?} has no effect: {instead}"));
+        warnings.push(format!("the option {option:?} has no effect: {explanation}"));
         false
     });
     warnings
@@ -101,59 +107,55 @@ pub fn section(
     let r#type = Type::from_name(&enabled.r#type)
         .ok_or_else(|| fault(name, "its type must be file, syslog, socket or http"))?;
 
-    let mut written = DeviceSection::new(r#type, name);
+    let mut section = DeviceSection::new(r#type, name);
     let mut socket_type = None;
     for (option, value) in &enabled.options {
         match (option.as_str(), r#type) {
             ("file_path" | "path", Type::File) => {
-                let in_extra =
-                    |extra: &PathBuf| Some((within(extra, value)?, Some(std::path::absolute(extra).ok()?)));
-                let found = within(folder, value).map(|file| (file, None));
-                // Any other path is refused later, unless it is a plain name.
-                let (file, extra) = found
-                    .or_else(|| extra_folders.iter().find_map(in_extra))
-                    .unwrap_or((value.as_str(), None));
-                written.path = Some(if value == "stdout" { "/dev/stdout" } else { file }.to_owned());
-                written.extra_folder = extra;
+                let (file, extra_folder) = locate_file(value, folder, extra_folders);
+                section.path = Some(file.to_owned());
+                section.extra_folder = extra_folder;
             }
-            ("mode", Type::File) => written.mode = Some(value.clone()),
-            ("sync", Type::File) => written.sync = Some(boolean(name, option, value)?),
-            ("rotate_bytes", Type::File) => written.rotate_bytes = Some(number(name, option, value)?),
-            ("rotate_duration", Type::File) => written.rotate_duration = Some(value.clone()),
-            ("rotate_max_files", Type::File) => written.rotate_max_files = Some(number(name, option, value)?),
-            ("tag", Type::Syslog) => written.tag = Some(value.clone()),
-            ("facility", Type::Syslog) => written.facility = Some(value.clone()),
+            ("mode", Type::File) => section.mode = Some(value.clone()),
+            ("sync", Type::File) => section.sync = Some(boolean(name, option, value)?),
+            ("rotate_bytes", Type::File) => section.rotate_bytes = Some(number(name, option, value)?),
+            ("rotate_duration", Type::File) => section.rotate_duration = Some(value.clone()),
+            ("rotate_max_files", Type::File) => section.rotate_max_files = Some(number(name, option, value)?),
+            ("tag", Type::Syslog) => section.tag = Some(value.clone()),
+            ("facility", Type::Syslog) => section.facility = Some(value.clone()),
             ("socket_type", Type::Socket) => socket_type = Some(value.as_str()),
-            ("write_timeout", Type::Socket) => written.limit_ms = Some(timeout_ms(name, value)?),
+            ("write_timeout", Type::Socket) => section.limit_ms = Some(timeout_ms(name, value)?),
             (HEADERS, Type::Http) => {
-                written.headers = Some(DeviceHeaders::parse(value).map_err(|error| fault(name, &error))?);
+                section.headers = Some(DeviceHeaders::parse(value).map_err(|error| fault(name, &error))?);
             }
             ("address" | "uri", Type::Syslog | Type::Socket | Type::Http) => {
-                written.address = Some(value.clone());
+                section.address = Some(value.clone());
             }
             ("ca_pem", Type::Syslog | Type::Socket | Type::Http) => {
-                written.ca_pem = Some(trusted(name, value)?);
+                section.ca_pem = Some(check_ca_pem(name, value)?);
             }
-            (FILTER, _) => written.filter = Some(value.clone()),
-            ("required", _) => written.required = Some(boolean(name, option, value)?),
+            (FILTER, _) => section.filter = Some(value.clone()),
+            ("required", _) => section.required = Some(boolean(name, option, value)?),
             ("message_max_bytes", Type::Syslog) => {
-                written.message_max_bytes = Some(number(name, option, value)?);
+                section.message_max_bytes = Some(number(name, option, value)?);
             }
-            ("limit_ms", _) => written.limit_ms = Some(number(name, option, value)?),
-            _ => fixed(name, r#type, option, value)?,
+            ("limit_ms", _) => section.limit_ms = Some(number(name, option, value)?),
+            _ => check_fixed(name, r#type, option, value)?,
         }
     }
 
-    if let (Some(scheme), Some(address)) = (socket_type, &mut written.address) {
+    if let Some(scheme) = socket_type
+        && let Some(address) = &mut section.address
+    {
         *address = format!("{scheme}:{address}");
     }
-    if matches!(written.path.as_deref(), Some("discard" | "/dev/null")) {
+    if matches!(section.path.as_deref(), Some("discard" | "/dev/null")) {
         return Err(fault(
             name,
             "the audit log must be kept: set a file name, such as audit.log, or use stdout, syslog, socket or http",
         ));
     }
-    Ok(written)
+    Ok(section)
 }
 
 /// Returns the first storage format whose releases know all options of `enabled`, or `None` if every release
@@ -162,7 +164,9 @@ pub fn since_format(enabled: &Enabled, target: &Target) -> Option<u32> {
     if matches!(target, Target::Stream(_)) || target.extra_folder().is_some() {
         return Some(conclave_kernel::format::HISTORY);
     }
-    enabled.options.keys().any(|option| option.starts_with("rotate_") || option == FILTER).then_some(7)
+    let rotates_or_filters =
+        enabled.options.keys().any(|option| option.starts_with("rotate_") || option == FILTER);
+    rotates_or_filters.then_some(ROTATION_AND_FILTER_FORMAT)
 }
 
 /// Returns the options as a listing of the devices shows them: without header values, and without the
@@ -189,6 +193,25 @@ fn has_password(value: &str) -> bool {
     value.contains("://") && Url::parse(value).is_ok_and(|url| url.password().is_some())
 }
 
+/// Splits the option `file_path` into a file's name and, if the file is in one of `extra_folders`, that folder.
+/// Any other path is returned unchanged, and is refused later unless it is a plain name or a standard stream.
+fn locate_file<'p>(path: &'p str, folder: &Path, extra_folders: &[PathBuf]) -> (&'p str, Option<PathBuf>) {
+    if path == "stdout" {
+        return ("/dev/stdout", None);
+    }
+    if let Some(file) = within(folder, path) {
+        return (file, None);
+    }
+    for extra_folder in extra_folders {
+        if let Some(file) = within(extra_folder, path)
+            && let Ok(absolute) = std::path::absolute(extra_folder)
+        {
+            return (file, Some(absolute));
+        }
+    }
+    (path, None)
+}
+
 /// Returns the file name of the path `given`, if that path lies directly in `folder`.
 fn within<'g>(folder: &Path, given: &'g str) -> Option<&'g str> {
     // The settings may give the folder as a relative path, or through a symbolic link.
@@ -199,7 +222,7 @@ fn within<'g>(folder: &Path, given: &'g str) -> Option<&'g str> {
 }
 
 /// Checks that `pem` has certificates that can be trusted as authorities, and returns it.
-fn trusted(name: &str, pem: &str) -> Result<String, SettingsError> {
+fn check_ca_pem(name: &str, pem: &str) -> Result<String, SettingsError> {
     conclave_tls::Roots::from_pem(pem.as_bytes()).map_err(|error| fault(name, &error.to_string()))?;
     Ok(pem.to_owned())
 }
@@ -227,14 +250,15 @@ fn timeout_ms(name: &str, value: &str) -> Result<u64, SettingsError> {
 
 /// Accepts an option of `FIXED` that has one of its accepted values. Refuses other values, and unknown
 /// options.
-fn fixed(name: &str, r#type: Type, option: &str, value: &str) -> Result<(), SettingsError> {
+fn check_fixed(name: &str, r#type: Type, option: &str, value: &str) -> Result<(), SettingsError> {
     match FIXED.iter().find(|(fixed, ..)| *fixed == option) {
         Some((_, values, _)) if values.contains(&value) => Ok(()),
-        Some((_, _, instead)) => {
-            Err(fault(name, &format!("the option {option:?} cannot be changed: {instead}")))
+        Some((_, _, explanation)) => {
+            Err(fault(name, &format!("the option {option:?} cannot be changed: {explanation}")))
         }
         None => {
-            let (r#type, known) = (r#type.name(), known(r#type));
+            let known = option_names(r#type);
+            let r#type = r#type.name();
             Err(fault(name, &format!("unknown option {option:?}: the options of {type} are {known}")))
         }
     }

@@ -4,7 +4,8 @@
 const SEVERITY: u8 = 6;
 /// Longest tag, in bytes (RFC 5424).
 const TAG_BYTES_MAX: usize = 48;
-/// Facilities by their numbers, as Vault names them; those without a name are not for programs.
+/// Vault's names of the facilities, indexed by their numbers. An empty name marks a facility that programs may
+/// not use.
 const FACILITIES: [&str; 24] = [
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp", "",
     "", "", "", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
