@@ -151,28 +151,32 @@ type VisitCredential<'v> =
     &'v mut dyn FnMut(&'static CredentialType, &Mount, Credential) -> Result<(), Error>;
 
 impl Credentials<'_> {
-    fn types_of(self, mount: &Mount) -> &'static [CredentialType] {
+    fn mount_types(self, mount: &Mount) -> &'static [CredentialType] {
         match self.methods.of(mount) {
             Some(method) => method.credential_types(),
             None => self.engines.of(mount).map_or(&[][..], |engine| engine.credential_types()),
         }
     }
 
-    fn trashed(self) -> Vec<Mount> {
-        let trashed = self.mounts.trashed.iter().filter(|_| !planted::is(Bug::OffboardingSkipsTrash));
-        trashed
+    fn trashed_mounts(self) -> Vec<Mount> {
+        if planted::is(Bug::OffboardingSkipsTrash) {
+            return Vec::new();
+        }
+        self.mounts
+            .trashed
+            .iter()
             .filter(|trashed| !trashed.is_incomplete)
             .map(|trashed| self.mounts.mount_of(trashed.record.clone()))
             .collect()
     }
 
     fn each_type(self, visit: VisitType<'_>) -> Result<(), Error> {
-        let trashed = self.trashed();
+        let trashed = self.trashed_mounts();
         let mut mounts: Vec<_> = self.mounts.iter().chain(&trashed).collect();
         // Certificates come before what their logins have made.
         mounts.sort_by_key(|mount| mount.is_auth());
         for mount in mounts {
-            self.types_of(mount).iter().try_for_each(|kind| visit(kind, mount))?;
+            self.mount_types(mount).iter().try_for_each(|kind| visit(kind, mount))?;
         }
         own_types().chain(self.grants).try_for_each(|kind| visit(kind, self.mounts.token_mount()))
     }
@@ -198,7 +202,9 @@ impl Credentials<'_> {
         visit: VisitCredential<'_>,
     ) -> Result<(), Error> {
         self.each_type(&mut |kind, mount| match kind.tracking {
-            Tracking::Stored { each, .. } => each(ctx, mount, selection, &mut |one| visit(kind, mount, one)),
+            Tracking::Stored { each, .. } => {
+                each(ctx, mount, selection, &mut |credential| visit(kind, mount, credential))
+            }
             _ => Ok(()),
         })
     }
@@ -214,16 +220,16 @@ impl Credentials<'_> {
             let mut wanted = selection.clone();
             wanted.makers.extend(certificates.keys().cloned());
 
-            each(ctx, mount, &wanted, &mut |one| {
-                let is_held = selection.holders.contains(&one.holder)
-                    || one.maker.accessor().is_some_and(|id| certificates.get(id) == Some(&true));
-                if is_held || wanted.is_maker(&one.maker) {
+            each(ctx, mount, &wanted, &mut |credential| {
+                let is_held = selection.holders.contains(&credential.holder)
+                    || credential.maker.accessor().is_some_and(|id| certificates.get(id) == Some(&true));
+                if is_held || wanted.is_maker(&credential.maker) {
                     if !mount.is_auth() && certificates.len() < NAMED_MAX {
-                        certificates.insert(one.id.clone(), is_held);
+                        certificates.insert(credential.id.clone(), is_held);
                     }
                     let tally = if is_held { &mut survey.held } else { &mut survey.made };
-                    tally.add(kind, mount, one);
-                } else if one.holder.is_empty() && one.maker.is_unknown() {
+                    tally.add(kind, mount, credential);
+                } else if credential.holder.is_empty() && credential.maker.is_unknown() {
                     *survey.unknown.entry(kind.name).or_default() += 1;
                 }
                 Ok(())
@@ -259,7 +265,7 @@ impl Credentials<'_> {
         let mut kinds: Vec<_> = own_types().filter(|kind| is_issued(kind, path)).collect();
         for mount in self.mounts.resolve(path).map(|(mount, _)| mount).into_iter().chain(&trashed) {
             let rest = path.strip_prefix(mount.path()).unwrap_or_default();
-            kinds.extend(self.types_of(mount).iter().filter(|kind| is_issued(kind, rest)));
+            kinds.extend(self.mount_types(mount).iter().filter(|kind| is_issued(kind, rest)));
         }
         kinds
     }
@@ -269,11 +275,11 @@ impl Credentials<'_> {
 /// time.
 fn batches(found: &[Found]) -> Vec<Vec<&Found>> {
     let mut batches: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for one in found.iter().filter(|one| !one.credential.is_revoked) {
-        let batch = batches.entry((one.mount.uuid(), one.kind.name)).or_default();
+    for found in found.iter().filter(|found| !found.credential.is_revoked) {
+        let batch = batches.entry((found.mount.uuid(), found.kind.name)).or_default();
         // Tokens have no such limit: each further step reads all tokens again, and ending one costs little.
-        if batch.len() < ENDED_MAX || one.kind.name == TOKEN.name {
-            batch.push(one);
+        if batch.len() < ENDED_MAX || found.kind.name == TOKEN.name {
+            batch.push(found);
         }
     }
     batches.into_values().collect()
@@ -285,7 +291,7 @@ pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, found: &[Found]) -> Result<(), 
         let Found { kind, mount, .. } = batch[0];
         if let Tracking::Stored { end, .. } = kind.tracking {
             txn.append(mount.guarded_txn(ctx));
-            end(ctx, txn, mount, &batch.iter().map(|one| one.credential.clone()).collect::<Vec<_>>())?;
+            end(ctx, txn, mount, &batch.iter().map(|found| found.credential.clone()).collect::<Vec<_>>())?;
             if !mount.is_auth() {
                 revoke_logins_with(ctx, txn, &batch)?;
             }
@@ -305,7 +311,7 @@ fn revoke_logins_with(ctx: &mut Context<'_>, txn: &mut Txn, certificates: &[&Fou
     // The revocation lasts twice the longest lifetime, to cover a token that is issued after this was
     // planned.
     let until_ms = ctx.now_ms.saturating_add(longest_s.saturating_mul(2_000));
-    certificates.iter().try_for_each(|one| revocation::put(ctx, txn, &one.credential.id, true, until_ms))
+    certificates.iter().try_for_each(|found| revocation::put(ctx, txn, &found.credential.id, true, until_ms))
 }
 
 /// Ends the batch tokens and unstored certificates that descend from the credential with this ID. Nothing

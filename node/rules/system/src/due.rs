@@ -26,8 +26,8 @@ pub fn decide(
     let schedule = |engine: &str| engines.schedule_of(engine).ok_or_else(stored::unknown);
 
     // The entry itself is gone by now: the request's intent has moved it to a later time.
-    if let (Some((request, outcome)), Item::Record { engine, mount_uuid, name }) =
-        (results.responses.last(), &entry.item)
+    if let Some((request, outcome)) = results.responses.last()
+        && let Item::Record { engine, mount_uuid, name } = &entry.item
     {
         return schedule(engine)?.on_response(ctx, mount_uuid, name, request, outcome);
     }
@@ -44,7 +44,9 @@ pub fn decide(
     }
 
     // The work of a mount in the trash is parked until the mount comes back.
-    if let (Item::Record { mount_uuid, .. }, None) = (&entry.item, changed) {
+    if changed.is_none()
+        && let Item::Record { mount_uuid, .. } = &entry.item
+    {
         let table = MountTable::load_shared(ctx.view, ctx.barrier)?;
         if table.is_trashed(mount_uuid) {
             let mut txn = Txn::default();

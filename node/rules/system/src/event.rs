@@ -48,17 +48,21 @@ impl Event {
         (cluster, id): (&str, &str),
     ) -> Result<Option<Self>, Error> {
         if change.key.first() == Some(&(Kind::Alert as u8)) {
-            return Self::of_alert(barrier, change, cluster, id);
+            return Self::from_alert_change(barrier, change, cluster, id);
         }
 
         let open = |sealed: Option<&[u8]>| sealed.map(|sealed| barrier.open(change.key, sealed)).transpose();
-        let (before, after) = (open(change.before)?, open(change.after)?);
-        let Some(any) = after.as_ref().or(before.as_ref()) else { return Ok(None) };
-        let Some((uuid, path)) = any.path.split_once('/') else { return Ok(None) };
+        let before = open(change.before)?;
+        let after = open(change.after)?;
+        let Some(opened) = after.as_ref().or(before.as_ref()) else { return Ok(None) };
+        let Some((uuid, path)) = opened.path.split_once('/') else { return Ok(None) };
         let Some(mount) = table.iter().find(|mount| mount.uuid() == uuid) else { return Ok(None) };
 
         if change.key.first() == Some(&(Kind::EngineMoment as u8)) {
-            let Some(after) = after.as_ref().filter(|_| path == ANNOUNCEMENTS) else { return Ok(None) };
+            if path != ANNOUNCEMENTS {
+                return Ok(None);
+            }
+            let Some(after) = &after else { return Ok(None) };
             let event = serde_json::from_slice(&after.payload).map_err(|_| stored::unknown())?;
             return Ok(Some(Self::new(mount, event, None, change.time_ms, (cluster, id))));
         }
@@ -69,7 +73,8 @@ impl Event {
         }
         let record = ChangedRecord { kind, path, before: payload(&before), after: payload(&after) };
         let event = engines.of(mount)?.event_for_change(mount, &record)?;
-        let metadata = after.or(before).filter(|_| kind == Kind::KvMeta).map(|opened| opened.payload);
+        let metadata =
+            if kind == Kind::KvMeta { after.or(before).map(|opened| opened.payload) } else { None };
         Ok(event.map(|event| Self {
             metadata,
             ..Self::new(mount, event.into(), None, change.time_ms, (cluster, id))
@@ -78,7 +83,7 @@ impl Event {
 
     /// Returns the event for a new alert, or `None` if only the count of an already reported alert has
     /// changed.
-    fn of_alert(
+    fn from_alert_change(
         barrier: &Barrier,
         change: &SealedChange<'_>,
         cluster: &str,
@@ -109,8 +114,13 @@ impl Event {
 
         let data = json!({ "event": { "id": id, "metadata": metadata }, "event_type": alert::EVENT_TYPE });
         let text = envelope(cluster, id, change.time_ms, data);
-        let (event_type, data_path) = (alert::EVENT_TYPE.to_owned(), alert::PATH.to_owned());
-        Ok(Some(Self { event_type, data_path, has_resource_policies: false, metadata: None, text }))
+        Ok(Some(Self {
+            event_type: alert::EVENT_TYPE.to_owned(),
+            data_path: alert::PATH.to_owned(),
+            has_resource_policies: false,
+            metadata: None,
+            text,
+        }))
     }
 
     /// Returns the same event for the watchers of a secret's former path. Both paths are below the mount.
@@ -139,12 +149,12 @@ impl Event {
     /// Builds an event. `cause` is set for an event about a secret that no request has changed.
     pub fn new(
         mount: &Mount,
-        told: Announcement,
+        announcement: Announcement,
         cause: Option<&str>,
         time_ms: u64,
         (cluster, id): (&str, &str),
     ) -> Self {
-        let Announcement { event_type, path, data_path, versions, name } = told;
+        let Announcement { event_type, path, data_path, versions, name } = announcement;
         let data_path = format!("{}{data_path}", mount.path());
         let operation = event_type.split_once('/').map_or(event_type.as_str(), |(_, operation)| operation);
 
@@ -154,8 +164,12 @@ impl Event {
         metadata.insert("data_path".to_owned(), data_path.as_str().into());
         metadata.insert("operation".to_owned(), operation.into());
         metadata.insert("modified".to_owned(), "true".into());
-        metadata.extend(name.map(|name| ("name".to_owned(), name.into())));
-        metadata.extend(cause.map(|cause| ("cause".to_owned(), cause.into())));
+        if let Some(name) = name {
+            metadata.insert("name".to_owned(), name.into());
+        }
+        if let Some(cause) = cause {
+            metadata.insert("cause".to_owned(), cause.into());
+        }
         if let Some((current, oldest)) = versions {
             metadata.insert("current_version".to_owned(), current.to_string().into());
             metadata.insert("oldest_version".to_owned(), oldest.to_string().into());
@@ -171,8 +185,8 @@ impl Event {
                 "plugin": mount.engine_type(),
             },
         });
-        let (has_resource_policies, text) =
-            (mount.record.has_resource_policies, envelope(cluster, id, time_ms, data));
+        let has_resource_policies = mount.record.has_resource_policies;
+        let text = envelope(cluster, id, time_ms, data);
         Self { event_type, data_path, has_resource_policies, metadata: None, text }
     }
 }

@@ -40,7 +40,7 @@ pub struct Gate<'a> {
 
 /// What the gate has found.
 #[derive(Default)]
-pub struct Passed {
+pub struct GateReport {
     pub warnings: Vec<String>,
     /// The API paths of objects that do not come back.
     pub withheld: Vec<String>,
@@ -48,7 +48,7 @@ pub struct Passed {
 
 impl Gate<'_> {
     /// Passes a transaction on the present state through the gate: corrects it, and reports who gains access.
-    pub fn pass(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<Passed, Error> {
+    pub fn pass(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<GateReport, Error> {
         // Only a transaction that can change access needs the gate.
         let logins = self.review.mounts.iter().filter(|mount| mount.is_auth());
         let mut kinds =
@@ -58,13 +58,13 @@ impl Gate<'_> {
         let restores_project =
             self.replay.backup_mounts.is_some() && self.replay.named.starts_with("sys/projects/");
         if !writes_any(txn, &kinds) && !restores_project {
-            return Ok(Passed::default());
+            return Ok(GateReport::default());
         }
 
-        let mut passed = Passed::default();
+        let mut report = GateReport::default();
         for Kept { message, withheld } in self.keep(ctx, txn)? {
-            passed.warnings.push(message);
-            passed.withheld.extend(withheld);
+            report.warnings.push(message);
+            report.withheld.extend(withheld);
         }
 
         // An import sends thousands of requests, so only one that replaces a policy is compared for everybody.
@@ -78,8 +78,8 @@ impl Gate<'_> {
 
         let before = Preview::new(ctx.view, &[], written.as_ref());
         let after = Preview::new(ctx.view, &txn.writes, written.as_ref());
-        passed.warnings.extend(self.report(ctx, &before, &after)?);
-        Ok(passed)
+        report.warnings.extend(self.report(ctx, &before, &after)?);
+        Ok(report)
     }
 
     /// Runs the rows' gate rules, which add writes to `txn` so that withdrawals and safeguards still hold
@@ -126,9 +126,9 @@ impl Gate<'_> {
 
         let more = logins.len().saturating_sub(LOGINS_MAX);
         report.extend(logins.into_iter().take(LOGINS_MAX));
-        report.extend(
-            (more > 0).then(|| format!("{more} more users, roles and settings of login methods change")),
-        );
+        if more > 0 {
+            report.push(format!("{more} more users, roles and settings of login methods change"));
+        }
         Ok(report)
     }
 
@@ -152,9 +152,11 @@ impl Gate<'_> {
 
         let mut report = gains_at_secrets(ctx, Review { mounts: &table, ..self.review }, &changes)?;
         let more = secrets.len() - changes.len();
-        report.extend((more > 0).then(|| {
-            format!("The resource policies of {more} more secrets get looser: see 'conclave access who'")
-        }));
+        if more > 0 {
+            report.push(format!(
+                "The resource policies of {more} more secrets get looser: see 'conclave access who'"
+            ));
+        }
         Ok(report)
     }
 }

@@ -196,8 +196,10 @@ impl<'a> Journal<'a> {
     }
 
     fn key(self, ctx: &Context<'_>, id: &str) -> Result<Vec<u8>, Error> {
-        let parts = id.split_once('/').filter(|_| id.len() <= NAME_BYTES_MAX);
-        let (group, name) = parts.ok_or_else(|| Error::invalid("an id is GROUP/NAME, of up to 128 bytes"))?;
+        let (group, name) = match id.split_once('/') {
+            Some(parts) if id.len() <= NAME_BYTES_MAX => parts,
+            _ => return Err(Error::invalid("an id is GROUP/NAME, of up to 128 bytes")),
+        };
         Ok(ctx.barrier.key(Kind::ImportJournal, [self.0, group, name]))
     }
 
@@ -358,10 +360,12 @@ pub fn batch(ctx: &mut Context<'_>, body: &Fields, handler: &mut Handler<'_>) ->
         results.push(ItemResult { status: status.to_owned(), error: None });
 
         // A record that an earlier item has written has no committed revision that could be required.
-        txn.preconditions.extend(own.preconditions.into_iter().filter(|condition| {
-            written.get(&condition.key).is_none()
-                && required.insert((condition.key.clone(), condition.revision))
-        }));
+        for condition in own.preconditions {
+            let is_committed = written.get(&condition.key).is_none();
+            if is_committed && required.insert((condition.key.clone(), condition.revision)) {
+                txn.preconditions.push(condition);
+            }
+        }
         txn.limits.extend(own.limits);
         for write in own.writes {
             let expires_at_ms = write.expires_at_ms;
@@ -397,18 +401,17 @@ impl Batch<'_> {
         let BatchItem { entry, data } = BatchItem::parse(item)?;
         let JournalItem { id, fingerprint, note, .. } = entry;
         let key = self.journal.map(|journal| journal.key(ctx, &id)).transpose()?;
-        let before = key
-            .as_ref()
-            .map(|key| stored::load::<Entry>(ctx.view, ctx.barrier, key, 0))
-            .transpose()?
-            .flatten();
+        let before = match &key {
+            Some(key) => stored::load::<Entry>(ctx.view, ctx.barrier, key, 0)?,
+            None => None,
+        };
 
         // An item that an import has removed counts as new, even if a restore has brought its entry back.
         let removal_key = match self.journal {
             Some(journal) if journal.was_removed(ctx, &id)? => Some(journal.removal_key(ctx, &id)),
             _ => None,
         };
-        let known = before.as_ref().filter(|_| removal_key.is_none());
+        let known = if removal_key.is_none() { before.as_ref() } else { None };
         let is_unchanged = known.is_some_and(|before| before.value.fingerprint == fingerprint);
         let mut txn = Txn::default();
         if is_unchanged && !self.overwrites {
@@ -428,7 +431,8 @@ impl Batch<'_> {
         };
 
         let status = if txn.is_empty() { "same" } else { "written" };
-        if let Some(key) = key.filter(|_| !is_unchanged || mark != item.mark) {
+        let entry_differs = !is_unchanged || mark != item.mark;
+        if entry_differs && let Some(key) = key {
             stored::put(ctx, &mut txn, &key, &id, &Entry { fingerprint, note, mark }, 0)?;
             txn.require(key, before.map_or(0, |before| before.revision));
         }

@@ -26,13 +26,14 @@ pub const INVITATION: CredentialType = CredentialType {
     issued_at: &[(Operation::Write, "sys/invitations"), (Operation::Write, "identity/reset/{path}")],
     tracking: Tracking::Stored {
         each: |ctx, _, _, visit| {
-            Invitation::each(
-                ctx,
-                |one| if one.is_pending(ctx.now_ms) { visit(one.describe(ctx)) } else { Ok(()) },
-            )
+            Invitation::each(ctx, |invitation| {
+                if invitation.is_pending(ctx.now_ms) { visit(invitation.describe(ctx)) } else { Ok(()) }
+            })
         },
         find,
-        end: |ctx, txn, _, all| all.iter().try_for_each(|one| Invitation::delete(ctx, txn, &one.id)),
+        end: |ctx, txn, _, all| {
+            all.iter().try_for_each(|invitation| Invitation::delete(ctx, txn, &invitation.id))
+        },
     },
 };
 

@@ -73,7 +73,7 @@ fn with_survey(person: PersonSummary, survey: &Survey) -> Belongings {
 }
 
 /// The entities that a transaction disables or deletes, or else the tokens that it revokes.
-pub struct Ended<'a> {
+pub struct Revocations<'a> {
     txn: &'a Txn,
     selection: Selection,
     /// Whether an entity with aliases is deleted, whose logins then still work.
@@ -82,7 +82,7 @@ pub struct Ended<'a> {
     pub command: String,
 }
 
-impl<'a> Ended<'a> {
+impl<'a> Revocations<'a> {
     pub fn by(ctx: &Context<'_>, txn: &'a Txn) -> Result<Option<Self>, Error> {
         let mut selection = Selection::default();
         let mut names = BTreeSet::new();
@@ -128,15 +128,16 @@ impl<'a> Ended<'a> {
         let ctx = &Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
 
         let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-        all.each(ctx, &self.selection, &mut |kind, mount, one| {
-            let is_held = self.selection.holders.contains(&one.holder);
-            if !is_held && !self.selection.is_maker(&one.maker) {
+        all.each(ctx, &self.selection, &mut |kind, mount, credential| {
+            let is_held = self.selection.holders.contains(&credential.holder);
+            if !is_held && !self.selection.is_maker(&credential.maker) {
                 return Ok(());
             }
 
             let ends = if kind.name == LEASE.name {
                 let has_owner = |view| {
-                    token::find(view, ctx.barrier, &one.handle, ctx.now_ms).map(|found| found.is_some())
+                    token::find(view, ctx.barrier, &credential.handle, ctx.now_ms)
+                        .map(|found| found.is_some())
                 };
                 has_owner(before)? && !has_owner(ctx.view)?
             } else {
@@ -164,7 +165,9 @@ impl<'a> Ended<'a> {
         if self.leaves_logins {
             facts.push("The entity's logins still work, and get a new entity".to_owned());
         }
-        Ok((!facts.is_empty())
-            .then(|| format!("{}. To list or revoke them: {}", facts.join(". "), self.command)))
+        if facts.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(format!("{}. To list or revoke them: {}", facts.join(". "), self.command)))
     }
 }

@@ -21,11 +21,11 @@ pub fn extent(ctx: &Context<'_>, all: Credentials<'_>, entity: &Entity) -> Resul
     let ids: BTreeSet<_> = entity.ids().cloned().collect();
     let selection = Selection { holders: ids.clone(), makers: ids, everything: false };
     let mut extent = Extent::default();
-    all.each(ctx, &selection, &mut |kind, mount, one| {
-        let is_held = selection.holders.contains(&one.holder);
+    all.each(ctx, &selection, &mut |kind, mount, credential| {
+        let is_held = selection.holders.contains(&credential.holder);
         if is_held && own_types().any(|own| own.name == kind.name) {
-            extent.ending.add(kind, mount, one);
-        } else if is_held || selection.is_maker(&one.maker) {
+            extent.ending.add(kind, mount, credential);
+        } else if is_held || selection.is_maker(&credential.maker) {
             *extent.staying.entry(kind.name).or_default() += 1;
         }
         Ok(())

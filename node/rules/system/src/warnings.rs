@@ -39,15 +39,16 @@ pub fn of_policies(
         }
     }
 
-    let names = match may_list && !missing.is_empty() {
-        true => store::names(ctx.view, ctx.barrier, ctx.now_ms)?,
-        false => Vec::new(),
+    let names = if may_list && !missing.is_empty() {
+        store::names(ctx.view, ctx.barrier, ctx.now_ms)?
+    } else {
+        Vec::new()
     };
     // The root policy is never suggested for a typing mistake, because no role can give it.
     let names: Vec<&str> = names.iter().map(String::as_str).filter(|known| *known != name::ROOT).collect();
 
     for (number, policy) in missing.iter().enumerate() {
-        let meant = (number < COMPARED_MAX).then(|| nearest(policy, &names)).flatten();
+        let meant = if number < COMPARED_MAX { nearest(policy, &names) } else { None };
         let hint = meant.map(|meant| format!(": did you mean {meant:?}?")).unwrap_or_default();
         let warning = format!("Policy {policy:?} does not exist");
         if !reply.warnings.contains(&warning) {

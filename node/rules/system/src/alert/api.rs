@@ -123,24 +123,24 @@ pub fn handle(
     let reply = match request {
         AlertRequest::Read => {
             let alerts = load(ctx.view, ctx.barrier)?;
-            Reply::legacy(&Alerts { alerts: alerts.iter().map(|(alert, _)| alert.listed()).collect() })
+            Reply::legacy(&Alerts { alerts: alerts.iter().map(|(alert, _)| alert.to_listed()).collect() })
         }
         AlertRequest::RuleList => {
             Reply::legacy(&Keys { keys: Rule::ALL.map(|rule| rule.name().to_owned()).into() })
         }
         AlertRequest::RuleRead => {
             let rule = rule()?;
-            Reply::legacy(&shown_rule(rule, &settings.tuning(rule)))
+            Reply::legacy(&describe_rule(rule, &settings.tuning(rule)))
         }
         AlertRequest::RuleWrite => {
             let rule = rule().map_err(|_| no_rule(named))?;
-            let tuning = tuned(rule, settings.tuning(rule), body)?;
+            let tuning = apply_tuning(rule, settings.tuning(rule), body)?;
             settings.rules.insert(rule, tuning);
-            return saved(ctx, &settings);
+            return plan_save(ctx, &settings);
         }
         AlertRequest::RuleDelete => {
             settings.rules.remove(&rule()?);
-            return saved(ctx, &settings);
+            return plan_save(ctx, &settings);
         }
         AlertRequest::SilenceList => {
             let names: Vec<_> = settings.silences.keys().cloned().collect();
@@ -151,20 +151,20 @@ pub fn handle(
         }
         AlertRequest::SilenceRead => {
             let silence = settings.silences.get(named).ok_or(Error::NotFound)?;
-            Reply::legacy(&shown_silence(silence, ctx.now_ms))
+            Reply::legacy(&describe_silence(silence, ctx.now_ms))
         }
         AlertRequest::SilenceWrite => {
-            let silence = silence(ctx.now_ms, named, body, api_path)?;
+            let silence = parse_silence(ctx.now_ms, named, body, api_path)?;
             settings.silences.retain(|_, other| ctx.now_ms < other.ends_ms);
             settings.silences.insert(named.to_owned(), silence);
             if settings.silences.len() > SILENCES_MAX {
                 return Err(Error::invalid(format!("a cluster has at most {SILENCES_MAX} silences")));
             }
-            return saved(ctx, &settings);
+            return plan_save(ctx, &settings);
         }
         AlertRequest::SilenceDelete => {
             settings.silences.remove(named);
-            return saved(ctx, &settings);
+            return plan_save(ctx, &settings);
         }
         AlertRequest::WebhookRead | AlertRequest::WebhookWrite | AlertRequest::WebhookDelete => {
             return handle_webhook(ctx, caller, request, outbox::ALERTS_WEBHOOK, body);
@@ -199,7 +199,7 @@ pub fn handle_webhook(
     Ok(Plan { txn: settings.plan_save(ctx)?, reply })
 }
 
-fn saved(ctx: &mut Context<'_>, settings: &Settings) -> Result<Plan, Error> {
+fn plan_save(ctx: &mut Context<'_>, settings: &Settings) -> Result<Plan, Error> {
     Ok(Plan { txn: settings.plan_save(ctx)?, reply: Reply::no_content() })
 }
 
@@ -229,7 +229,7 @@ fn ranges(rule: Rule) -> Vec<(&'static str, u64, u64)> {
     ranges
 }
 
-fn shown_rule(rule: Rule, tuning: &Tuning) -> RuleResponse {
+fn describe_rule(rule: Rule, tuning: &Tuning) -> RuleResponse {
     let ranges = ranges(rule);
     let has = |name: &str| ranges.iter().any(|(own, ..)| *own == name);
     let numbers = RuleNumbers {
@@ -242,7 +242,7 @@ fn shown_rule(rule: Rule, tuning: &Tuning) -> RuleResponse {
 }
 
 /// Returns the rule's settings with the changes in `body`. Fields that it leaves out keep their values.
-fn tuned(rule: Rule, mut tuning: Tuning, body: &Map<String, Value>) -> Result<Tuning, Error> {
+fn apply_tuning(rule: Rule, mut tuning: Tuning, body: &Map<String, Value>) -> Result<Tuning, Error> {
     let ranges = ranges(rule);
     let known = |name: &&String| *name == "enabled" || ranges.iter().any(|(own, ..)| own == name);
     if let Some(unknown) = body.keys().find(|name| !known(name)) {
@@ -271,7 +271,7 @@ fn tuned(rule: Rule, mut tuning: Tuning, body: &Map<String, Value>) -> Result<Tu
     Ok(tuning)
 }
 
-fn shown_silence(silence: &Silence, now_ms: u64) -> AlertSilence {
+fn describe_silence(silence: &Silence, now_ms: u64) -> AlertSilence {
     AlertSilence {
         ttl: silence.ends_ms.saturating_sub(now_ms) / 1_000,
         rule: silence.rule.map_or("", Rule::name).to_owned(),
@@ -283,7 +283,7 @@ fn shown_silence(silence: &Silence, now_ms: u64) -> AlertSilence {
     }
 }
 
-fn silence(
+fn parse_silence(
     now_ms: u64,
     named: &str,
     body: &Map<String, Value>,

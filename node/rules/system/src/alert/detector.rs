@@ -16,7 +16,7 @@ use super::outbox::{self, Topic};
 use super::rule::{Measure, Rule, Tuning};
 use super::settings::Settings;
 use super::usual::{BATCH_MAX, Familiarity, ResourceKind, Usual};
-use super::{ALERTS_MAX, Alert, Client, EXAMPLES_MAX, key_of, load};
+use super::{ALERTS_MAX, Alert, Client, EXAMPLES_MAX, alert_key, load};
 
 /// Maximum number of clients whose recent requests are counted. `TOKENS_MAX` is the same for remembered
 /// tokens. The most recently used ones are kept.
@@ -149,7 +149,7 @@ impl<'a> Finding<'a> {
         Self { rule_count: count, more: count, acts, ..Self::default() }
     }
 
-    fn of(activity: &'a Activity, count: u64, more: u64) -> Self {
+    fn new(activity: &'a Activity, count: u64, more: u64) -> Self {
         Self { rule_count: count, more, request_id: &activity.request_id, ..Self::default() }
     }
 }
@@ -179,13 +179,14 @@ impl Detector {
 
     /// Takes over from a detector whose changes the state has not accepted: another leader was faster.
     pub fn replace(&mut self, before: Self) {
-        for kept in before.alerts.into_iter().filter(|kept| kept.written_ms == 0) {
+        for tracked in before.alerts.into_iter().filter(|tracked| tracked.written_ms == 0) {
             let id = self.next_id();
-            self.push(Alert { id, ..kept.alert });
+            self.push(Alert { id, ..tracked.alert });
         }
         // These alerts were reported already.
         self.raised.clear();
-        (self.clients, self.tokens) = (before.clients, before.tokens);
+        self.clients = before.clients;
+        self.tokens = before.tokens;
     }
 
     /// Judges what a client has done since it was last reported.
@@ -199,7 +200,7 @@ impl Detector {
         if activity.held_back > 0 {
             // A client that only tries to log in has no valid token, but has a name too.
             let client = Client { display_name: activity.display_name.clone(), ..client };
-            let held_back = Finding::of(activity, activity.held_back, activity.held_back);
+            let held_back = Finding::new(activity, activity.held_back, activity.held_back);
             self.raise(
                 ctx,
                 settings,
@@ -210,10 +211,10 @@ impl Detector {
             return Ok(());
         }
 
-        let refused = Finding { acts: &activity.refused, ..Finding::of(activity, 0, activity.refusals) };
+        let refused = Finding { acts: &activity.refused, ..Finding::new(activity, 0, activity.refusals) };
         self.count(ctx, settings, &client, Rule::Refusals, &refused);
         if !activity.token_is_valid {
-            return self.judge_token(ctx, settings, activity);
+            return self.check_revoked_token(ctx, settings, activity);
         }
 
         // Remember the token, to recognise it if it is used after its revocation.
@@ -228,16 +229,16 @@ impl Detector {
         }
 
         if activity.is_root {
-            let used = Finding::of(activity, activity.requests, activity.requests);
+            let used = Finding::new(activity, activity.requests, activity.requests);
             self.raise(ctx, settings, Rule::RootToken, &client, &used);
         }
         self.raise(ctx, settings, Rule::AuditChanged, &client, &Finding::acts(&activity.audit_changes));
         self.count_secrets(ctx, settings, &client, activity);
-        self.count(ctx, settings, &client, Rule::ManyReads, &Finding::of(activity, 0, activity.reads));
+        self.count(ctx, settings, &client, Rule::ManyReads, &Finding::new(activity, 0, activity.reads));
         // Stale reads are reported once their node reaches the others again.
-        let stale = Finding { acts: &activity.secrets, ..Finding::of(activity, 0, activity.stale_reads) };
+        let stale = Finding { acts: &activity.secrets, ..Finding::new(activity, 0, activity.stale_reads) };
         self.count(ctx, settings, &client, Rule::StaleReads, &stale);
-        self.find_news(ctx, settings, &client, activity);
+        self.check_against_baseline(ctx, settings, &client, activity);
         Ok(())
     }
 
@@ -251,10 +252,11 @@ impl Detector {
                 return Ok(true);
             }
 
-            let is_it =
-                |kept: &&TrackedAlert| kept.alert.rule == queued.rule && kept.alert.paths == queued.paths;
-            if let Some(kept) = self.alerts.iter().find(is_it) {
-                return Ok(kept.written_ms > 0);
+            let is_same = |tracked: &&TrackedAlert| {
+                tracked.alert.rule == queued.rule && tracked.alert.paths == queued.paths
+            };
+            if let Some(tracked) = self.alerts.iter().find(is_same) {
+                return Ok(tracked.written_ms > 0);
             }
             self.push(Alert { id: self.next_id(), ..queued });
             Ok(false)
@@ -270,24 +272,24 @@ impl Detector {
         recent
     }
 
-    /// Counts requests for a rule about their rate, and raises its alert at the threshold. `of` has the
-    /// requests since the last report.
+    /// Counts requests for a rule about their rate, and raises its alert at the threshold. `finding` has
+    /// the requests since the last report.
     fn count(
         &mut self,
         ctx: &Context<'_>,
         settings: &Settings,
         client: &Client,
         rule: Rule,
-        of: &Finding<'_>,
+        finding: &Finding<'_>,
     ) {
-        if of.more == 0 {
+        if finding.more == 0 {
             return;
         }
         let tuning = settings.tuning(rule);
         let window = self.recent(client, ctx.now_ms).requests.entry(rule).or_default();
-        let count = window.add(ctx.now_ms, of.more, tuning.window_s * 1_000);
+        let count = window.add(ctx.now_ms, finding.more, tuning.window_s * 1_000);
         if count >= tuning.threshold {
-            self.raise(ctx, settings, rule, client, &Finding { rule_count: count, ..*of });
+            self.raise(ctx, settings, rule, client, &Finding { rule_count: count, ..*finding });
         }
     }
 
@@ -301,18 +303,25 @@ impl Detector {
         if activity.secrets.is_empty() {
             return;
         }
-        let (now_ms, tuning) = (ctx.now_ms, settings.tuning(Rule::ManySecrets));
+        let now_ms = ctx.now_ms;
+        let tuning = settings.tuning(Rule::ManySecrets);
         let is_counted = |act: &&Act| !settings.is_silent(Rule::ManySecrets, client, &act.path, now_ms);
         let paths = activity.secrets.iter().filter(is_counted).map(|act| act.path.as_str());
         let (secrets, more) = self.recent(client, now_ms).secrets.add(now_ms, paths, &tuning);
         if more > 0 && secrets >= tuning.threshold {
-            let finding = Finding { acts: &activity.secrets, ..Finding::of(activity, secrets, more) };
+            let finding = Finding { acts: &activity.secrets, ..Finding::new(activity, secrets, more) };
             self.raise(ctx, settings, Rule::ManySecrets, client, &finding);
         }
     }
 
-    /// Finds what the client has never done before.
-    fn find_news(&mut self, ctx: &Context<'_>, settings: &Settings, client: &Client, activity: &Activity) {
+    /// Raises alerts for the secrets and networks that the client has never used before.
+    fn check_against_baseline(
+        &mut self,
+        ctx: &Context<'_>,
+        settings: &Settings,
+        client: &Client,
+        activity: &Activity,
+    ) {
         let learning_s = |rule| settings.tuning(rule).learning_s;
         // A token without an entity that ends before it has a baseline would only fill the state.
         let is_brief = (1..=learning_s(Rule::FirstRead) * 1_000).contains(&activity.token_ttl_ms);
@@ -320,9 +329,9 @@ impl Detector {
             return;
         }
 
-        let mut is_new = |rule, sort, name: &str| {
-            let met = self.usual.meet(ctx.barrier, client.key(), sort, name, ctx.now_ms);
-            matches!(met, Familiarity::New { known_for_s } if known_for_s > learning_s(rule))
+        let mut is_new = |rule, kind, name: &str| {
+            let familiarity = self.usual.note_use(ctx.barrier, client.key(), kind, name, ctx.now_ms);
+            matches!(familiarity, Familiarity::New { known_for_s } if known_for_s > learning_s(rule))
         };
         let secrets = activity.secrets.iter();
         let secrets = secrets.filter(|act| is_new(Rule::FirstRead, ResourceKind::Secret, &act.path));
@@ -333,12 +342,12 @@ impl Detector {
 
         self.raise(ctx, settings, Rule::FirstRead, client, &Finding::acts(&secrets));
         let count = networks.len() as u64;
-        let finding = Finding { networks: &networks, ..Finding::of(activity, count, count) };
+        let finding = Finding { networks: &networks, ..Finding::new(activity, count, count) };
         self.raise(ctx, settings, Rule::NewNetwork, client, &finding);
     }
 
     /// Raises an alert if an invalid token is one that was valid before, and has been revoked since.
-    fn judge_token(
+    fn check_revoked_token(
         &mut self,
         ctx: &Context<'_>,
         settings: &Settings,
@@ -357,7 +366,7 @@ impl Detector {
         let finding = Finding {
             acts: &activity.refused,
             networks: &activity.networks,
-            ..Finding::of(activity, activity.requests, activity.requests)
+            ..Finding::new(activity, activity.requests, activity.requests)
         };
         self.raise(ctx, settings, Rule::RevokedToken, &client, &finding);
         Ok(())
@@ -390,8 +399,8 @@ impl Detector {
             None => self.begin(rule, client, now_ms, repeat_ms, counted(finding.rule_count)),
         };
 
-        let Some(kept) = self.alerts.iter_mut().find(|kept| kept.alert.id == id) else { return };
-        let alert = &mut kept.alert;
+        let Some(tracked) = self.alerts.iter_mut().find(|tracked| tracked.alert.id == id) else { return };
+        let alert = &mut tracked.alert;
         alert.count += count;
         alert.last_ms = now_ms;
         if alert.client.display_name.is_empty() {
@@ -407,15 +416,15 @@ impl Detector {
         if alert.request_id.is_empty() {
             alert.request_id = finding.request_id.to_owned();
         }
-        kept.has_changed = true;
+        tracked.has_changed = true;
     }
 
     /// Returns the ID of the client's alert for this rule, if its repeat interval is not over.
     fn open(&self, rule: Rule, client: &Client, now_ms: u64, repeat_ms: u64) -> Option<u64> {
-        let is_it = |alert: &&Alert| {
+        let is_same = |alert: &&Alert| {
             alert.rule == rule && alert.client.key() == client.key() && now_ms < alert.first_ms + repeat_ms
         };
-        self.alerts.iter().rev().map(|kept| &kept.alert).find(is_it).map(|alert| alert.id)
+        self.alerts.iter().rev().map(|tracked| &tracked.alert).find(is_same).map(|alert| alert.id)
     }
 
     /// Raises a new alert, and returns its ID with `count`. If too many were raised in the last minute, the
@@ -450,7 +459,7 @@ impl Detector {
     }
 
     fn next_id(&self) -> u64 {
-        self.alerts.back().map_or(1, |kept| kept.alert.id + 1)
+        self.alerts.back().map_or(1, |tracked| tracked.alert.id + 1)
     }
 
     fn push(&mut self, alert: Alert) {
@@ -464,7 +473,7 @@ impl Detector {
     /// Returns the alerts that were raised since the last call.
     pub fn take_raised(&mut self) -> Vec<Alert> {
         let raised = std::mem::take(&mut self.raised);
-        let alerts = self.alerts.iter().map(|kept| &kept.alert);
+        let alerts = self.alerts.iter().map(|tracked| &tracked.alert);
         alerts.filter(|alert| raised.contains(&alert.id)).cloned().collect()
     }
 
@@ -486,25 +495,26 @@ impl Detector {
             _ => 0,
         };
         let is_time = self.written_ms + pause_ms <= now_ms;
-        if !is_time && self.alerts.iter().all(|kept| kept.written_ms > 0) {
+        if !is_time && self.alerts.iter().all(|tracked| tracked.written_ms > 0) {
             return Ok(None);
         }
 
         let mut txn = Txn::default();
         let mut written = Written::default();
-        let (settings, mut messages) = (Settings::load(ctx.view, ctx.barrier)?, Vec::new());
+        let mut messages = Vec::new();
+        let settings = Settings::load(ctx.view, ctx.barrier)?;
         let is_sent = ctx.view.format() >= OUTBOX && settings.receivers_of(Topic::Alerts).next().is_some();
-        for kept in self.alerts.iter().filter(|kept| kept.has_changed) {
-            if is_sent && kept.written_ms == 0 {
+        for tracked in self.alerts.iter().filter(|tracked| tracked.has_changed) {
+            if is_sent && tracked.written_ms == 0 {
                 if messages.len() == MESSAGES_MAX {
                     continue;
                 }
-                messages.push(kept.alert.message());
+                messages.push(tracked.alert.message());
             }
-            let id = kept.alert.id;
-            let key = key_of(ctx.barrier, id);
+            let id = tracked.alert.id;
+            let key = alert_key(ctx.barrier, id);
             txn.require(key.clone(), self.revisions[place(id)]);
-            stored::put(ctx, &mut txn, &key, "alert", &kept.alert, 0)?;
+            stored::put(ctx, &mut txn, &key, "alert", &tracked.alert, 0)?;
             written.alerts.push(id);
         }
         if !messages.is_empty() {
@@ -523,8 +533,9 @@ impl Detector {
         self.usual.written(usual);
         for id in alerts {
             self.revisions[place(id)] = revision;
-            if let Some(kept) = self.alerts.iter_mut().find(|kept| kept.alert.id == id) {
-                (kept.written_ms, kept.has_changed) = (self.written_ms.max(1), false);
+            if let Some(tracked) = self.alerts.iter_mut().find(|tracked| tracked.alert.id == id) {
+                tracked.written_ms = self.written_ms.max(1);
+                tracked.has_changed = false;
             }
         }
     }

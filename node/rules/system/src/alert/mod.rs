@@ -127,7 +127,7 @@ impl Alert {
         }
     }
 
-    fn listed(&self) -> ListedAlert {
+    fn to_listed(&self) -> ListedAlert {
         ListedAlert { details: self.details(), accessor: self.client.accessor.clone() }
     }
 
@@ -138,7 +138,9 @@ impl Alert {
             .find(|name| !name.is_empty());
         let mut text = format!("Conclave has raised an alert: {}", self.rule.summary());
         for (label, value) in [("Client", client), ("Path", self.paths.first())] {
-            text.extend(value.map(|value| format!(" {label}: {}.", quoted(value))));
+            if let Some(value) = value {
+                text += &format!(" {label}: {}.", quoted(value));
+            }
         }
         text += " Details: `conclave audit alerts`";
 
@@ -152,7 +154,7 @@ impl Alert {
     }
 }
 
-fn key_of(barrier: &Barrier, id: u64) -> Vec<u8> {
+fn alert_key(barrier: &Barrier, id: u64) -> Vec<u8> {
     barrier.key(Kind::Alert, [(id % ALERTS_MAX).to_string().as_str()])
 }
 

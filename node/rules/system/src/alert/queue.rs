@@ -23,7 +23,6 @@ pub fn plan(
         client,
         count: 1,
         paths: vec![path.to_owned()],
-
         request_id: String::new(),
         first_ms: ctx.now_ms,
         last_ms: ctx.now_ms,

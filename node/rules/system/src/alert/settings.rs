@@ -123,7 +123,7 @@ impl Webhook {
         };
 
         let ignored_before = before.as_ref().and_then(|before| before.receiver().ignored_ca());
-        let (secret_key, made) = match (request.secret_key, before) {
+        let (secret_key, is_generated) = match (request.secret_key, before) {
             (Some(key), _) if !key.is_empty() => {
                 webhook::key_bytes(&key)?;
                 (key, false)
@@ -131,7 +131,7 @@ impl Webhook {
             (None, Some(before)) => (before.secret_key, false),
             _ => (webhook::make_key(ctx.rng), true),
         };
-        let mut reply = if made {
+        let mut reply = if is_generated {
             Reply::legacy(&WebhookKey { secret_key: secret_key.clone() })
         } else {
             Reply::no_content()

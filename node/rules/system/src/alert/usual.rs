@@ -14,10 +14,10 @@ use conclave_proto::log::Txn;
 
 /// The most resources of one kind that are tracked per client. A client with more is no longer checked
 /// against them.
-const THINGS_OF_CLIENT_MAX: usize = 2_000;
+const RESOURCES_PER_CLIENT_MAX: usize = 2_000;
 /// The most resources that are tracked in all. Each takes 20 bytes in the state, and about twice that in the
 /// leader's memory.
-const THINGS_MAX: usize = 200_000;
+const RESOURCES_MAX: usize = 200_000;
 /// The most clients that have a baseline.
 const CLIENTS_MAX: usize = 50_000;
 
@@ -57,7 +57,7 @@ struct ClientHistory {
     /// When the client's own entry was last written, or 0 if it never was.
     written_s: u32,
     /// When each of the client's resources was last written, by its hash.
-    things: HashMap<u64, u32>,
+    resources: HashMap<u64, u32>,
     /// The number of resources of each [`ResourceKind`].
     counts: [usize; 2],
 }
@@ -67,7 +67,7 @@ struct ClientHistory {
 struct Entry {
     client: u64,
     /// The hash of the resource, or [`CLIENT`] for the client itself.
-    thing: u64,
+    resource: u64,
     since_s: u32,
 }
 
@@ -76,22 +76,22 @@ const CLIENT: u64 = 0;
 #[derive(Default)]
 pub struct Usual {
     clients: HashMap<u64, ClientHistory>,
-    things: usize,
+    resources: usize,
     unwritten: Vec<Entry>,
     small_batches: usize,
 }
 
 /// Returns the keyed hash of a client, or of one of its resources. The last bit encodes the resource's kind,
 /// so a batch need not store it.
-fn hash_of(barrier: &Barrier, client: &str, thing: Option<(ResourceKind, &str)>) -> u64 {
-    let text = match thing {
+fn keyed_hash(barrier: &Barrier, client: &str, resource: Option<(ResourceKind, &str)>) -> u64 {
+    let text = match resource {
         None => client.to_owned(),
-        Some((sort, name)) => format!("{client}\0{}\0{name}", sort as u8),
+        Some((kind, name)) => format!("{client}\0{}\0{name}", kind as u8),
     };
     let key = barrier.key(Kind::AlertUsual, [text.as_str()]);
     let hash = key[1..].first_chunk().map_or(1, |bytes| u64::from_be_bytes(*bytes));
     // The second bit is set, so that a hash never equals `CLIENT`.
-    (hash & !1) | thing.map_or(0, |(sort, _)| sort as u64) | 2
+    (hash & !1) | resource.map_or(0, |(kind, _)| kind as u64) | 2
 }
 
 fn seconds(s: u64) -> u32 {
@@ -103,37 +103,38 @@ impl Usual {
         let mut usual = Self::default();
         each_batch(view, barrier, now_ms, |_, entries, written_s| {
             usual.small_batches += usize::from(entries.len() < SMALL);
-            entries.into_iter().for_each(|entry| usual.know(entry, written_s));
+            entries.into_iter().for_each(|entry| usual.load_entry(entry, written_s));
         })?;
         Ok(usual)
     }
 
-    fn know(&mut self, entry: Entry, written_s: u32) {
+    fn load_entry(&mut self, entry: Entry, written_s: u32) {
         let known = self.clients.entry(entry.client).or_default();
-        if entry.thing == CLIENT {
+        if entry.resource == CLIENT {
             known.since_s = entry.since_s;
             known.written_s = known.written_s.max(written_s);
             return;
         }
-        let before = known.things.entry(entry.thing).or_insert_with(|| {
-            known.counts[sort_of(entry.thing)] += 1;
-            self.things += 1;
+        let before = known.resources.entry(entry.resource).or_insert_with(|| {
+            known.counts[kind_index(entry.resource)] += 1;
+            self.resources += 1;
             written_s
         });
         *before = written_s.max(*before);
     }
 
     /// Notes that a client uses a resource, and returns whether it did so before.
-    pub fn meet(
+    pub fn note_use(
         &mut self,
         barrier: &Barrier,
         client: &str,
-        sort: ResourceKind,
+        kind: ResourceKind,
         name: &str,
         now_ms: u64,
     ) -> Familiarity {
         let now_s = seconds(now_ms / 1_000);
-        let (client, thing) = (hash_of(barrier, client, None), hash_of(barrier, client, Some((sort, name))));
+        let resource = keyed_hash(barrier, client, Some((kind, name)));
+        let client = keyed_hash(barrier, client, None);
         if !self.clients.contains_key(&client) && self.clients.len() >= CLIENTS_MAX {
             return Familiarity::Unknown;
         }
@@ -146,25 +147,27 @@ impl Usual {
         let since_s = known.since_s;
         if is_old(known.written_s) {
             known.written_s = now_s;
-            self.unwritten.push(Entry { client, thing: CLIENT, since_s });
+            self.unwritten.push(Entry { client, resource: CLIENT, since_s });
         }
 
-        let found = known.things.get_mut(&thing);
+        let found = known.resources.get_mut(&resource);
         let is_known = found.is_some();
         match found {
             Some(written_s) if !is_old(*written_s) => return Familiarity::Usual,
             Some(written_s) => *written_s = now_s,
-            None if known.counts[sort as usize] >= THINGS_OF_CLIENT_MAX || self.things >= THINGS_MAX => {
+            None if known.counts[kind as usize] >= RESOURCES_PER_CLIENT_MAX
+                || self.resources >= RESOURCES_MAX =>
+            {
                 return Familiarity::Unknown;
             }
             None => {
-                known.things.insert(thing, now_s);
-                known.counts[sort as usize] += 1;
-                self.things += 1;
+                known.resources.insert(resource, now_s);
+                known.counts[kind as usize] += 1;
+                self.resources += 1;
             }
         }
 
-        self.unwritten.push(Entry { client, thing, since_s: 0 });
+        self.unwritten.push(Entry { client, resource, since_s: 0 });
         if is_known {
             Familiarity::Usual
         } else {
@@ -200,9 +203,9 @@ impl Usual {
             ctx.rng.fill_bytes(&mut name);
             let key = ctx.barrier.key(Kind::AlertUsual, [hex::encode(name).as_str()]);
             let mut payload = Vec::with_capacity(batch.len() * ENTRY_BYTES);
-            for Entry { client, thing, since_s } in batch {
+            for Entry { client, resource, since_s } in batch {
                 payload.extend_from_slice(&client.to_be_bytes());
-                payload.extend_from_slice(&thing.to_be_bytes());
+                payload.extend_from_slice(&resource.to_be_bytes());
                 payload.extend_from_slice(&since_s.to_be_bytes());
             }
             let sealed = ctx.barrier.seal(&key, "usual", &payload, ctx.rng)?;
@@ -228,17 +231,17 @@ impl Usual {
         let now_s = now_ms / 1_000;
         let is_kept = |written_s: u32| u64::from(written_s) + KEPT_S > now_s;
         self.clients.retain(|_, known| {
-            known.things.retain(|_, written_s| is_kept(*written_s));
+            known.resources.retain(|_, written_s| is_kept(*written_s));
             known.counts = [0; 2];
-            known.things.keys().for_each(|thing| known.counts[sort_of(*thing)] += 1);
-            is_kept(known.written_s) || !known.things.is_empty()
+            known.resources.keys().for_each(|resource| known.counts[kind_index(*resource)] += 1);
+            is_kept(known.written_s) || !known.resources.is_empty()
         });
-        self.things = self.clients.values().map(|known| known.things.len()).sum();
+        self.resources = self.clients.values().map(|known| known.resources.len()).sum();
     }
 }
 
-fn sort_of(thing: u64) -> usize {
-    usize::from(thing & 1 == 1)
+fn kind_index(resource: u64) -> usize {
+    usize::from(resource & 1 == 1)
 }
 
 /// Calls `visit` with each batch: its key, its entries, and when it was written, in Unix seconds.
@@ -260,7 +263,7 @@ fn each_batch(
         let entries = chunks.iter().map(|entry| {
             let number = |at: usize| entry[at..].first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
             let since_s = entry.last_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes));
-            Entry { client: number(0), thing: number(8), since_s }
+            Entry { client: number(0), resource: number(8), since_s }
         });
         visit(key, entries.collect(), seconds((record.expires_at_ms / 1_000).saturating_sub(KEPT_S)));
         Ok(ControlFlow::Continue(()))
@@ -285,7 +288,7 @@ mod tests {
 
     fn read(harness: &mut Harness, usual: &mut Usual, client: &str, path: &str) -> Familiarity {
         let now_ms = harness.now_ms;
-        usual.meet(harness.context().barrier, client, ResourceKind::Secret, path, now_ms)
+        usual.note_use(harness.context().barrier, client, ResourceKind::Secret, path, now_ms)
     }
 
     fn loaded(harness: &mut Harness) -> Usual {
@@ -307,7 +310,7 @@ mod tests {
         assert_eq!(read(&mut harness, &mut next, "app", "b"), Familiarity::New { known_for_s: 86_400 });
         assert_eq!(read(&mut harness, &mut next, "other", "a"), Familiarity::New { known_for_s: 0 });
         let now_ms = harness.now_ms;
-        let network = next.meet(harness.context().barrier, "app", ResourceKind::Network, "a", now_ms);
+        let network = next.note_use(harness.context().barrier, "app", ResourceKind::Network, "a", now_ms);
         assert_eq!(network, Familiarity::New { known_for_s: 86_400 }, "a network is no secret");
     }
 
@@ -352,7 +355,7 @@ mod tests {
     fn a_client_that_reads_everything_is_not_judged_by_it() {
         let mut harness = Harness::new(crate::tests::ENGINES);
         let mut usual = Usual::default();
-        for number in 0..THINGS_OF_CLIENT_MAX {
+        for number in 0..RESOURCES_PER_CLIENT_MAX {
             assert_ne!(read(&mut harness, &mut usual, "backup", &number.to_string()), Familiarity::Unknown);
         }
         assert_eq!(read(&mut harness, &mut usual, "backup", "one more"), Familiarity::Unknown);

@@ -67,7 +67,7 @@ pub fn plan_anchors(ctx: &mut Context<'_>, logs: &[LogHead]) -> Result<Option<Tx
         kept.push(Anchor { head: head.clone(), noted_ms: ctx.now_ms, opening: *opening });
         let (of_log, others) = kept.into_iter().partition(|anchor| is_same(&anchor));
         kept = others;
-        kept.extend(thinned(of_log, *opening));
+        kept.extend(thin_out(of_log, *opening));
         kept.sort_by_key(|anchor| anchor.noted_ms);
     }
     if !moved {
@@ -85,7 +85,7 @@ pub fn plan_anchors(ctx: &mut Context<'_>, logs: &[LogHead]) -> Result<Option<Tx
 
 /// Selects the heads to keep of one audit log, which are given oldest first. `opening` is the log's present
 /// opening.
-fn thinned(heads: Vec<Anchor>, opening: u64) -> Vec<Anchor> {
+fn thin_out(heads: Vec<Anchor>, opening: u64) -> Vec<Anchor> {
     let (mut open, mut closed): (Vec<_>, Vec<_>) =
         heads.into_iter().partition(|anchor| anchor.opening == opening);
     open.drain(..open.len().saturating_sub(HEADS_OPEN_MAX));

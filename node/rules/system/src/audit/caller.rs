@@ -58,31 +58,33 @@ impl Callers {
     /// cache.
     pub(super) fn caller_fields(&self, salt: &Salt, token: &str, caller: &Caller<'_>) -> Arc<CallerFields> {
         // Only service tokens without a use limit are cached: others have a new entry at each request.
-        let is_kept = caller.entry.kind == TokenKind::Service && caller.entry.uses_left == 0;
-        if !is_kept {
-            return Arc::new(CallerFields::of(salt, token, caller));
+        let is_cacheable = caller.entry.kind == TokenKind::Service && caller.entry.uses_left == 0;
+        if !is_cacheable {
+            return Arc::new(CallerFields::new(salt, token, caller));
         }
 
-        let place = Arc::as_ptr(caller.entry).addr();
-        let known = self.0.get(&place).filter(|fields| {
+        let address = Arc::as_ptr(caller.entry).addr();
+        let known = self.0.get(&address).filter(|fields| {
             Arc::ptr_eq(&fields.entry, caller.entry)
                 && ResolvedEntity::is_same(fields.resolved.as_ref(), caller.resolved)
         });
         known.unwrap_or_else(|| {
-            let fields = Arc::new(CallerFields::of(salt, token, caller));
-            self.0.insert(place, Arc::clone(&fields));
+            let fields = Arc::new(CallerFields::new(salt, token, caller));
+            self.0.insert(address, Arc::clone(&fields));
             fields
         })
     }
 }
 
 impl CallerFields {
-    fn of(salt: &Salt, token: &str, caller: &Caller<'_>) -> Self {
+    fn new(salt: &Salt, token: &str, caller: &Caller<'_>) -> Self {
         let entry = caller.entry;
-        let (mut client_id, mut tokens) = (Vec::new(), Vec::new());
+        let mut client_id = Vec::new();
         member("client_id", &caller.client_id(), &mut client_id);
 
-        let (mut before, mut after) = (Vec::new(), Vec::new());
+        // The hashes of the token and its accessor appear both in `request` and in `auth`.
+        let mut tokens = Vec::new();
+        let mut before = Vec::new();
         let mut hash = |text: &str, names: [&str; 2]| {
             let mut hash = Vec::new();
             salt.write_text(Texts::OfTokens, text, &mut hash);
@@ -96,14 +98,15 @@ impl CallerFields {
         }
 
         member("display_name", &entry.display_name, &mut before);
-        let brought = caller.resolved.map_or(&[][..], |resolved| &resolved.policies);
-        let all: BTreeSet<&String> = entry.policies.iter().chain(brought).collect();
+        let identity_policies = caller.resolved.map_or(&[][..], |resolved| &resolved.policies);
+        let all: BTreeSet<&String> = entry.policies.iter().chain(identity_policies).collect();
         member("policies", &all, &mut before);
         member("token_policies", &entry.policies, &mut before);
-        if !brought.is_empty() {
-            member("identity_policies", &brought.iter().collect::<BTreeSet<_>>(), &mut before);
+        if !identity_policies.is_empty() {
+            member("identity_policies", &identity_policies.iter().collect::<BTreeSet<_>>(), &mut before);
         }
 
+        let mut after = Vec::new();
         if !entry.meta.is_empty() {
             member("metadata", &entry.meta, &mut after);
         }

@@ -56,7 +56,8 @@ impl Chain {
     pub fn resume(node: &str, device: &str, head: Option<&Head>) -> Self {
         let mut chain = Self::begin(node, device);
         if let Some(head) = head.filter(|head| head.node == node && head.device == device) {
-            (chain.number, chain.previous) = (head.number, head.hash);
+            chain.number = head.number;
+            chain.previous = head.hash;
         }
         chain
     }
@@ -83,18 +84,18 @@ impl Chain {
     {
         let mut requests = requests.into_iter();
         loop {
-            let few = requests.by_ref().take(HASHED_AT_ONCE);
-            let covered: Vec<_> = few.map(|records| self.write(records, out)).collect();
+            let batch = requests.by_ref().take(HASHED_AT_ONCE);
+            let covered: Vec<_> = batch.map(|records| self.write(records, out)).collect();
             if covered.is_empty() {
                 return;
             }
-            self.tie(&covered, out);
+            self.write_hashes(&covered, out);
         }
     }
 
     /// Hashes each request's `covered` range of `out`, and writes the hashes into the room at the end of its
     /// lines.
-    fn tie(&mut self, covered: &[Range<usize>], out: &mut [u8]) {
+    fn write_hashes(&mut self, covered: &[Range<usize>], out: &mut [u8]) {
         let parameters = parameters();
         let of_lines = |range: &Range<usize>| HashManyJob::new(&parameters, &out[range.clone()]);
 
@@ -105,7 +106,7 @@ impl Chain {
         let hashes: Vec<_> = jobs.iter().map(HashManyJob::to_hash).collect();
 
         for (covered, of_lines) in covered.iter().zip(&hashes) {
-            let own = tied(&self.previous, of_lines);
+            let own = chain_hash(&self.previous, of_lines);
             out[covered.end..][..ENDING_BYTES].copy_from_slice(&ending(&self.previous, &own));
             self.previous = own;
         }
@@ -168,7 +169,7 @@ fn parameters() -> Params {
 }
 
 /// Chains the hash of a group of lines to the hash `previous` of the lines before it.
-fn tied(previous: &[u8; HASH_BYTES], of_lines: &Hash) -> [u8; HASH_BYTES] {
+fn chain_hash(previous: &[u8; HASH_BYTES], of_lines: &Hash) -> [u8; HASH_BYTES] {
     let own = parameters().to_state().update(previous).update(of_lines.as_bytes()).finalize();
     own.as_bytes().try_into().expect("it has the length that was asked for")
 }
@@ -188,7 +189,7 @@ impl Hasher {
 
     /// Returns the chained hash of the lines, which follow lines with the hash `previous`.
     pub(super) fn finish(self, previous: &[u8; HASH_BYTES]) -> [u8; HASH_BYTES] {
-        tied(previous, &self.0.finalize())
+        chain_hash(previous, &self.0.finalize())
     }
 }
 
@@ -214,16 +215,16 @@ pub(super) struct Hashes {
 /// The link as a line states it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Stated {
+struct LinkJson {
     node: String,
     device: String,
     number: u64,
-    previous: Option<StatedHash>,
-    hash: Option<StatedHash>,
+    previous: Option<HexHash>,
+    hash: Option<HexHash>,
 }
 
 #[derive(Deserialize)]
-struct StatedHash(#[serde(with = "hex::serde")] [u8; HASH_BYTES]);
+struct HexHash(#[serde(with = "hex::serde")] [u8; HASH_BYTES]);
 
 /// The text that begins the link. Its last occurrence in a line is the link, because the link is the last
 /// member and contains no object.
@@ -233,7 +234,7 @@ const LINK: &[u8] = b",\"chain\":{";
 pub(super) fn read(line: &[u8]) -> Option<Link> {
     let begin = line.windows(LINK.len()).rposition(|window| window == LINK)?;
     let object = line.strip_suffix(b"}")?.get(begin + LINK.len() - 1..)?;
-    let Stated { node, device, number, previous, hash } = serde_json::from_slice(object).ok()?;
+    let LinkJson { node, device, number, previous, hash } = serde_json::from_slice(object).ok()?;
 
     // No audit log gets that far, and the next line could not be numbered.
     if node.len().max(device.len()) > NAME_BYTES_MAX || number == u64::MAX {
@@ -241,7 +242,7 @@ pub(super) fn read(line: &[u8]) -> Option<Link> {
     }
 
     let hashes = match (previous, hash) {
-        (Some(StatedHash(previous)), Some(StatedHash(own))) => Some(Hashes {
+        (Some(HexHash(previous)), Some(HexHash(own))) => Some(Hashes {
             previous,
             own,
             covered: line.len().checked_sub(ENDING_BYTES)?,
@@ -264,12 +265,8 @@ impl Head {
 
         let covered = lines.len() - last.len() + hashes.covered;
         let computed = Hasher::new().with(&lines[..covered]).finish(&hashes.previous);
-        (hashes.own == computed && hashes.ends_as_written).then_some(Self {
-            node,
-            device,
-            number,
-            hash: computed,
-        })
+        let is_intact = hashes.own == computed && hashes.ends_as_written;
+        is_intact.then_some(Self { node, device, number, hash: computed })
     }
 }
 
@@ -277,21 +274,21 @@ impl Head {
 /// last group of lines that was written together. Lines after that were never acknowledged.
 pub fn newest(text: &[u8]) -> (usize, usize) {
     let end = without_open_lines(text, line_begin(text));
-    (end, without_open_lines(text, before(text, end).unwrap_or(0)))
+    (end, without_open_lines(text, previous_line_begin(text, end).unwrap_or(0)))
 }
 
 /// Steps back from `end` over the lines that state no hash, and returns where they begin. Returns `end` if
 /// there are none.
 fn without_open_lines(text: &[u8], mut end: usize) -> usize {
     let is_open = |line: &[u8]| read(line).is_some_and(|link| link.hashes.is_none());
-    while let Some(begin) = before(text, end).filter(|begin| is_open(&text[*begin..end - 1])) {
+    while let Some(begin) = previous_line_begin(text, end).filter(|begin| is_open(&text[*begin..end - 1])) {
         end = begin;
     }
     end
 }
 
 /// The start of the line that ends at `end`, if there is one.
-fn before(text: &[u8], end: usize) -> Option<usize> {
+fn previous_line_begin(text: &[u8], end: usize) -> Option<usize> {
     Some(line_begin(&text[..end.checked_sub(1)?]))
 }
 

@@ -57,6 +57,7 @@ impl<'a> Granted<'a> {
             raw_hash("client_token", salt, &self.client_token, out);
             raw_hash("accessor", salt, &self.accessor, out);
             member_if_any("display_name", &self.display_name, out);
+
             let lists = [
                 ("policies", &self.policies),
                 ("token_policies", &self.token_policies),
@@ -70,6 +71,7 @@ impl<'a> Granted<'a> {
             if self.no_default_policy {
                 member("no_default_policy", &true, out);
             }
+
             if let Some(metadata) = self.metadata.as_ref().filter(|metadata| !metadata.is_empty()) {
                 member("metadata", metadata, out);
             }
@@ -80,6 +82,7 @@ impl<'a> Granted<'a> {
             if place == TokenPosition::Caller && self.entity_created {
                 member("entity_created", &true, out);
             }
+
             member_if_any("token_type", &self.token_type, out);
             if self.lease_duration > 0 {
                 member("token_ttl", &self.lease_duration, out);

@@ -20,14 +20,14 @@ use super::words::Words;
 /// The start of every hash, as in Vault's records, with the opening quote.
 const PREFIX: &[u8] = b"\"hmac-sha256:";
 /// A hash as it stands in the audit log: a JSON string, with two digits for each of 32 bytes.
-pub(super) type Stated = [u8; PREFIX.len() + 2 * 32 + 1];
+pub(super) type QuotedHash = [u8; PREFIX.len() + 2 * 32 + 1];
 
 /// The key of one device's hashes.
 pub struct Salt {
     key: Hmac<Sha256>,
     /// The hash of the empty string, which is common: each version of a secret has one for a timestamp that
     /// is not set.
-    of_nothing: Stated,
+    empty_hash: QuotedHash,
     words: Words,
     callers: Callers,
     pub(super) reads: Reads,
@@ -59,9 +59,10 @@ impl Salt {
     }
 
     pub fn new(key: &[u8]) -> Self {
-        let (words, reads) = (Words::new(key), Reads::new(key));
+        let words = Words::new(key);
+        let reads = Reads::new(key);
         let key = Hmac::new_from_slice(key).expect("HMAC takes keys of any length");
-        Self { of_nothing: stated(&key, ""), key, words, callers: Callers::default(), reads }
+        Self { empty_hash: quoted_hash(&key, ""), key, words, callers: Callers::default(), reads }
     }
 
     /// The members that describe the caller whose token is `token`.
@@ -71,13 +72,13 @@ impl Salt {
 
     /// Returns the hash that stands for `text` in the audit log, without quotes.
     pub fn hash(&self, text: &str) -> String {
-        let stated = self.state(text);
-        String::from_utf8_lossy(&stated[1..stated.len() - 1]).into_owned()
+        let quoted = self.hash_quoted(text);
+        String::from_utf8_lossy(&quoted[1..quoted.len() - 1]).into_owned()
     }
 
     /// Appends `text`'s hash as a JSON string.
     pub(super) fn write_hash(&self, text: &str, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.state(text));
+        out.extend_from_slice(&self.hash_quoted(text));
     }
 
     /// Appends `text`'s hash like `write_hash`, but from the cache if this kind of text may be cached.
@@ -85,7 +86,7 @@ impl Salt {
         match texts {
             // The hash of the empty text is precomputed, and needs no cache.
             Texts::OfTokens if !text.is_empty() => {
-                out.extend_from_slice(&self.words.state(text, |text| self.state(text)));
+                out.extend_from_slice(&self.words.get_or_hash(text, |text| self.hash_quoted(text)));
             }
             _ => self.write_hash(text, out),
         }
@@ -102,8 +103,8 @@ impl Salt {
         out.push(b'"');
     }
 
-    fn state(&self, text: &str) -> Stated {
-        if text.is_empty() { self.of_nothing } else { stated(&self.key, text) }
+    fn hash_quoted(&self, text: &str) -> QuotedHash {
+        if text.is_empty() { self.empty_hash } else { quoted_hash(&self.key, text) }
     }
 
     /// Appends `json` with every string value replaced by its hash, except in the members of the outermost
@@ -179,14 +180,14 @@ fn copy(json: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), NotRewritten
     Ok(())
 }
 
-fn stated(key: &Hmac<Sha256>, text: &str) -> Stated {
-    let mut stated = [b'"'; size_of::<Stated>()];
-    let (prefix, digits) = stated.split_at_mut(PREFIX.len());
+fn quoted_hash(key: &Hmac<Sha256>, text: &str) -> QuotedHash {
+    let mut quoted = [b'"'; size_of::<QuotedHash>()];
+    let (prefix, digits) = quoted.split_at_mut(PREFIX.len());
     prefix.copy_from_slice(PREFIX);
     let end = digits.len() - 1;
     let hash = key.clone().chain_update(text).finalize().into_bytes();
     const_hex::encode_to_slice(hash, &mut digits[..end]).expect("two digits for each of 32 bytes");
-    stated
+    quoted
 }
 
 /// Whether `text` is a time as servers write it (RFC 3339, to the nanosecond at most), and nothing more.
@@ -211,12 +212,12 @@ fn is_time(text: &str) -> bool {
         }
     };
 
-    exists(begin) && (zone == b"Z" || has_form(zone, OFFSET) && text.parse::<jiff::Timestamp>().is_ok())
+    is_real_time(begin) && (zone == b"Z" || has_form(zone, OFFSET) && text.parse::<jiff::Timestamp>().is_ok())
 }
 
 /// Whether a date and time exists. The caller has checked that `text` has digits in the right places. Leap
 /// seconds are refused, because no server's clock shows one.
-fn exists(text: &[u8]) -> bool {
+fn is_real_time(text: &[u8]) -> bool {
     let two = |at: usize| ((text[at] - b'0') * 10 + (text[at + 1] - b'0')).cast_signed();
     let year = i16::from(two(0)) * 100 + i16::from(two(2));
     jiff::civil::DateTime::new(year, two(5), two(8), two(11), two(14), two(17), 0).is_ok()

@@ -177,7 +177,8 @@ impl<'j> Scanner<'j> {
     /// Skips a member's value of any type, and returns its text: everything up to the comma or brace that
     /// follows it.
     fn value(&mut self) -> Result<&'j str, NotRewritten> {
-        let (begin, mut depth) = (self.at, 0_usize);
+        let begin = self.at;
+        let mut depth = 0_usize;
         loop {
             match self.byte().ok_or(NotRewritten)? {
                 b'"' => {

@@ -16,21 +16,23 @@ pub fn shortened(record: &[u8]) -> Vec<u8> {
     object(&mut out, |out| {
         for (name, value) in each_member(record) {
             if !value.starts_with(b"{") {
-                short(name, value, out);
+                write_shortened(name, value, out);
                 continue;
             }
 
             // An object such as `request` or `auth` has many members of its own, which are shortened one by
             // one.
             let mut part = Vec::new();
-            object(&mut part, |part| each_member(value).for_each(|(name, value)| short(name, value, part)));
+            object(&mut part, |part| {
+                each_member(value).for_each(|(name, value)| write_shortened(name, value, part))
+            });
             raw(&text(name), &part, out);
         }
     });
     out
 }
 
-fn short(name: &[u8], json: &[u8], out: &mut Vec<u8>) {
+fn write_shortened(name: &[u8], json: &[u8], out: &mut Vec<u8>) {
     let name = text(name);
     match json.first() {
         _ if json.len() <= VALUE_BYTES_MAX => raw(&name, json, out),

@@ -122,7 +122,10 @@ pub fn plan_disable(ctx: &mut Context<'_>, name: &str) -> Result<Option<Txn>, Er
     let mut table = devices(ctx.view, ctx.barrier)?;
     let before = table.devices.len();
     table.devices.retain(|device| device.name != name);
-    (table.devices.len() < before).then(|| write(ctx, &table)).transpose()
+    if table.devices.len() == before {
+        return Ok(None);
+    }
+    write(ctx, &table).map(Some)
 }
 
 /// Returns the error for a device whose name is in use.

@@ -7,7 +7,7 @@ use quick_cache::sync::Cache;
 use siphasher::sip128::SipHasher24;
 use zeroize::Zeroizing;
 
-use super::hash::Stated;
+use super::hash::QuotedHash;
 
 /// Maximum number of cached words.
 const WORDS_MAX: usize = 4096;
@@ -19,7 +19,7 @@ const KEY_BYTES: usize = 16;
 
 pub(super) struct Words {
     key: Zeroizing<[u8; KEY_BYTES]>,
-    stated: Cache<Name, Stated>,
+    hashes: Cache<Name, QuotedHash>,
 }
 
 impl Words {
@@ -27,16 +27,16 @@ impl Words {
     pub(super) fn new(salt: &[u8]) -> Self {
         let derived = Zeroizing::new(blake3::derive_key("conclave 2026-12-20 words of an audit log", salt));
         let key = Zeroizing::new(*derived.first_chunk().expect("it is longer"));
-        Self { key, stated: Cache::new(WORDS_MAX) }
+        Self { key, hashes: Cache::new(WORDS_MAX) }
     }
 
     /// The cached hash of `word`, computed by `hash` on a miss.
-    pub(super) fn state(&self, word: &str, hash: impl FnOnce(&str) -> Stated) -> Stated {
+    pub(super) fn get_or_hash(&self, word: &str, hash: impl FnOnce(&str) -> QuotedHash) -> QuotedHash {
         let name = SipHasher24::new_with_key(&self.key).hash(word.as_bytes()).as_u128();
-        self.stated.get(&name).unwrap_or_else(|| {
-            let stated = hash(word);
-            self.stated.insert(name, stated);
-            stated
+        self.hashes.get(&name).unwrap_or_else(|| {
+            let quoted = hash(word);
+            self.hashes.insert(name, quoted);
+            quoted
         })
     }
 }

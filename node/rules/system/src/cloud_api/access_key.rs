@@ -270,7 +270,9 @@ fn apply_role(
     if role.explicit_max_ttl_ms > 0 && !(1..role.explicit_max_ttl_ms).contains(&entry.ttl_ms) {
         entry.ttl_ms = role.explicit_max_ttl_ms;
     }
-    (entry.role, entry.bound_cidrs, entry.uses_left) = (role.name, role.bound_cidrs, role.num_uses);
+    entry.role = role.name;
+    entry.bound_cidrs = role.bound_cidrs;
+    entry.uses_left = role.num_uses;
     Ok(policies)
 }
 
@@ -336,7 +338,9 @@ pub(super) fn revoke(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
         found => found?,
     };
 
-    if let Some(token) = key.stored_token(ctx)?.filter(|_| key.owns_token) {
+    if let Some(token) = key.stored_token(ctx)?
+        && key.owns_token
+    {
         txn.append(token::plan_revoke(ctx, &token)?);
     }
     txn.delete(record_key(ctx.barrier, id));

@@ -94,9 +94,9 @@ fn find(ctx: &Context<'_>, _: &Mount, text: &str, visit: Visit<'_>) -> Result<()
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, keys: &[Credential]) -> Result<(), Error> {
     for Credential { id, .. } in keys {
         let Some(key) = AccessKey::load(ctx.view, ctx.barrier, id)? else { continue };
-        match key.stored_token(ctx)?.filter(|_| key.owns_token) {
-            Some(own) => txn.append(token::plan_revoke(ctx, &own)?),
-            None => txn.delete(access_key::record_key(ctx.barrier, id)),
+        match key.stored_token(ctx)? {
+            Some(own) if key.owns_token => txn.append(token::plan_revoke(ctx, &own)?),
+            _ => txn.delete(access_key::record_key(ctx.barrier, id)),
         }
     }
     Ok(())

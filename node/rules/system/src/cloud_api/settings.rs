@@ -26,7 +26,7 @@ pub(super) fn write(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let current = CloudApis::load(ctx.view, ctx.barrier)?;
-    let settings = checked(CloudApis::clone(&current.value).updated(body)?)?;
+    let settings = check_and_normalise(CloudApis::clone(&current.value).updated(body)?)?;
     let key = CloudApis::record_key();
     let mut txn = Txn::default();
     txn.require(key.clone(), current.revision);
@@ -45,7 +45,7 @@ pub(super) fn write(
     Ok(Plan { txn, reply })
 }
 
-fn checked(mut settings: CloudApis) -> Result<CloudApis, Error> {
+fn check_and_normalise(mut settings: CloudApis) -> Result<CloudApis, Error> {
     let account = &settings.aws_account_id;
     if account.len() != ACCOUNT_DIGITS || !account.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(Error::invalid(format!("aws_account_id must have {ACCOUNT_DIGITS} digits")));
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     fn parse(body: &Value) -> Result<CloudApis, Error> {
-        checked(CloudApis::parse(body.as_object().unwrap())?)
+        check_and_normalise(CloudApis::parse(body.as_object().unwrap())?)
     }
 
     #[test]

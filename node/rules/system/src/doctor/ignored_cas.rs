@@ -10,7 +10,7 @@ use conclave_kernel::{Context, Error, Mount};
 use super::Finding;
 
 /// Returns a finding for each connection of a mount that does not verify its server in spite of a CA.
-pub fn of_mount(ctx: &Context<'_>, types: RecordTypes, mount: &Mount) -> Result<Vec<Finding>, Error> {
+pub fn findings(ctx: &Context<'_>, types: RecordTypes, mount: &Mount) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     for row in types.rows(Some(mount)) {
         let Some(find) = row.ignored_ca else { continue };

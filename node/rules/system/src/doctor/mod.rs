@@ -34,7 +34,7 @@ const BACKUP_GRACE_MS: u64 = 600_000;
 const NAMED_MAX: usize = 5;
 const ROTATIONS_MAX: usize = 100;
 
-/// Who asks, and what only the server knows.
+/// The caller of an examination, with the functions that only the server can supply.
 pub struct Examiner<'a> {
     pub types: RecordTypes,
     pub review: Review<'a>,
@@ -65,8 +65,9 @@ impl Examiner<'_> {
 
     /// Collects the findings of the mounts. Findings about objects that the caller may not list are only
     /// counted, under their codes, so that a scheduled job still fails.
-    fn of_mounts(&self, ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
-        let (mut shown, mut hidden) = (Vec::new(), BTreeMap::<String, usize>::new());
+    fn mount_findings(&self, ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
+        let mut shown = Vec::new();
+        let mut hidden = BTreeMap::<String, usize>::new();
         for mount in self.review.mounts.iter() {
             let mut findings = match self.types.engines.of(mount) {
                 _ if mount.is_auth() => Vec::new(),
@@ -77,7 +78,7 @@ impl Examiner<'_> {
                     vec![Finding::new("incomplete", problem, "Upgrade this node, or ask another one")]
                 }
             };
-            findings.extend(ignored_cas::of_mount(ctx, self.types, mount)?);
+            findings.extend(ignored_cas::findings(ctx, self.types, mount)?);
 
             for finding in findings {
                 let is_shown = match finding.objects.as_slice() {
@@ -161,7 +162,7 @@ pub fn failing_rotations(
 /// Examines secrets, tokens and roles.
 pub fn examine_contents(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Vec<Finding>, Error> {
     let review = examiner.review;
-    let mut findings = examiner.of_mounts(ctx)?;
+    let mut findings = examiner.mount_findings(ctx)?;
     findings.extend(examiner.missing_targets(ctx)?);
 
     let mut access = AccessFindings::default();
@@ -191,9 +192,9 @@ fn backups(ctx: &Context<'_>, configured: Option<&Schedule>) -> Result<Vec<Findi
 
     let mut findings = Vec::new();
     for (name, schedule) in all {
-        findings.extend(
-            schedule.ignored_ca().map(|ignored| ignored.finding(&format!("the backup schedule {name}"))),
-        );
+        if let Some(ignored) = schedule.ignored_ca() {
+            findings.push(ignored.finding(&format!("the backup schedule {name}")));
+        }
 
         let status = status::load(ctx.view, ctx.barrier, name)?.0.unwrap_or_default();
         if let Some(problem) = backup_problem(&status, schedule.interval_s, ctx.now_ms) {
@@ -301,10 +302,18 @@ impl Examples {
 
     fn into_finding(mut self, code: &str, problem: &str, remedy: &str) -> Option<Finding> {
         let more = self.count - self.named.len();
-        self.named.extend((more > 0).then(|| format!("and {more} more")));
-        self.named.extend((self.hidden > 0).then(|| format!("{} that this token may not list", self.hidden)));
+        if more > 0 {
+            self.named.push(format!("and {more} more"));
+        }
+        if self.hidden > 0 {
+            self.named.push(format!("{} that this token may not list", self.hidden));
+        }
+        if self.named.is_empty() {
+            return None;
+        }
+
         let finding = Finding::new(code, format!("{problem}: {}", self.named.join(", ")), remedy);
-        (!self.named.is_empty()).then_some(Finding { commands: self.commands, ..finding })
+        Some(Finding { commands: self.commands, ..finding })
     }
 }
 

@@ -25,8 +25,8 @@ impl Examiner<'_> {
     pub(super) fn missing_targets(&self, ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
         let mounts = self.review.mounts;
         let policies = store::names(ctx.view, ctx.barrier, ctx.now_ms)?.into_iter().collect();
-        let (index, mut by_noun) =
-            (self.types.index(ctx.barrier, mounts.iter()), BTreeMap::<_, Examples>::new());
+        let index = self.types.index(ctx.barrier, mounts.iter());
+        let mut by_noun = BTreeMap::<_, Examples>::new();
         let mut held_back = Examples::default();
 
         for (position, range) in index.ranges.iter().enumerate() {

@@ -61,9 +61,10 @@ pub struct Extent {
 
 impl Leak {
     pub fn new(ctx: &Context<'_>, all: Credentials<'_>, pasted: &str) -> Result<Self, Error> {
-        let (mut texts, mut leak) = (pasted::candidates(pasted)?, Self::default());
+        let mut texts = pasted::candidates(pasted)?;
         texts.extend(session_tokens(ctx, &texts));
 
+        let mut leak = Self::default();
         let mut certain = BTreeSet::new();
         for text in texts {
             // Records name people too, whom only offboarding may end.
@@ -103,20 +104,24 @@ impl Leak {
 
     /// Finds the leaked credential and its descendants. This reads every credential.
     pub fn extent(&self, ctx: &Context<'_>, all: Credentials<'_>) -> Result<Extent, Error> {
-        let (mut extent, salts) = (Extent::default(), self.salts(ctx));
-        let mut roots = Vec::new();
+        let salts = self.salts(ctx);
+
         // If a hash from the audit logs was pasted, it may be that of a root token. The root tokens of `init`
         // and of key shares are not among the credentials that are visited below.
+        let mut roots = Vec::new();
         if self.texts.iter().any(|text| self.hashes.contains(text)) {
             token::live::each(ctx, None, |live| {
-                let accessor = live.entry.is_root().then(|| token::accessor_of(ctx.barrier, &live.hash));
-                roots.extend(
-                    accessor.filter(|accessor| self.relation(&salts, accessor) == Some(Relation::Own)),
-                );
+                if live.entry.is_root() {
+                    let accessor = token::accessor_of(ctx.barrier, &live.hash);
+                    if self.relation(&salts, &accessor) == Some(Relation::Own) {
+                        roots.push(accessor);
+                    }
+                }
                 Ok(ControlFlow::Continue(()))
             })?;
         }
 
+        let mut extent = Extent::default();
         for text in self.texts.iter().chain(&roots) {
             all.find(ctx, text)?.into_iter().for_each(|found| extent.add_own(found));
         }
@@ -128,7 +133,9 @@ impl Leak {
             for id in &credential.maker.chain {
                 let related = relation(id);
                 descends |= related.is_some();
-                extent.maker_ids.extend((related == Some(Relation::Own)).then(|| id.clone()));
+                if related == Some(Relation::Own) {
+                    extent.maker_ids.insert(id.clone());
+                }
             }
 
             let itself = relation(&credential.id).max(relation(&credential.token_accessor));
@@ -185,7 +192,8 @@ impl Leak {
     /// Returns the keys of the records that ending the leak would delete, if the records that restores have
     /// removed as too new were back.
     fn rolled_back_keys(&self, ctx: &mut Context<'_>, all: Credentials<'_>) -> Result<Vec<Vec<u8>>, Error> {
-        let (mut back, prefix) = (Txn::default(), restore::rolled_back_key(&[]));
+        let prefix = restore::rolled_back_key(&[]);
+        let mut back = Txn::default();
         for kind in [Kind::AccessKey, Kind::SecretId, Kind::SecretIdAccessor, Kind::Token] {
             scan(ctx.view, &restore::rolled_back_key(&[kind.byte()]), None, |key, record| {
                 // Skip the notes whose content is withheld.

@@ -14,7 +14,8 @@ const ACCESS_KEY_CHARS: usize = 20;
 /// Returns the texts that may be meant as the credential, in the spellings that the cluster uses.
 pub fn candidates(pasted: &str) -> Result<BTreeSet<String>, Error> {
     let too_much = || Error::invalid("this is too much text: give only the lines with the credential");
-    let is_wrapping = |sign: char| sign.is_whitespace() || "\"'`\u{feff}\u{200b}".contains(sign);
+    let is_wrapping =
+        |character: char| character.is_whitespace() || "\"'`\u{feff}\u{200b}".contains(character);
     let text = pasted.trim_matches(is_wrapping);
     if text.is_empty() {
         return Err(Error::invalid("the credential is empty"));
@@ -24,13 +25,18 @@ pub fn candidates(pasted: &str) -> Result<BTreeSet<String>, Error> {
 
     let mut found = BTreeSet::from([text.to_owned()]);
     // A mail program or a terminal may have broken a long token into lines.
-    found.extend(Some(text.split_whitespace().collect::<String>()).filter(|joined| is_token(joined)));
+    let joined: String = text.split_whitespace().collect();
+    if is_token(&joined) {
+        found.insert(joined);
+    }
 
     // The lines of a key or certificate in PEM do not count as words.
     let outside_pem =
         text.split("-----BEGIN").map(|part| part.split_once("-----END").map_or(part, |(_, after)| after));
     let outside_pem = outside_pem.collect::<Vec<_>>().join(" ").replace("\\n", " ");
-    for word in outside_pem.split(|sign: char| !sign.is_ascii_alphanumeric() && !"._-:/+".contains(sign)) {
+    for word in outside_pem
+        .split(|character: char| !character.is_ascii_alphanumeric() && !"._-:/+".contains(character))
+    {
         let word = word.trim_matches(['.', ':']);
         let spellings =
             match (word.find("AKIA").and_then(|at| word.get(at..at + ACCESS_KEY_CHARS)), serial(word)) {
@@ -39,7 +45,8 @@ pub fn candidates(pasted: &str) -> Result<BTreeSet<String>, Error> {
                 _ if word.starts_with("hmac-sha256:") => vec![word.to_owned()],
                 _ => word.split(':').map(str::to_owned).collect(),
             };
-        let is_label = |word: &str| word.contains('_') && !word.contains(|sign: char| sign.is_ascii_digit());
+        let is_label =
+            |word: &str| word.contains('_') && !word.contains(|character: char| character.is_ascii_digit());
         found.extend(spellings.into_iter().filter(|word| word.len() >= WORD_CHARS_MIN && !is_label(word)));
     }
 
@@ -55,9 +62,11 @@ pub(super) fn is_token(text: &str) -> bool {
 fn serial(word: &str) -> Option<String> {
     let word = word.strip_prefix("0x").unwrap_or(word);
     let is_paired = !word.contains([':', '-']) || word.split([':', '-']).all(|pair| pair.len() == 2);
-    let bytes = hex::decode(word.replace([':', '-'], ""))
-        .ok()
-        .filter(|_| is_paired && word.len() >= WORD_CHARS_MIN)?;
+    if !is_paired || word.len() < WORD_CHARS_MIN {
+        return None;
+    }
+
+    let bytes = hex::decode(word.replace([':', '-'], "")).ok()?;
     Some(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":"))
 }
 

@@ -21,14 +21,15 @@ pub const LEASE: CredentialType = CredentialType {
     },
 };
 
-/// Visits the leases that have not ended and that `is_meant` accepts. Mounts in the trash are skipped,
+/// Visits the leases that have not ended and that `is_wanted` accepts. Mounts in the trash are skipped,
 /// because their leases have ended.
-fn each(ctx: &Context<'_>, is_meant: &dyn Fn(&StoredLease) -> bool, visit: Visit<'_>) -> Result<(), Error> {
+fn each(ctx: &Context<'_>, is_wanted: &dyn Fn(&StoredLease) -> bool, visit: Visit<'_>) -> Result<(), Error> {
     for mount in MountTable::load(ctx.view, ctx.barrier)?.iter() {
         secret::each_of(ctx.view, ctx.barrier, mount.uuid(), |found| {
-            if found.lease.state == State::Ending || !is_meant(&found) {
+            if found.lease.state == State::Ending || !is_wanted(&found) {
                 return Ok(());
             }
+
             let StoredLease { id, lease, .. } = found;
             let description = match lease.data["username"].as_str() {
                 _ if lease.data["outlives_lease"] == true => {
@@ -55,10 +56,10 @@ fn each(ctx: &Context<'_>, is_meant: &dyn Fn(&StoredLease) -> bool, visit: Visit
 /// Finds a lease by its ID, or by the name or the password of its user.
 fn find(ctx: &Context<'_>, _: &Mount, text: &str, visit: Visit<'_>) -> Result<(), Error> {
     let mac = ctx.barrier.token_hash(text.trim().as_bytes());
-    let is_meant = |StoredLease { id, lease, .. }: &StoredLease| {
+    let is_wanted = |StoredLease { id, lease, .. }: &StoredLease| {
         id == text || lease.data["username"] == text || lease.data["secret_mac"] == mac
     };
-    each(ctx, &is_meant, visit)
+    each(ctx, &is_wanted, visit)
 }
 
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, leases: &[Credential]) -> Result<(), Error> {

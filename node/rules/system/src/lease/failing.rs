@@ -31,22 +31,22 @@ pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Que
     let limit = limit.unwrap_or(SHOWN_MAX).min(SHOWN_MAX);
 
     let mut failing = Vec::new();
-    let mut tell = |work: Work, path: String, since_ms: Option<u64>| {
+    let mut add = |work: Work, path: String, since_ms: Option<u64>| {
         failing.push(FailingWork { work: shown_kind(work).into(), path, since: since_ms.map(time_text) });
     };
     for (since_ms, id) in oldest(ctx, Work::Revocation, limit)? {
-        tell(Work::Revocation, id, Some(since_ms));
+        add(Work::Revocation, id, Some(since_ms));
     }
     let unreadable = revoke::unreadable(ctx.view, ctx.barrier)?;
     let revocations =
         overview(ctx.view, ctx.barrier, Work::Revocation, ctx.now_ms)?.count + unreadable.len() as u64;
-    unreadable.into_iter().take(limit).for_each(|id| tell(Work::Revocation, id, None));
+    unreadable.into_iter().take(limit).for_each(|id| add(Work::Revocation, id, None));
 
     for (work, path, since_ms) in rotations(ctx, engines, table, limit)? {
-        tell(work, path, Some(since_ms));
+        add(work, path, Some(since_ms));
     }
 
-    let count = |work| overview(ctx.view, ctx.barrier, work, ctx.now_ms).map(|seen| seen.count);
+    let count = |work| overview(ctx.view, ctx.barrier, work, ctx.now_ms).map(|overview| overview.count);
     let rotations = count(Work::Rotation)?;
     let passwords = count(Work::Password)?;
     Ok(Reply::legacy(&FailingResponse { failing, revocations, rotations, passwords }).into())

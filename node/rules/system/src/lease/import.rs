@@ -82,7 +82,8 @@ impl LeaseImport<'_> {
         // The more recent renewal wins, whichever server made it.
         let lease = &mut found.lease;
         if given.renewed_ms >= lease.renewed_ms {
-            (lease.renewed_ms, lease.expires_ms) = (given.renewed_ms.min(ctx.now_ms), given.expires_ms);
+            lease.renewed_ms = given.renewed_ms.min(ctx.now_ms);
+            lease.expires_ms = given.expires_ms;
         }
 
         lease.absent_owner_ends_ms = given.token_expires_ms;
@@ -147,7 +148,8 @@ impl LeaseImport<'_> {
         let adopted = engine.leases().ok_or_else(missing)?.adopt(ctx, txn, mount, &foreign)?;
         txn.append(mount.guarded_txn(ctx));
 
-        let first = |choices: [u64; 3]| choices.into_iter().find(|seconds| *seconds > 0).unwrap_or_default();
+        let first_set =
+            |choices: [u64; 3]| choices.into_iter().find(|seconds| *seconds > 0).unwrap_or_default();
         let mut lease = SecretLease {
             engine: engine.name().to_owned(),
             mount_uuid: mount.uuid().to_owned(),
@@ -163,8 +165,12 @@ impl LeaseImport<'_> {
             issued_ms: given.issued_ms.min(ctx.now_ms),
             renewed_ms: 0,
             expires_ms: 0,
-            ttl_s: first([adopted.ttl_s, given.ttl_ms / MS_PER_S, mount.effective_default_lease_s()]),
-            max_ttl_s: first([adopted.max_ttl_s, given.max_ttl_ms / MS_PER_S, mount.effective_max_lease_s()]),
+            ttl_s: first_set([adopted.ttl_s, given.ttl_ms / MS_PER_S, mount.effective_default_lease_s()]),
+            max_ttl_s: first_set([
+                adopted.max_ttl_s,
+                given.max_ttl_ms / MS_PER_S,
+                mount.effective_max_lease_s(),
+            ]),
             renewable: given.renewable,
             state: State::Active,
             due_ms: 0,

@@ -62,7 +62,7 @@ struct Job {
 impl Job {
     /// Records the leases that a batch has left, and where to continue. After the last batch, the job starts
     /// from the beginning again, after a pause. Returns whether there is more to do.
-    fn has_more_steps(&mut self, barrier: &Barrier, now_ms: u64, swept: Swept) -> bool {
+    fn record_batch(&mut self, barrier: &Barrier, now_ms: u64, swept: BatchResult) -> bool {
         self.left.extend(swept.left);
         self.left.truncate(NAMED_MAX);
         if let Some(next) = swept.next {
@@ -112,7 +112,8 @@ pub fn plan_below(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool)
         again_ms: 0,
     };
 
-    if !job.has_more_steps(ctx.barrier, ctx.now_ms, swept) {
+    let has_more = job.record_batch(ctx.barrier, ctx.now_ms, swept);
+    if !has_more {
         if let Some(earlier) = earlier {
             txn.require(job_key.clone(), earlier.revision);
             txn.delete(job_key);
@@ -155,7 +156,8 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
         }
         let from = hex::decode(&job.from).map_err(|_| stored::unknown())?;
         let swept = sweep(ctx, txn, &job.prefix, from, job.until_ms, job.force)?;
-        if job.has_more_steps(ctx.barrier, ctx.now_ms, swept) {
+        let has_more = job.record_batch(ctx.barrier, ctx.now_ms, swept);
+        if has_more {
             stored::put(ctx, txn, job_key, &job.prefix, &job, 0)?;
         } else {
             txn.delete(job_key.to_vec());
@@ -211,7 +213,7 @@ pub fn progress(view: &dyn View, barrier: &Barrier, now_ms: u64, prefix: &str) -
     let path = path.join("/");
     let job_key = barrier.key(Kind::LeaseRevoking, [path.as_str()]);
     let job = stored::load::<Job>(view, barrier, &job_key, 0)?.map(|job| job.value);
-    let mut seen = match job {
+    let mut progress = match job {
         None => Progress::Done,
         Some(job) if job.rounds == 0 => Progress::GoingOn,
         Some(_) => Progress::Unreadable,
@@ -219,7 +221,7 @@ pub fn progress(view: &dyn View, barrier: &Barrier, now_ms: u64, prefix: &str) -
 
     // Look for secrets that are still being revoked. While a job runs, all leases that are left may belong to
     // tokens, so fewer are looked at.
-    let mut looks_left = if matches!(seen, Progress::GoingOn) { BATCH } else { LOOKS_MAX };
+    let mut looks_left = if matches!(progress, Progress::GoingOn) { BATCH } else { LOOKS_MAX };
     let stopped = scan(view, &record::key(barrier, &path), None, |key, record| {
         if looks_left == 0 {
             return Ok(ControlFlow::Break(()));
@@ -229,22 +231,24 @@ pub fn progress(view: &dyn View, barrier: &Barrier, now_ms: u64, prefix: &str) -
         let id = barrier.open(key, &record.sealed).map(|opened| opened.path);
         let found = id.and_then(|id| secret::find(view, barrier, &id)).ok().flatten();
         if let Some(found) = found.filter(|found| found.lease.state == secret::State::Ending) {
-            if let Some(failure) = found.lease.failure.filter(|_| found.lease.due_ms > now_ms) {
-                seen = Progress::Failed(Irrevocable { id: found.id, error: failure.message });
+            if found.lease.due_ms > now_ms
+                && let Some(failure) = found.lease.failure
+            {
+                progress = Progress::Failed(Irrevocable { id: found.id, error: failure.message });
                 return Ok(ControlFlow::Break(()));
             }
-            seen = Progress::GoingOn;
+            progress = Progress::GoingOn;
             looks_left = looks_left.min(BATCH);
         }
         Ok(ControlFlow::Continue(()))
     })?;
 
     // If the scan stopped early, leases after those that were looked at may still be ending.
-    Ok(if stopped.is_some() && matches!(seen, Progress::Done) { Progress::GoingOn } else { seen })
+    Ok(if stopped.is_some() && matches!(progress, Progress::Done) { Progress::GoingOn } else { progress })
 }
 
 /// The result of one batch.
-struct Swept {
+struct BatchResult {
     /// The key to continue from, if there may be more.
     next: Option<Vec<u8>>,
     /// Leases that could not be revoked.
@@ -262,8 +266,8 @@ fn sweep(
     from: Vec<u8>,
     until_ms: u64,
     force: bool,
-) -> Result<Swept, Error> {
-    let (view, barrier, now_ms) = (ctx.view, ctx.barrier, ctx.now_ms);
+) -> Result<BatchResult, Error> {
+    let Context { view, barrier, now_ms, .. } = *ctx;
     let prefix = record::key(barrier, path);
     let mut cursor = view.cursor_below(&prefix);
     let mut found = cursor.seek(&from)?;
@@ -280,7 +284,9 @@ fn sweep(
             if let Ok(id) = &id
                 && let Ok(Some(secret)) = secret::find(view, barrier, id)
             {
-                secrets.extend(Some(secret).filter(|secret| secret.lease.issued_ms <= until_ms));
+                if secret.lease.issued_ms <= until_ms {
+                    secrets.push(secret);
+                }
                 found = cursor.seek(&next)?;
                 continue;
             }
@@ -290,10 +296,10 @@ fn sweep(
                 Ok(hash) => hash?,
             };
             let token_key = hash.as_ref().map(|hash| store::token_key(barrier, hash));
-            let token = token_key.as_ref().map_or_else(
-                || Err(stored::unknown()),
-                |token_key| store::load(view, barrier, token_key, now_ms),
-            );
+            let token = match &token_key {
+                Some(token_key) => store::load(view, barrier, token_key, now_ms),
+                None => Err(stored::unknown()),
+            };
             match (token, hash) {
                 (Ok(Some(token)), Some(hash)) if token.value.created_ms <= until_ms => {
                     tokens.push((hash, token.value));
@@ -302,7 +308,9 @@ fn sweep(
                 (Ok(None), _) => txn.delete(key),
                 (Err(Error::Corrupt(_)), _) if force => {
                     txn.delete(key);
-                    token_key.into_iter().for_each(|token_key| txn.delete(token_key));
+                    if let Some(token_key) = token_key {
+                        txn.delete(token_key);
+                    }
                 }
                 (Err(Error::Corrupt(_)), _) => left.push(id.unwrap_or_else(|_| format!("{path}/"))),
                 (Err(error), _) => return Err(error),
@@ -321,8 +329,8 @@ fn sweep(
     let hold = if force { Hold::load(view, barrier)? } else { None };
     let mut are_ending = false;
     for mut secret in secrets {
-        if force && (secret.lease.failure.is_some() || hold.as_ref().is_some_and(|hold| hold.keeps(&secret)))
-        {
+        let is_held = hold.as_ref().is_some_and(|hold| hold.keeps(&secret));
+        if force && (secret.lease.failure.is_some() || is_held) {
             secret::forget(ctx, txn, &secret);
             continue;
         }
@@ -340,5 +348,5 @@ fn sweep(
     }
 
     let next = found.filter(|(key, _)| key.starts_with(&prefix)).map(|(key, _)| key);
-    Ok(Swept { next, left, are_ending })
+    Ok(BatchResult { next, left, are_ending })
 }

@@ -24,14 +24,15 @@ pub fn of_leases(
     txn: &Txn,
     is_forced: bool,
 ) -> Result<Vec<String>, Error> {
-    let hold = Hold::load(ctx.view, ctx.barrier)?.filter(|_| !is_forced);
+    let hold = Hold::load(ctx.view, ctx.barrier)?;
     let mut warnings = BTreeSet::<String>::new();
     for write in txn.writes.iter().filter(|write| Kind::Lease.matches(&write.key)) {
         let Some(record) = ctx.view.get(&write.key)? else { continue };
         let id = ctx.barrier.open(&write.key, &record.sealed)?.path;
         let Some(found) = secret::find(ctx.view, ctx.barrier, &id)? else { continue };
         warnings.extend(outliving_warning(engines, &found.lease));
-        if let Some(hold) = &hold
+        if !is_forced
+            && let Some(hold) = &hold
             && !warnings.contains(HELD)
             && harms_original(ctx, engines, hold, &found.lease)
         {
@@ -46,6 +47,7 @@ pub fn of_leases(
 pub fn of_token(ctx: &mut Context<'_>, engines: Engines, txn: &Txn) -> Result<Option<String>, Error> {
     let hold = Hold::load(ctx.view, ctx.barrier)?;
     let Some(hold) = hold.filter(|hold| hold.scope != Scope::Cluster) else { return Ok(None) };
+
     for write in txn.writes.iter().filter(|write| Kind::Due.matches(&write.key)) {
         let Some(sealed) = &write.value else { continue };
         let name = ctx.barrier.open(&write.key, sealed)?.path;
@@ -62,7 +64,10 @@ pub fn of_token(ctx: &mut Context<'_>, engines: Engines, txn: &Txn) -> Result<Op
 }
 
 fn outliving_warning(engines: Engines, lease: &SecretLease) -> Option<String> {
-    let engine = engines.of_type(&lease.engine).ok().filter(|_| lease.data["outlives_lease"] == true)?;
+    if lease.data["outlives_lease"] != true {
+        return None;
+    }
+    let engine = engines.of_type(&lease.engine).ok()?;
     let advice = engine.credential_types().iter().find_map(CredentialType::advice)?;
     Some(format!("Only the lease is revoked, not its credential ({advice})"))
 }

@@ -36,8 +36,8 @@ impl Comparison<'_, '_, '_> {
 
         // Collect the credentials that are valid at the old site, in eight bytes each.
         let mut valid = Vec::new();
-        self.each_valid(self.old, mounts.old, rng, &|_, _| Ok(true), &mut |kind, mount, one| {
-            valid.push(digest(&[kind.name, mount.uuid(), &one.id]))
+        self.each_valid(self.old, mounts.old, rng, &|_, _| Ok(true), &mut |kind, mount, credential| {
+            valid.push(digest(&[kind.name, mount.uuid(), &credential.id]))
         })?;
         valid.sort_unstable();
 
@@ -45,16 +45,16 @@ impl Comparison<'_, '_, '_> {
         let was_there = |key: &[u8], record: &Record| {
             Ok(!is_user(key) && (self.cut.was_deleted(key, record) || self.old.view.stamp(key)?.is_some()))
         };
-        self.each_valid(self.present, mounts.present, rng, &was_there, &mut |kind, mount, one| {
-            if valid.binary_search(&digest(&[kind.name, mount.uuid(), &one.id])).is_err() {
+        self.each_valid(self.present, mounts.present, rng, &was_there, &mut |kind, mount, credential| {
+            if valid.binary_search(&digest(&[kind.name, mount.uuid(), &credential.id])).is_err() {
                 // If its record cannot be read, the comparison of records fails.
                 let was_leaked =
-                    matches!(revocation::load(self.old.view, self.old.barrier, &one.id), Ok(Some(_)));
-                let found = Found { kind, mount: mount.clone(), credential: one.clone() };
+                    matches!(revocation::load(self.old.view, self.old.barrier, &credential.id), Ok(Some(_)));
+                let found = Found { kind, mount: mount.clone(), credential: credential.clone() };
                 let was_revoked =
                     same_mount(mounts.old, mount).is_some() && matches!(self.was_revoked(&found), Ok(true));
                 let replay = was_revoked.then(|| Replay::End(Box::new(found)));
-                visit(Loss { replay, ..ended(kind, one, was_leaked) });
+                visit(Loss { replay, ..ended_loss(kind, credential, was_leaked) });
             }
         })?;
 
@@ -66,10 +66,13 @@ impl Comparison<'_, '_, '_> {
                     && !is_user(key)
                     && self.present.view.stamp(key)?.is_none()))
         };
-        self.each_valid(self.old, mounts.old, rng, &is_new, &mut |kind, _, one| {
+        self.each_valid(self.old, mounts.old, rng, &is_new, &mut |kind, _, credential| {
             // Even an expired lease is listed: its user stays in the other system, since nobody revokes it.
-            if kind.name == LEASE.name || one.expires_ms == 0 || one.expires_ms > self.present.now_ms {
-                visit(issued(kind, one));
+            if kind.name == LEASE.name
+                || credential.expires_ms == 0
+                || credential.expires_ms > self.present.now_ms
+            {
+                visit(issued_loss(kind, credential));
             }
         })
     }
@@ -122,24 +125,33 @@ impl Comparison<'_, '_, '_> {
 
     fn each_valid(
         self,
-        of: &Context<'_>,
+        state: &Context<'_>,
         mounts: &MountTable,
         rng: &mut dyn CryptoRng,
         is_found: IsFound<'_>,
         visit: &mut dyn FnMut(&'static CredentialType, &Mount, Credential),
     ) -> Result<(), Error> {
-        let view = Filtered { view: of.view, is_found };
-        let ctx =
-            Context { view: &view, barrier: of.barrier, now_ms: of.now_ms, agreed_ms: of.agreed_ms, rng };
+        let view = Filtered { view: state.view, is_found };
+        let ctx = Context {
+            view: &view,
+            barrier: state.barrier,
+            now_ms: state.now_ms,
+            agreed_ms: state.agreed_ms,
+            rng,
+        };
         let all = Credentials { engines: self.types.engines, methods: self.methods, mounts, grants: &[] };
-        all.each(&ctx, &Selection { everything: true, ..Selection::default() }, &mut |kind, mount, one| {
-            visit(kind, mount, one);
-            Ok(())
-        })
+        all.each(
+            &ctx,
+            &Selection { everything: true, ..Selection::default() },
+            &mut |kind, mount, credential| {
+                visit(kind, mount, credential);
+                Ok(())
+            },
+        )
     }
 }
 
-pub(super) fn ended(kind: &CredentialType, credential: Credential, was_leaked: bool) -> Loss {
+pub(super) fn ended_loss(kind: &CredentialType, credential: Credential, was_leaked: bool) -> Loss {
     let command = match kind.name {
         name if name == TOKEN.name && !was_leaked => "token revoke -accessor",
         name if name == LEASE.name => "lease revoke",
@@ -153,10 +165,11 @@ pub(super) fn ended(kind: &CredentialType, credential: Credential, was_leaked: b
     }
 }
 
-fn issued(kind: &CredentialType, credential: Credential) -> Loss {
-    let (category, advice) = match kind.name == LEASE.name {
-        true => (Category::Lease, "delete its user; for a database, see 'conclave lease reconcile'"),
-        false => (Category::Credential, "this cluster has no record of it: issue another"),
+fn issued_loss(kind: &CredentialType, credential: Credential) -> Loss {
+    let (category, advice) = if kind.name == LEASE.name {
+        (Category::Lease, "delete its user; for a database, see 'conclave lease reconcile'")
+    } else {
+        (Category::Credential, "this cluster has no record of it: issue another")
     };
     Loss {
         guard: Guard::Credentials,

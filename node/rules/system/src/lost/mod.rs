@@ -25,6 +25,7 @@ use conclave_kernel::{Context, Error, Mount, MountTable};
 
 pub use self::replay::Replay;
 
+/// The point at which the histories of the two sites part, and what the old site's log has after it.
 #[derive(Default)]
 pub struct Cut {
     /// Both sites have the same entries up to this one.
@@ -45,7 +46,7 @@ impl Cut {
     }
 
     /// When the old site wrote or deleted a record.
-    fn time_of(&self, key: &[u8], old: Option<&Record>) -> Option<u64> {
+    fn change_time(&self, key: &[u8], old: Option<&Record>) -> Option<u64> {
         let index = old.map(|old| &old.revision).or_else(|| self.deleted.get(key))?;
         self.times_ms.get(index).copied()
     }
@@ -133,9 +134,13 @@ impl Loss {
         }
     }
 
+    /// Returns the digest of the credential's ID, if the change is the end of a credential.
     fn ended_id(&self) -> Option<[u8; 8]> {
         let is_ended = self.category == Category::Revocation && matches!(self.guard, Guard::Credentials);
-        self.path.rsplit('/').next().filter(|_| is_ended).map(|id| digest(&[id]))
+        if !is_ended {
+            return None;
+        }
+        self.path.rsplit('/').next().map(|id| digest(&[id]))
     }
 
     pub fn described(self) -> LostChange {
@@ -217,11 +222,11 @@ impl Comparison<'_, '_, '_> {
                 None => match present
                     .trashed
                     .iter()
-                    .find(|one| one.record.uuid == mount.uuid() && !one.is_incomplete)
+                    .find(|trashed| trashed.record.uuid == mount.uuid() && !trashed.is_incomplete)
                 {
                     Some(trashed) if trashed.deleted_ms > self.cut.time_ms => {}
                     Some(_) => visit(loss(mount.path(), "taken out of the trash", REPEAT)),
-                    None => visit(loss(mount.path(), "enabled", &self.fetch_mount(mount))),
+                    None => visit(loss(mount.path(), "enabled", &self.mount_advice(mount))),
                 },
                 Some(here) if here.path() != mount.path() => {
                     visit(loss(mount.path(), &format!("is at {} here", here.path()), REPEAT));
@@ -233,7 +238,7 @@ impl Comparison<'_, '_, '_> {
             }
         }
 
-        // Find the mounts that it has disabled.
+        // Find the mounts that the old site has disabled.
         for mount in present.iter().filter(|mount| same_mount(old, mount).is_none()) {
             let trashed = old.trashed.iter().find(|trashed| trashed.record.uuid == mount.uuid());
             let (time_ms, by) =
@@ -252,10 +257,11 @@ impl Comparison<'_, '_, '_> {
     }
 
     /// Returns the advice for a mount that only the old site has, and for everything in it.
-    fn fetch_mount(self, mount: &Mount) -> String {
-        match mount.record.created_ms >= self.cut.time_ms {
-            true => fetch(mount.path()),
-            false => format!("{} is disabled here: if you need it, restore it and list again", mount.path()),
+    fn mount_advice(self, mount: &Mount) -> String {
+        if mount.record.created_ms >= self.cut.time_ms {
+            fetch_command(mount.path())
+        } else {
+            format!("{} is disabled here: if you need it, restore it and list again", mount.path())
         }
     }
 }
@@ -276,6 +282,6 @@ fn same_mount<'t>(table: &'t MountTable, mount: &Mount) -> Option<&'t Mount> {
     table.iter().chain([table.token_mount()]).find(|other| other.uuid() == mount.uuid())
 }
 
-fn fetch(path: &str) -> String {
+fn fetch_command(path: &str) -> String {
     format!("conclave operator snapshot restore -only={} FILE", quoted(path))
 }

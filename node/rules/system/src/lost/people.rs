@@ -10,11 +10,14 @@ use super::{Category, Comparison, Guard, Loss, REPEAT, Replay};
 impl Comparison<'_, '_, '_> {
     /// Returns the loss for a revocation that the present state lacks or has in a weaker form. `id` is that
     /// of an entity or of a credential.
-    pub(super) fn of_revocation(self, id: &str) -> Result<Option<Loss>, Error> {
+    pub(super) fn revocation_loss(self, id: &str) -> Result<Option<Loss>, Error> {
         let [old, present] = [(self.old.view, self.old.barrier), (self.present.view, self.present.barrier)]
             .map(|(view, barrier)| {
-                Ok::<_, Error>(revocation::load(view, barrier, id)?.map(|one| one.made_ms > 0))
+                Ok::<_, Error>(revocation::load(view, barrier, id)?.map(|found| found.made_ms > 0))
             });
+
+        // The revocations are ordered by strength: none, one of the holder alone, and one that also covers what
+        // the holder has made.
         let with_made = old?;
         // Nothing is made with a lease, whose ID is a path.
         if with_made <= present? || id.contains('/') {
@@ -42,21 +45,21 @@ impl Comparison<'_, '_, '_> {
             Some(Replay::Offboard { entity_id: id.to_owned(), revokes_created: with_made == Some(true) });
         Ok(Some(Loss {
             replay,
-            ..Loss::new(Category::Revocation, "entity", path_of(&person), "offboarded", advice)
+            ..Loss::new(Category::Revocation, "entity", entity_path(&person), "offboarded", advice)
         }))
     }
 
     /// Returns the loss for an entity that differs. Logins create and change entities all the time, so only
     /// fields that decide about access count.
-    pub(super) fn of_entity(self, id: &str) -> Result<Option<Loss>, Error> {
+    pub(super) fn entity_loss(self, id: &str) -> Result<Option<Loss>, Error> {
         let [old, present] = [identity::entity(self.old, id)?, identity::entity(self.present, id)?]
             .map(|found| found.map(|found| found.value));
         let by_id = quoted(&format!("identity/entity/id/{id}"));
         let ended = |entity, change: &str, advice: &str| {
-            Some(Loss::new(Category::Revocation, "entity", path_of(entity), change, advice))
+            Some(Loss::new(Category::Revocation, "entity", entity_path(entity), change, advice))
         };
         let changed = |entity, change: &str| {
-            Some(Loss::new(Category::Object, "entity", path_of(entity), change, REPEAT))
+            Some(Loss::new(Category::Object, "entity", entity_path(entity), change, REPEAT))
         };
 
         Ok(match (&old, &present) {
@@ -74,7 +77,7 @@ impl Comparison<'_, '_, '_> {
             (Some(old), Some(here)) if old.not_before_ms > here.not_before_ms => {
                 ended(here, "reset", &format!("conclave auth reset {}", quoted(id)))
             }
-            (Some(old), Some(here)) if access(old) != access(here) => changed(here, "changed"),
+            (Some(old), Some(here)) if access_fields(old) != access_fields(here) => changed(here, "changed"),
             // An offboarding leaves such a disabled entity behind, under another ID at each site.
             (Some(old), None) if old.disabled => self.open_login(old)?.and_then(|name| {
                 ended(
@@ -100,11 +103,11 @@ impl Comparison<'_, '_, '_> {
     }
 }
 
-fn path_of(entity: &Entity) -> String {
+fn entity_path(entity: &Entity) -> String {
     format!("identity/entity/name/{}", entity.name)
 }
 
-fn access(entity: &Entity) -> impl PartialEq {
+fn access_fields(entity: &Entity) -> impl PartialEq {
     let logins: Vec<_> = entity.aliases.iter().map(|alias| (&alias.mount_accessor, &alias.name)).collect();
     (entity.disabled, &entity.name, &entity.policies, &entity.group_ids, &entity.metadata, logins)
 }

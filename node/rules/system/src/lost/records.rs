@@ -17,7 +17,7 @@ use serde_json::Value;
 use zeroize::Zeroizing;
 
 use super::{
-    Category, Comparison, Guard, Loss, Mounts, REPEAT, Replay, Visit, credentials, fetch, same_mount,
+    Category, Comparison, Guard, Loss, Mounts, REPEAT, Replay, Visit, credentials, fetch_command, same_mount,
 };
 use crate::undo::Realm;
 
@@ -71,8 +71,8 @@ impl Pair<'_> {
 impl Comparison<'_, '_, '_> {
     pub(super) fn each_record(self, mounts: &Mounts<'_>, visit: Visit<'_>) -> Result<(), Error> {
         for range in &mounts.index.ranges {
-            let (row, realm) =
-                (range.row, Realm { types: self.types, table: mounts.old, mount: range.mount });
+            let row = range.row;
+            let realm = Realm { types: self.types, table: mounts.old, mount: range.mount };
             // `each_credential` lists all credentials but these kinds.
             let is_credential = matches!(row.class, Class::Credential(None, _))
                 && ![Kind::Token, Kind::Entity, Kind::TotpSecret].contains(&row.kind);
@@ -84,7 +84,9 @@ impl Comparison<'_, '_, '_> {
                 continue;
             }
 
-            let deletions = row.object().map(|_| realm.deletions(self.old, self.cut.time_ms)).transpose()?;
+            let holds_objects = row.object().is_some();
+            let deletions =
+                if holds_objects { Some(realm.deletions(self.old, self.cut.time_ms)?) } else { None };
             let here = range.mount.and_then(|mount| same_mount(mounts.present, mount));
             self.each_pair(&range.prefix, |pair| {
                 if mounts.index.find(pair.key).is_none_or(|own| own.prefix != range.prefix) {
@@ -92,18 +94,18 @@ impl Comparison<'_, '_, '_> {
                 }
 
                 let losses = match &deletions {
-                    Some(deletions) => self.of_objects(realm, here, deletions, pair)?,
-                    None => Vec::from_iter(self.of_record(range, here, pair)?),
+                    Some(deletions) => self.object_losses(realm, here, deletions, pair)?,
+                    None => Vec::from_iter(self.record_loss(range, here, pair)?),
                 };
                 for mut loss in losses {
                     match (range.mount, here, &mut loss.guard) {
-                        (Some(mount), None, _) => loss.advice = self.fetch_mount(mount),
+                        (Some(mount), None, _) => loss.advice = self.mount_advice(mount),
                         (Some(mount), Some(here), Guard::Paths(paths)) if here.path() != mount.path() => {
                             paths.push(paths[0].replacen(mount.path(), here.path(), 1));
                         }
                         _ => {}
                     }
-                    visit(self.dated(loss, pair));
+                    visit(self.with_time(loss, pair));
                 }
                 Ok(())
             })?;
@@ -117,7 +119,7 @@ impl Comparison<'_, '_, '_> {
                 // Not all of these records are sealed, so opening one may fail.
                 let is_repeated = self.open(pair).is_ok_and(|opened| opened.old == opened.present);
                 if !is_repeated {
-                    visit(self.dated(
+                    visit(self.with_time(
                         Loss::new(Category::Object, noun, path.to_owned(), pair.change(), FROM_AUDIT),
                         pair,
                     ));
@@ -136,7 +138,7 @@ impl Comparison<'_, '_, '_> {
             };
             let replay = pair.old.is_none().then(|| Replay::EndTimedAccess(id.clone()));
             let loss = Loss::new(category, "access for a time", id, change, advice);
-            visit(self.dated(Loss { guard: Guard::Credentials, replay, ..loss }, pair));
+            visit(self.with_time(Loss { guard: Guard::Credentials, replay, ..loss }, pair));
             Ok(())
         })
     }
@@ -157,9 +159,9 @@ impl Comparison<'_, '_, '_> {
         pair.present.is_some_and(|present| present.revision > self.cut.index)
     }
 
-    fn dated(self, loss: Loss, pair: &Pair<'_>) -> Loss {
+    fn with_time(self, loss: Loss, pair: &Pair<'_>) -> Loss {
         Loss {
-            time_ms: self.cut.time_of(pair.key, pair.old),
+            time_ms: self.cut.change_time(pair.key, pair.old),
             is_changed_here: self.is_changed_here(pair),
             ..loss
         }
@@ -204,7 +206,7 @@ impl Comparison<'_, '_, '_> {
 
     /// Returns the loss for a record that holds no objects. `here` is the record's mount in the present
     /// state.
-    fn of_record(
+    fn record_loss(
         self,
         range: &RecordRange<'_>,
         here: Option<&Mount>,
@@ -213,7 +215,8 @@ impl Comparison<'_, '_, '_> {
         let opened = self.open(pair)?;
         let [old, present] =
             [&opened.old, &opened.present].map(|side| side.as_ref().map(|payload| payload.as_slice()));
-        let (row, mount, sealed_path) = (range.row, range.mount, opened.path.as_str());
+        let RecordRange { row, mount, .. } = *range;
+        let sealed_path = opened.path.as_str();
         let plain = |category| {
             let below = sealed_path.strip_prefix(mount.map_or("", Mount::uuid)).unwrap_or(sealed_path);
             let path = [mount.map_or("", Mount::path), below.trim_start_matches('/')].concat();
@@ -227,15 +230,15 @@ impl Comparison<'_, '_, '_> {
             (kind @ (Kind::KvV1 | Kind::KvMeta), Some(mount)) => {
                 let secret = SecretPair { kind, sealed_path, old, present, cut_ms: self.cut.time_ms };
                 (self.describe_secret)(&secret)?
-                    .map(|found| self.of_secret([mount, here.unwrap_or(mount)], pair, found))
+                    .map(|found| self.secret_loss([mount, here.unwrap_or(mount)], pair, found))
             }
-            (Kind::Entity, _) => self.of_entity(sealed_path)?,
-            (Kind::Revocation, _) => self.of_revocation(sealed_path)?,
+            (Kind::Entity, _) => self.entity_loss(sealed_path)?,
+            (Kind::Revocation, _) => self.revocation_loss(sealed_path)?,
             // `each_credential` leaves root tokens out.
             (Kind::Token, _) if old.is_none() => token::credentials::root_token(self.present, sealed_path)?
                 .map(|root| Loss {
                     replay: Some(Replay::EndRootToken(root.handle.clone())),
-                    ..credentials::ended(&token::credentials::TOKEN, root, false)
+                    ..credentials::ended_loss(&token::credentials::TOKEN, root, false)
                 }),
             (Kind::Token, _) => None,
             (Kind::TotpSecret, _) if present.is_some() => Some(plain(Category::Revocation)),
@@ -250,16 +253,20 @@ impl Comparison<'_, '_, '_> {
     }
 
     /// Returns the loss for a KV secret. `mounts` has its mount at the old site, and then at this one.
-    fn of_secret(self, mounts: [&Mount; 2], pair: &Pair<'_>, secret: DivergedSecret) -> Loss {
+    fn secret_loss(self, mounts: [&Mount; 2], pair: &Pair<'_>, secret: DivergedSecret) -> Loss {
         let [path, here] = mounts.map(|mount| [mount.path(), &secret.path].concat());
 
         // No command of the list deletes a value that was written here.
-        let repeated = secret.deletions.iter().filter(|_| pair.old.is_some() || !self.is_changed_here(pair));
-        let mut commands: Vec<_> =
-            repeated.map(|verb| format!("conclave kv {verb} {}", quoted(&here))).collect();
+        let mut commands = Vec::new();
+        if pair.old.is_some() || !self.is_changed_here(pair) {
+            for verb in &secret.deletions {
+                commands.push(format!("conclave kv {verb} {}", quoted(&here)));
+            }
+        }
+
         let to = if pair.present.is_some() { format!("{here}.lost") } else { here };
         if to == path {
-            commands.push(fetch(&path));
+            commands.push(fetch_command(&path));
         } else if secret.has_lost_value {
             commands.push(format!(
                 "conclave operator snapshot restore -only={} -to={} FILE",
@@ -277,17 +284,17 @@ impl Comparison<'_, '_, '_> {
         }
     }
 
-    fn of_objects(
+    fn object_losses(
         self,
         realm: Realm<'_>,
         mount_here: Option<&Mount>,
         deletions: &BTreeMap<String, String>,
         pair: &Pair<'_>,
     ) -> Result<Vec<Loss>, Error> {
-        let (old, present) =
-            (realm.objects_at(self.old, pair.key)?, realm.objects_at(self.present, pair.key)?);
+        let old = realm.objects_at(self.old, pair.key)?;
+        let present = realm.objects_at(self.present, pair.key)?;
         let login_secret = LOGIN_SECRETS.iter().find(|(kind, ..)| kind.matches(pair.key));
-        let (is_changed_here, mut losses) = (self.is_changed_here(pair), Vec::new());
+        let is_changed_here = self.is_changed_here(pair);
         let loss = |object: &Object, change: &str, advice: &str| {
             let category = if is_key(object) { Category::Key } else { Category::Object };
             let alias = object
@@ -300,16 +307,18 @@ impl Comparison<'_, '_, '_> {
         };
 
         // List the objects that the old site has written.
+        let mut losses = Vec::new();
         for object in &old {
             let here = present.iter().find(|here| here.path == object.path);
             if let Some((change, advice)) = difference(object, here, is_changed_here) {
                 let by = realm.last_author(self.old, &object.path, self.cut.time_ms)?;
                 losses.push(Loss {
                     by,
-                    ..loss(object, change, advice.unwrap_or(&fetch(&realm.full_path(&object.path))))
+                    ..loss(object, change, advice.unwrap_or(&fetch_command(&realm.full_path(&object.path))))
                 });
             }
-            if let Some((_, field, noun)) = login_secret.filter(|_| here.is_some())
+            if here.is_some()
+                && let Some((_, field, noun)) = login_secret
                 && self.differs_in(pair, field)?
             {
                 let change = format!("has another {noun}");
@@ -318,7 +327,7 @@ impl Comparison<'_, '_, '_> {
             }
         }
 
-        // List the objects that it has deleted.
+        // List the objects that the old site has deleted.
         for here in present.iter().filter(|here| old.iter().all(|object| object.path != here.path)) {
             let by = deletions.get(&here.path).cloned();
             let path = quoted(&[mount_here.map_or("", Mount::path), &here.path].concat());
@@ -334,10 +343,13 @@ impl Comparison<'_, '_, '_> {
                 true => loss(here, "deleted, unless it is new here", REPEAT),
             };
 
-            let category = login_secret.map_or(deleted.category, |_| Category::Revocation);
-            let replay = mount_here.filter(|_| login_secret.is_some() && !is_changed_here).map(|mount| {
-                Replay::DeleteLogin { mount_uuid: mount.uuid().to_owned(), path: here.path.clone() }
-            });
+            let category = if login_secret.is_some() { Category::Revocation } else { deleted.category };
+            let replay = match mount_here {
+                Some(mount) if login_secret.is_some() && !is_changed_here => {
+                    Some(Replay::DeleteLogin { mount_uuid: mount.uuid().to_owned(), path: here.path.clone() })
+                }
+                _ => None,
+            };
             losses.push(Loss { by, category, replay, ..deleted });
         }
         Ok(losses)
@@ -375,7 +387,10 @@ fn difference(
             let has_room = skipped.is_some()
                 && old.shown["latest_version"].as_u64() <= skipped
                 && !theirs.is_disjoint(&ours);
-            Some(match (!theirs.is_subset(&ours), !ours.is_subset(&theirs)) {
+
+            let old_has_more = !theirs.is_subset(&ours);
+            let here_has_more = !ours.is_subset(&theirs);
+            Some(match (old_has_more, here_has_more) {
                 (true, true) if is_changed_here && !has_room => {
                     ("other keys under the same name or version", Some(TWO_KEYS))
                 }

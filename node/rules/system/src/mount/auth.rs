@@ -140,13 +140,13 @@ pub(super) fn token_type(given: &OneOf<TokenKindSetting>) -> Result<String, Erro
 /// Returns the lockout settings with the changes that `given` asks for.
 pub(super) fn lockout(mut config: LockoutConfig, given: &UserLockoutRequest) -> Result<LockoutConfig, Error> {
     if let Some(threshold) = given.lockout_threshold.get()? {
-        config.threshold = bounded(threshold, LOCKOUT_THRESHOLD_MAX, "lockout_threshold")?;
+        config.threshold = check_range(threshold, LOCKOUT_THRESHOLD_MAX, "lockout_threshold")?;
     }
     if let Some(duration_s) = given.lockout_duration.get()? {
-        config.duration_s = bounded(duration_s, LOCKOUT_S_MAX, "lockout_duration")?;
+        config.duration_s = check_range(duration_s, LOCKOUT_S_MAX, "lockout_duration")?;
     }
     if let Some(reset_s) = given.lockout_counter_reset_duration.get()? {
-        config.counter_reset_s = bounded(reset_s, LOCKOUT_S_MAX, "lockout_counter_reset_duration")?;
+        config.counter_reset_s = check_range(reset_s, LOCKOUT_S_MAX, "lockout_counter_reset_duration")?;
     }
     if let Some(disabled) = given.lockout_disable {
         config.disabled = disabled;
@@ -154,7 +154,9 @@ pub(super) fn lockout(mut config: LockoutConfig, given: &UserLockoutRequest) -> 
     Ok(config)
 }
 
-fn bounded(value: i64, max: i64, name: &str) -> Result<u64, Error> {
-    let fits = u64::try_from(value).ok().filter(|_| value <= max);
-    fits.ok_or_else(|| Error::invalid(format!("{name} must be between 0 and {max}")))
+fn check_range(value: i64, max: i64, name: &str) -> Result<u64, Error> {
+    if !(0..=max).contains(&value) {
+        return Err(Error::invalid(format!("{name} must be between 0 and {max}")));
+    }
+    Ok(value.unsigned_abs())
 }

@@ -46,11 +46,12 @@ pub fn plan_set(
         (Ok(_), true) | (Err(_), false) => return Ok(Reply::no_content().into()),
         (Ok(at), false) => drop(protected.remove(at)),
         (Err(_), true) if !below.is_empty() && !exists(ctx)? => {
-            return Err(Error::invalid(match is_kv {
-                true => format!("there is no secret at or below {path}"),
-                false => format!(
+            return Err(Error::invalid(if is_kv {
+                format!("there is no secret at or below {path}")
+            } else {
+                format!(
                     "there is no role, key or other object at or below {path}: for all keys and issuers, protect the mount"
-                ),
+                )
             }));
         }
         (Err(_), true) if !below.is_empty() && !is_kv && ctx.view.format() < format::HISTORY => {

@@ -101,7 +101,9 @@ fn batch_for(
     let mut txn = Txn::default();
     // The first batch only stores the ID of the purge.
     let Some(id) = purge_id(ctx, uuid)? else {
-        let (key, id, until_ms) = (purge_key(ctx, uuid), new_uuid(ctx), ctx.now_ms + KEPT_MS);
+        let key = purge_key(ctx, uuid);
+        let id = new_uuid(ctx);
+        let until_ms = ctx.now_ms + KEPT_MS;
         txn.require(key.clone(), 0);
         stored::put(ctx, &mut txn, &key, uuid, &id, until_ms)?;
         return Ok(txn);
@@ -123,10 +125,11 @@ fn batch_for(
 fn replace_records(ctx: &mut Context<'_>, uuid: &str, id: &str, row: &RecordType) -> Result<Txn, Error> {
     let prefix = ctx.barrier.key(row.kind, std::iter::once(uuid).chain(row.area.iter().copied()));
     let until_ms = ctx.now_ms + KEPT_MS;
-    let (view, mut txn) = (ctx.view, Txn::default());
+    let view = ctx.view;
+    let mut txn = Txn::default();
     scan(view, &prefix, None, |key, record| {
-        let (kept, ends_ms) =
-            (kept_key(key), if record.expires_at_ms == 0 { until_ms } else { record.expires_at_ms });
+        let kept = kept_key(key);
+        let ends_ms = if record.expires_at_ms == 0 { until_ms } else { record.expires_at_ms };
         if ends_with_its_record(row) {
             stored::put(ctx, &mut txn, &kept, "", &hash(id, record), ends_ms.min(until_ms))?;
         } else {
@@ -162,7 +165,8 @@ pub fn merge_batch(
     row: &RecordType,
     from: Option<&[u8]>,
 ) -> Result<Option<Vec<u8>>, Error> {
-    let (view, prefix) = (ctx.view, row.prefix(ctx.barrier, Some(mount)));
+    let view = ctx.view;
+    let prefix = row.prefix(ctx.barrier, Some(mount));
     let (scanned, is_kept) = match row.class {
         Class::Revocation(_) => (kept_key(&prefix), true),
         Class::KeyMaterial(..) => (prefix, false),
@@ -170,7 +174,8 @@ pub fn merge_batch(
     };
 
     scan(view, &scanned, from, |found, record| {
-        let (key, mut at_purge) = (&found[usize::from(is_kept)..], Txn::default());
+        // A kept revocation has one byte in front of its original key.
+        let key = if is_kept { &found[1..] } else { found };
         if is_full(txn) {
             return Ok(ControlFlow::Break(()));
         } else if stored::has_expired(record.expires_at_ms, ctx.now_ms) {
@@ -179,15 +184,16 @@ pub fn merge_batch(
 
         // Give the rule a present state that has the kept revocation at its original key, or that lacks the
         // key material.
+        let mut at_purge = Txn::default();
         if is_kept {
             at_purge.put_until(key.to_vec(), reseal(ctx, found, record, key)?, record.expires_at_ms);
         } else {
             at_purge.delete(key.to_vec());
         }
-        let (restored_view, present_view) =
-            (Preview::new(view, &txn.writes, None), Preview::new(view, &at_purge.writes, None));
-        let (restored, present, mut merged) =
-            (restored_view.get(key)?, present_view.get(key)?, Txn::default());
+        let restored_view = Preview::new(view, &txn.writes, None);
+        let present_view = Preview::new(view, &at_purge.writes, None);
+        let restored = restored_view.get(key)?;
+        let present = present_view.get(key)?;
         let mut difference = Difference {
             key,
             mount: Some(mount),
@@ -201,6 +207,7 @@ pub fn merge_batch(
             loosened_secret: None,
         };
 
+        let mut merged = Txn::default();
         match row.merge() {
             Merge::With(rule) => rule(&mut on_view(ctx, &restored_view), &mut merged, &mut difference)?,
             _ => difference.take_present(&mut merged),
@@ -229,30 +236,25 @@ pub fn end_revoked(
     let prefix = plain_key(Kind::Revocation);
     stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |id, _: IgnoredAny| {
         let entity = former::load(ctx.view, ctx.barrier, id)?;
-        names.extend(
-            entity
-                .iter()
-                .flat_map(|entity| entity.aliases_at(mount.accessor()))
-                .map(|alias| alias.name.to_lowercase()),
-        );
+        for alias in entity.iter().flat_map(|entity| entity.aliases_at(mount.accessor())) {
+            names.insert(alias.name.to_lowercase());
+        }
         Ok(())
     })?;
 
     let mut revoked = Vec::new();
-    each(ctx, mount, &Selection { everything: true, ..Selection::default() }, &mut |one| {
+    each(ctx, mount, &Selection { everything: true, ..Selection::default() }, &mut |credential| {
+        if revoked.len() >= ENDED_MAX {
+            return Ok(());
+        }
+
         // A user is tied to their entity by name alone, and that entity is deleted.
-        let has_left = one.holder.is_empty() && names.contains(&one.handle);
-        if revoked.len() < ENDED_MAX
-            && (has_left
-                || revocation::covers(
-                    ctx.view,
-                    ctx.barrier,
-                    &[&one.id, &one.holder],
-                    &one.maker,
-                    one.issued_ms,
-                )?)
+        let has_left = credential.holder.is_empty() && names.contains(&credential.handle);
+        let ids = [credential.id.as_str(), &credential.holder];
+        if has_left
+            || revocation::covers(ctx.view, ctx.barrier, &ids, &credential.maker, credential.issued_ms)?
         {
-            revoked.push(one);
+            revoked.push(credential);
         }
         Ok(())
     })?;

@@ -79,7 +79,9 @@ fn apply_plain(mount: &mut MountRecord, config: &MountConfigRequest) -> Result<(
     if let Some(force_no_cache) = config.force_no_cache {
         mount.force_no_cache = force_no_cache;
     }
-    if let Some(kind) = config.token_type.as_ref().filter(|_| is_below(&mount.path)) {
+    if is_below(&mount.path)
+        && let Some(kind) = &config.token_type
+    {
         mount.token_type = auth::token_type(kind)?;
     }
     if let Some(visibility) = &config.listing_visibility {

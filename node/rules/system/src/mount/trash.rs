@@ -34,8 +34,8 @@ pub(super) fn dispose(
 ) -> Result<Vec<String>, Error> {
     let now_ms = ctx.now_ms;
     let Some(purge_ms) = deletion.purge_ms(ctx, table.trash_retention_s) else {
-        return drop_records(table, mount.uuid().to_owned())
-            .and_then(|()| Ok(Vec::from_iter(kept_state_warning(ctx)?)));
+        drop_records(table, mount.uuid().to_owned())?;
+        return Ok(Vec::from_iter(kept_state_warning(ctx)?));
     };
 
     let mut warnings = vec![undo_hint(mount.path(), purge_ms)];
@@ -69,8 +69,13 @@ fn drop_records(table: &mut MountTable, uuid: String) -> Result<(), Error> {
 
 /// Purges a mount whose retention is over.
 pub(super) fn plan_expiry(ctx: &mut Context<'_>, table: &MountTable) -> Result<Option<Txn>, Error> {
-    let due = table.trashed.iter().find(|trashed| trashed.purge_ms <= ctx.now_ms);
-    due.filter(|_| table.dropped.len() < DROPPED_MAX).map(|due| plan_drop(ctx, table, &[due])).transpose()
+    if table.dropped.len() >= DROPPED_MAX {
+        return Ok(None);
+    }
+    let Some(due) = table.trashed.iter().find(|trashed| trashed.purge_ms <= ctx.now_ms) else {
+        return Ok(None);
+    };
+    plan_drop(ctx, table, &[due]).map(Some)
 }
 
 /// Purges mounts, without a check of rights.
@@ -185,9 +190,10 @@ pub fn check_target(
         acl.require(&Right::new(Operation::Write, "sys/remount").with_sudo(true))?;
     }
 
-    let is_allowed = match is_below(&record.path) {
-        true => is_below(&path) && path != AUTH_PREFIX && !path.starts_with(TOKEN_PATH),
-        false => !is_reserved(&path),
+    let is_allowed = if is_below(&record.path) {
+        is_below(&path) && path != AUTH_PREFIX && !path.starts_with(TOKEN_PATH)
+    } else {
+        !is_reserved(&path)
     };
     if !is_allowed {
         return Err(Error::invalid(format!("cannot mount {} at {path}", record.path)));
@@ -249,13 +255,12 @@ pub fn plan_incomplete(
 
 /// Returns the record of an empty mount at `path` with the settings of another.
 pub fn empty_like(record: &MountRecord, path: String, now_ms: u64) -> MountRecord {
-    let (uuid, accessor, protected, approval_folders) = Default::default();
     MountRecord {
         path,
-        uuid,
-        accessor,
-        protected,
-        approval_folders,
+        uuid: String::new(),
+        accessor: String::new(),
+        protected: Vec::new(),
+        approval_folders: Vec::new(),
         moved_folders: Default::default(),
         created_ms: now_ms,
         upgrading: false,

@@ -112,7 +112,7 @@ pub fn handle(
             }
             Reply::legacy(&Keys { keys: names })
         }
-        QuotaRequest::Read => Reply::legacy(&described(quotas.named(named).ok_or(Error::NotFound)?)),
+        QuotaRequest::Read => Reply::legacy(&describe(quotas.named(named).ok_or(Error::NotFound)?)),
         QuotaRequest::WriteConfig => {
             configure(&mut quotas, body)?;
             return Ok(Plan { txn: quotas.plan_save(ctx, revision)?, reply: Reply::no_content() });
@@ -134,7 +134,7 @@ pub fn handle(
     Ok(reply.into())
 }
 
-fn described(rule: &Rule) -> RateLimit {
+fn describe(rule: &Rule) -> RateLimit {
     RateLimit {
         name: rule.name.clone(),
         r#type: "rate-limit".to_owned(),
@@ -174,7 +174,7 @@ fn exempt_paths(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, In
     if paths.len() > EXEMPT_PATHS_MAX {
         return Err(Invalid::new(format!("at most {EXEMPT_PATHS_MAX} paths can be exempt")));
     }
-    paths.iter().map(|path| bounded(path)).collect()
+    paths.iter().map(|path| check_path_length(path)).collect()
 }
 
 /// Parses the rule in `body`. Missing fields keep their values from `before`.
@@ -224,7 +224,7 @@ pub(super) fn rule_path(
     mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<String, Error> {
     match &scope.path {
-        Some(path) => placed(&bounded(path)?, &|path| mounted(path).is_some()),
+        Some(path) => check_mounted(&check_path_length(path)?, &|path| mounted(path).is_some()),
         None => Ok(before.unwrap_or_default().to_owned()),
     }
 }
@@ -278,10 +278,14 @@ pub(super) fn check_role(
 }
 
 /// Checks that a rule's path is empty, a mount, or below a mount. The path of a mount gets its final slash.
-fn placed(path: &str, is_mounted: &dyn Fn(&str) -> bool) -> Result<String, Error> {
-    let whole = format!("{}/", path.trim_end_matches('/'));
-    if path.is_empty() || is_mounted(&whole) && !path.ends_with('/') && !path.contains('*') {
-        return Ok(if path.is_empty() { String::new() } else { whole });
+fn check_mounted(path: &str, is_mounted: &dyn Fn(&str) -> bool) -> Result<String, Error> {
+    if path.is_empty() {
+        return Ok(String::new());
+    }
+
+    let as_mount = format!("{}/", path.trim_end_matches('/'));
+    if is_mounted(&as_mount) && !path.ends_with('/') && !path.contains('*') {
+        return Ok(as_mount);
     }
 
     let mut ends = path.match_indices('/').map(|(at, _)| &path[..=at]);
@@ -291,7 +295,7 @@ fn placed(path: &str, is_mounted: &dyn Fn(&str) -> bool) -> Result<String, Error
     Ok(path.to_owned())
 }
 
-fn bounded(path: &str) -> Result<String, Invalid> {
+fn check_path_length(path: &str) -> Result<String, Invalid> {
     if path.len() > PATH_BYTES_MAX {
         return Err(Invalid::new(format!("a quota's path has at most {PATH_BYTES_MAX} bytes")));
     }

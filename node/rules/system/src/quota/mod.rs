@@ -90,11 +90,12 @@ impl Rule {
 /// Whether `path` has this prefix. Below `auth/`, case is ignored: names of users and roles are not
 /// case-sensitive, so another spelling is the same caller.
 fn begins_with(path: &str, beginning: &str) -> bool {
-    let head = path.as_bytes().get(..beginning.len());
-    head.is_some_and(|head| match path.starts_with("auth/") {
-        true => head.eq_ignore_ascii_case(beginning.as_bytes()),
-        false => head == beginning.as_bytes(),
-    })
+    let Some(head) = path.as_bytes().get(..beginning.len()) else { return false };
+    if path.starts_with("auth/") {
+        head.eq_ignore_ascii_case(beginning.as_bytes())
+    } else {
+        head == beginning.as_bytes()
+    }
 }
 
 /// All rules, and their common settings.
@@ -145,10 +146,10 @@ impl Quotas {
         }
 
         let role = OnceCell::new();
-        let is_by = |rule: &Rule| {
+        let fits_role = |rule: &Rule| {
             rule.role.is_empty() || role.get_or_init(&role_of).as_deref() == Some(rule.role.as_str())
         };
-        self.rules.iter().enumerate().find(|(_, rule)| rule.fits(path) && is_by(rule))
+        self.rules.iter().enumerate().find(|(_, rule)| rule.fits(path) && fits_role(rule))
     }
 
     /// Whether the rule for a request may depend on the role of a login.
@@ -189,9 +190,10 @@ impl Quotas {
         Ok(())
     }
 
-    fn plan_save(&self, ctx: &mut Context<'_>, before: u64) -> Result<Txn, Error> {
-        let (key, mut txn) = (record_key(), Txn::default());
-        txn.require(key.clone(), before);
+    fn plan_save(&self, ctx: &mut Context<'_>, revision: u64) -> Result<Txn, Error> {
+        let key = record_key();
+        let mut txn = Txn::default();
+        txn.require(key.clone(), revision);
         stored::put(ctx, &mut txn, &key, "quotas", self, 0)?;
         Ok(txn)
     }

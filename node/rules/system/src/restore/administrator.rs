@@ -21,7 +21,7 @@ use conclave_proto::secret::Secret;
 
 use super::mounts::Fate;
 use super::views::Recording;
-use super::{Merger, Present, Task, is_of, is_same, on_view};
+use super::{Merger, Present, Task, has_kind, is_same, on_view};
 
 type Keys = BTreeSet<Vec<u8>>;
 
@@ -79,7 +79,7 @@ impl Administrators {
 
     /// Finds a lasting administrator among the given records, or among all, and returns the keys of their
     /// records.
-    fn lasting(&self, ctx: &mut Context<'_>, among: Option<&Keys>) -> Result<Option<Keys>, Error> {
+    fn find_lasting(&self, ctx: &mut Context<'_>, among: Option<&Keys>) -> Result<Option<Keys>, Error> {
         let mounts = MountTable::load(ctx.view, ctx.barrier)?;
         lock_out::administrator(
             ctx,
@@ -89,8 +89,8 @@ impl Administrators {
     }
 
     fn has_lasting(&mut self, ctx: &mut Context<'_>) -> Result<bool, Error> {
-        let found = match self.lasting(ctx, Some(&self.hint))? {
-            None if !self.is_hopeless => self.lasting(ctx, None)?,
+        let found = match self.find_lasting(ctx, Some(&self.hint))? {
+            None if !self.is_hopeless => self.find_lasting(ctx, None)?,
             found => found,
         };
         self.hint = found.unwrap_or_default();
@@ -113,33 +113,32 @@ impl Merger {
         }
 
         // Record which present records make the caller an administrator.
-        let (restored, administrators) = (self.pending.over(ctx.view), &mut self.administrators);
+        let restored = self.pending.over(ctx.view);
+        let administrators = &mut self.administrators;
         let recording = Recording { view: present.view, keys: RefCell::default() };
-        let caller = administrators.caller(&on_view(ctx, &recording))?;
+        let mut caller = administrators.caller(&on_view(ctx, &recording))?;
         let mut needed = recording.keys.take();
-        administrators.hint.extend(needed.iter().filter(|key| is_of(key, &[Kind::Token])).cloned());
+        administrators.hint.extend(needed.iter().filter(|key| has_kind(key, &[Kind::Token])).cloned());
 
         // These records are needed only if the caller would lose that status in the restored state.
         let caller_remains = administrators.caller(&on_view(ctx, &restored))?.is_some();
-        let caller = caller.filter(|_| !caller_remains);
-        if caller.is_none() {
+        if caller_remains || caller.is_none() {
+            caller = None;
             needed.clear();
         }
 
         let next = match (step, &caller) {
             (Step::Token, Some(_)) => {
-                needed.retain(|key| is_of(key, &[Kind::Token, Kind::TokenShared]));
+                needed.retain(|key| has_kind(key, &[Kind::Token, Kind::TokenShared]));
                 Step::Caller
             }
             (Step::Caller, Some(caller)) => {
                 if let Some(login) = &caller.entry.login {
                     let mount = present.table.iter().find(|mount| mount.uuid() == login.mount_uuid);
                     let rows = mount.into_iter().flat_map(|mount| self.types.rows(Some(mount)));
-                    needed.extend(
-                        rows.map(|row| {
-                            ctx.barrier.key(row.kind, [login.mount_uuid.as_str(), &login.subject])
-                        }),
-                    );
+                    for row in rows {
+                        needed.insert(ctx.barrier.key(row.kind, [login.mount_uuid.as_str(), &login.subject]));
+                    }
                 }
                 Step::Lasting
             }
@@ -156,15 +155,16 @@ impl Merger {
                 ));
             }
             _ => {
-                let found = match administrators.is_hopeless {
-                    true => None,
-                    false => administrators.lasting(&mut on_view(ctx, present.view), None)?,
+                let found = if administrators.is_hopeless {
+                    None
+                } else {
+                    administrators.find_lasting(&mut on_view(ctx, present.view), None)?
                 };
                 administrators.is_hopeless = found.is_none();
 
                 // Repeat the successful search on the recording view, to learn which records it reads.
                 if let Some(found) = found {
-                    administrators.lasting(&mut on_view(ctx, &recording), Some(&found))?;
+                    administrators.find_lasting(&mut on_view(ctx, &recording), Some(&found))?;
                     needed.extend(recording.keys.take());
                     administrators.hint = found;
                 } else if caller.is_none() {
@@ -186,75 +186,74 @@ impl Merger {
         needed: Keys,
         overwrites: bool,
     ) -> Result<(), Error> {
-        let (mut ids, mut indexes) = (BTreeSet::new(), Keys::new());
+        let mut identity_ids = BTreeSet::new();
+        let mut indexes = Keys::new();
         for key in needed {
             let Some(range) = present.index.find(&key) else { continue };
             let kinds = [Kind::Token, Kind::TokenShared, Kind::Policy, Kind::Entity, Kind::Group];
             let Some(record) = present.view.get(&key)? else { continue };
-            if !(range.mount.is_some() || is_of(&key, &kinds))
-                || !self.pin_if_needed(ctx, present, &key, overwrites)?
-            {
+            let gives_rights = range.mount.is_some() || has_kind(&key, &kinds);
+            if !gives_rights || !self.pin_if_needed(ctx, present, &key, overwrites)? {
                 continue;
             }
 
             // Collect the record's indexes, and describe it for the report.
             let name = ctx.barrier.open(&key, &record.sealed)?.path;
-            let what = match (range.row.kind, range.mount) {
+            let description = match (range.row.kind, range.mount) {
                 (kind, Some(mount)) => self.keep_login(ctx, present, mount, kind, &mut indexes),
                 (Kind::Token, _) if !present.roots.contains(&key) => {
                     if let Some(found) = store::load(present.view, ctx.barrier, &key, 0)? {
                         let entry = found.value;
                         indexes.insert(record::key(ctx.barrier, &lease::id_of(&entry, &name)));
-                        indexes.extend(
-                            entry
-                                .imported
-                                .as_ref()
-                                .map(|kept| token::imported::accessor_key(ctx.barrier, &kept.accessor)),
-                        );
+                        if let Some(imported) = &entry.imported {
+                            indexes.insert(token::imported::accessor_key(ctx.barrier, &imported.accessor));
+                        }
                         indexes.extend(lease::role_key(ctx.barrier, &name, &entry));
-                        indexes
-                            .extend(entry.parent.map(|parent| store::child_key(ctx.barrier, &parent, &name)));
+                        if let Some(parent) = &entry.parent {
+                            indexes.insert(store::child_key(ctx.barrier, parent, &name));
+                        }
                     }
                     "their token".to_owned()
                 }
                 (Kind::Policy, _) => format!("the policy {name}"),
-                (Kind::Entity | Kind::Group, _) => {
-                    ids.insert(name.clone());
-                    if range.row.kind == Kind::Group {
-                        format!("the group {name}")
-                    } else {
-                        let groups = conclave_access::identity::ResolvedEntity::load(
-                            present.view,
-                            ctx.barrier,
-                            &name,
-                        )?;
-                        let groups = groups.iter().flat_map(|resolved| &resolved.entity.group_ids);
-                        indexes.extend(
-                            groups.map(|group| ctx.barrier.key(Kind::GroupMember, [group.as_str(), &name])),
-                        );
-                        format!("the entity {name}")
+                (Kind::Group, _) => {
+                    identity_ids.insert(name.clone());
+                    format!("the group {name}")
+                }
+                (Kind::Entity, _) => {
+                    identity_ids.insert(name.clone());
+                    let resolved =
+                        conclave_access::identity::ResolvedEntity::load(present.view, ctx.barrier, &name)?;
+                    for group in resolved.iter().flat_map(|resolved| &resolved.entity.group_ids) {
+                        indexes.insert(ctx.barrier.key(Kind::GroupMember, [group.as_str(), &name]));
                     }
+                    format!("the entity {name}")
                 }
                 _ => continue,
             };
-            self.report.for_administrator.insert(what);
+            self.report.for_administrator.insert(description);
         }
 
         // Which entity or group an index record points to is known only once the record is opened, so all are
         // scanned.
         let restored = self.pending.over(ctx.view);
-        for kind in IDENTITY_INDEXES.into_iter().filter(|_| !ids.is_empty()) {
-            for view in [present.view, &restored] {
-                scan(view, &plain_key(kind), None, |key, record| {
-                    if ids.contains(&ctx.barrier.open(key, &record.sealed)?.path) {
-                        indexes.insert(key.to_vec());
-                    }
-                    Ok(ControlFlow::Continue(()))
-                })?;
+        if !identity_ids.is_empty() {
+            for kind in IDENTITY_INDEXES {
+                for view in [present.view, &restored] {
+                    scan(view, &plain_key(kind), None, |key, record| {
+                        if identity_ids.contains(&ctx.barrier.open(key, &record.sealed)?.path) {
+                            indexes.insert(key.to_vec());
+                        }
+                        Ok(ControlFlow::Continue(()))
+                    })?;
+                }
             }
         }
 
-        indexes.iter().try_for_each(|key| self.pin_if_needed(ctx, present, key, overwrites).map(drop))
+        for key in &indexes {
+            self.pin_if_needed(ctx, present, key, overwrites)?;
+        }
+        Ok(())
     }
 
     /// Keeps what a user or role needs in order to log in, and returns a description of that for the report.

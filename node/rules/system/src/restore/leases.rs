@@ -11,7 +11,7 @@ use conclave_kernel::restore::Outcome;
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 
-use super::{Merger, Pair, Present, is_of, on_view};
+use super::{Merger, Pair, Present, has_kind, on_view};
 use crate::lease::expiry;
 
 const NAME: &str = "leases of secrets";
@@ -19,7 +19,7 @@ const NAME: &str = "leases of secrets";
 /// Whether a key is that of a lease or of due work. These are merged last, because they depend on what
 /// becomes of mounts and their connections.
 pub fn is_merged_last(key: &[u8]) -> bool {
-    is_of(key, &[Kind::Lease, Kind::Due])
+    has_kind(key, &[Kind::Lease, Kind::Due])
 }
 
 impl Merger {
@@ -61,7 +61,8 @@ impl Merger {
             return Ok(false);
         }
 
-        let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
+        let mut txn = Txn::default();
+        let restored = self.pending.over(ctx.view);
         let outcome = self.merge_lease(&mut on_view(ctx, &restored), &mut txn, present, &id, pair.is_late)?;
         if let Some(outcome) = outcome {
             self.report.add(outcome, NAME, 1);
@@ -79,31 +80,34 @@ impl Merger {
         id: &str,
         is_late: bool,
     ) -> Result<Option<Outcome>, Error> {
-        let now = secret::find(present.view, ctx.barrier, id)?;
+        let present_lease = secret::find(present.view, ctx.barrier, id)?;
         let Some(restored) = secret::find(ctx.view, ctx.barrier, id)? else {
             // The leases that a held cluster got with a backup are the other cluster's to end.
             let hold = Hold::load(present.view, ctx.barrier)?;
-            let Some(now) = now.filter(|now| !hold.is_some_and(|hold| hold.keeps(now))) else {
+            let Some(present_lease) =
+                present_lease.filter(|present_lease| !hold.is_some_and(|hold| hold.keeps(present_lease)))
+            else {
                 return Ok(None);
             };
 
             // The lease is newer than the backup. It is carried over as ending, so that its secret is
             // revoked.
-            if let Some(engine) = self.types.engines.leases_of(&now.lease.engine) {
-                engine.keep_for_revocation(ctx, txn, present.view, &now.lease)?;
+            if let Some(engine) = self.types.engines.leases_of(&present_lease.lease.engine) {
+                engine.keep_for_revocation(ctx, txn, present.view, &present_lease.lease)?;
             }
-            secret::insert_ending(ctx, txn, now)?;
+            secret::insert_ending(ctx, txn, present_lease)?;
             return Ok(Some(Outcome::Removed));
         };
 
-        let can_tell = (self.mode.is_known || is_late) && !hold::is_cluster_held(present.view, ctx.barrier)?;
-        if !can_tell || restored.lease.state != State::Active {
+        let knows_what_ended =
+            (self.mode.is_known || is_late) && !hold::is_cluster_held(present.view, ctx.barrier)?;
+        if !knows_what_ended || restored.lease.state != State::Active {
             return Ok(None);
         }
 
         // An ended lease keeps its record for a moment, so the record alone does not prove that it is valid.
-        if let Some(now) = now
-            && expiry::remains_valid_until(&on_view(ctx, present.view), &now.lease)?.is_some()
+        if let Some(present_lease) = present_lease
+            && expiry::remains_valid_until(&on_view(ctx, present.view), &present_lease.lease)?.is_some()
         {
             return Ok(None);
         }

@@ -186,7 +186,9 @@ impl Merger {
         };
 
         merger.follow(None);
-        merger.tasks.extend((mode.served_since == 0).then_some(Task::Warnings));
+        if mode.served_since == 0 {
+            merger.tasks.push_back(Task::Warnings);
+        }
         Ok(merger)
     }
 
@@ -237,7 +239,7 @@ impl Merger {
                 Task::Everything => self.queue_everything(&present),
                 Task::Scan { prefix, from } => self.scan(ctx, &present, prefix, from, &mut records_left)?,
                 Task::Changed(mut keys) => {
-                    if keys.iter().any(|key| is_of(key, &[Kind::PurgedRecord, Kind::Revocation])) {
+                    if keys.iter().any(|key| has_kind(key, &[Kind::PurgedRecord, Kind::Revocation])) {
                         self.queue_purged(&present);
                     }
                     keys.sort_by_cached_key(|key| (leases::is_merged_last(key), present.index.position(key)));
@@ -267,7 +269,8 @@ impl Merger {
 
         // A dry run keeps its writes in memory, so that later batches see them, but only up to a limit.
         if self.pending.bytes >= DRY_RUN_BYTES_MAX {
-            (self.pending, self.is_approximate) = (Pending::default(), true);
+            self.pending = Pending::default();
+            self.is_approximate = true;
         }
         Ok(Txn::default())
     }
@@ -305,10 +308,10 @@ impl Merger {
     fn add_warnings(&mut self, ctx: &mut Context<'_>, present: &Present<'_>) -> Result<(), Error> {
         let restored = self.pending.over(ctx.view);
         let mut warnings = Vec::new();
-        for of_row in
-            self.types.rows(None).filter_map(|row| row.restore_warnings).filter(|_| self.mode.is_known)
-        {
-            warnings.extend(of_row(&mut on_view(ctx, &restored), present.view)?);
+        if self.mode.is_known {
+            for row_warnings in self.types.rows(None).filter_map(|row| row.restore_warnings) {
+                warnings.extend(row_warnings(&mut on_view(ctx, &restored), present.view)?);
+            }
         }
 
         let root = Acl::root();
@@ -320,7 +323,9 @@ impl Merger {
         let report = renames.and_then(|renames| {
             let mut report =
                 gate.report(ctx, &Preview::new(present.view, &renames.writes, None), &restored)?;
-            if let Some(probes_of) = self.probes_of.filter(|_| !self.loosened.is_empty()) {
+            if !self.loosened.is_empty()
+                && let Some(probes_of) = self.probes_of
+            {
                 report.extend(gate.report_secrets(
                     &mut on_view(ctx, &restored),
                     &self.loosened,
@@ -344,8 +349,8 @@ impl Merger {
     }
 
     fn has_room(&self, records_left: usize) -> bool {
-        records_left > 0
-            && self.pending.bytes < if self.mode.is_dry_run { DRY_RUN_BYTES_MAX } else { BATCH_BYTES_MAX }
+        let bytes_max = if self.mode.is_dry_run { DRY_RUN_BYTES_MAX } else { BATCH_BYTES_MAX };
+        records_left > 0 && self.pending.bytes < bytes_max
     }
 
     /// Puts tasks at the front of the queue, in their order.
@@ -408,21 +413,26 @@ impl Merger {
             *records_left -= 1;
 
             // Take the smaller of the two states' next keys.
-            let [one, other] = &mut cursors;
-            let found = [one.peek(&from)?, other.peek(&from)?];
+            let [restored_cursor, present_cursor] = &mut cursors;
+            let found = [restored_cursor.peek(&from)?, present_cursor.peek(&from)?];
             let first = found.into_iter().flatten().map(|(key, _)| key).min();
             let Some(key) = first.filter(|key| key.starts_with(&prefix)) else { return Ok(()) };
             from = right_after(key);
-            let [stored, now] =
+            let [stored, present_record] =
                 found.map(|found| found.filter(|(at, _)| at == key).map(|(_, record)| record));
             let restored = self.pending.get(key).unwrap_or(stored);
 
             if prefix == [Kind::RolledBack.byte()] {
                 self.carry_rolled_back(ctx, present, &key[1..])?;
-            } else if !is_same(restored, now)
+            } else if !is_same(restored, present_record)
                 && present.index.find(key).is_some_and(|range| range.prefix == prefix)
             {
-                let pair = Pair { key, restored: restored.cloned(), present: now.cloned(), is_late: false };
+                let pair = Pair {
+                    key,
+                    restored: restored.cloned(),
+                    present: present_record.cloned(),
+                    is_late: false,
+                };
                 self.merge_record(ctx, present, pair)?;
             }
         }
@@ -438,6 +448,6 @@ fn is_same(one: Option<&Record>, other: Option<&Record>) -> bool {
     one.map(|one| (one.expires_at_ms, &one.sealed)) == other.map(|other| (other.expires_at_ms, &other.sealed))
 }
 
-fn is_of(key: &[u8], kinds: &[Kind]) -> bool {
+fn has_kind(key: &[u8], kinds: &[Kind]) -> bool {
     kinds.iter().any(|kind| kind.matches(key))
 }

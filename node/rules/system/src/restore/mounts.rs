@@ -17,6 +17,7 @@ use super::views::WITHHELD;
 use super::{Merger, Present, Report, Task, on_view};
 use crate::mount::purged;
 
+/// What a restore does with a mount.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
     /// Both states know the mount.
@@ -48,7 +49,8 @@ impl Mounts {
         present: &dyn View,
         present_table: &MountTable,
     ) -> Result<(Vec<Mount>, BTreeMap<String, Fate>), Error> {
-        let (mut mounts, mut fates) = (Vec::new(), BTreeMap::new());
+        let mut mounts = Vec::new();
+        let mut fates = BTreeMap::new();
 
         // A mount of the backup counts as purged, unless an earlier restore removed it or the present table
         // has it.
@@ -80,7 +82,9 @@ impl Merger {
         let is_protected = |mount: &&Mount| {
             !mount.record.protected.is_empty() && self.fate(present, Some(mount)) == Fate::Newer
         };
-        if let Some(mount) = present.table.iter().find(is_protected).filter(|_| !self.mode.is_exact) {
+        if !self.mode.is_exact
+            && let Some(mount) = present.table.iter().find(is_protected)
+        {
             self.tasks.push_front(Task::MountTable);
             self.keep_mount(ctx, mount);
             return Ok(());
@@ -97,7 +101,8 @@ impl Merger {
         }
 
         // Add the newer mounts that are kept, and note the others as rolled back.
-        let (mut kept, mut removed) = (Vec::new(), Vec::new());
+        let mut kept = Vec::new();
+        let mut removed = Vec::new();
         for mount in with_trashed(present.table) {
             let uuid = mount.uuid();
             if present.fates.get(uuid) != Some(&Fate::Newer) {
@@ -109,7 +114,9 @@ impl Merger {
             self.note_rolled_back(ctx, &note_key(ctx.barrier, uuid), (!is_kept).then_some(note))?;
             let trashed = present.table.trashed.iter().find(|trashed| trashed.record.uuid == uuid);
             if !is_kept {
-                removed.extend(trashed.is_none().then(|| mount.path().to_owned()));
+                if trashed.is_none() {
+                    removed.push(mount.path().to_owned());
+                }
                 continue;
             }
 
@@ -144,7 +151,8 @@ impl Merger {
             }
         }
 
-        (self.report.kept_mounts, self.report.removed_mounts) = (kept, removed);
+        self.report.kept_mounts = kept;
+        self.report.removed_mounts = removed;
         self.pending.add(table.into_txn(ctx)?);
         Ok(())
     }
@@ -170,6 +178,7 @@ impl Merger {
         }
     }
 
+    /// Merges one batch of the revocations below `prefix` that have outlived their purged mount.
     pub(super) fn merge_purged(
         &mut self,
         ctx: &mut Context<'_>,
@@ -180,7 +189,8 @@ impl Merger {
         let Some(&RecordRange { mount: Some(mount), row, .. }) = present.index.find(&prefix) else {
             return Ok(());
         };
-        let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
+        let mut txn = Txn::default();
+        let restored = self.pending.over(ctx.view);
         if let Some(next) = purged::merge_batch(&mut on_view(ctx, &restored), &mut txn, mount, row, from)? {
             self.tasks.push_front(Task::Purged(prefix, Some(next)));
         }
@@ -197,7 +207,8 @@ impl Merger {
 
         let mut has_more = false;
         for kind in types {
-            let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
+            let mut txn = Txn::default();
+            let restored = self.pending.over(ctx.view);
             let count = purged::end_revoked(&mut on_view(ctx, &restored), &mut txn, &mount, kind)?;
             self.pending.add(txn);
             self.report.add(Outcome::StaysEnded, "credentials of offboarded people", count as u64);
@@ -216,14 +227,17 @@ impl Merger {
         let mut table = self.mounts.table.clone();
         for trashed in std::mem::take(&mut table.trashed) {
             let uuid = &trashed.record.uuid;
-            let (types, is_meant) = (self.types, !trashed.is_incomplete);
+            let types = self.types;
             let has_keys = |mount: &&Mount| {
                 types.rows(Some(mount)).any(|row| matches!(row.class, Class::KeyMaterial(..)))
             };
             if present.fates.get(uuid) == Some(&Fate::Purged) && self.mode.is_undo {
                 table.dropped.push(uuid.clone());
-            } else if let Some(mount) = live(present.table, uuid).filter(has_keys).filter(|_| is_meant) {
-                let (mut txn, restored) = (Txn::default(), self.pending.over(ctx.view));
+            } else if !trashed.is_incomplete
+                && let Some(mount) = find_mounted(present.table, uuid).filter(has_keys)
+            {
+                let mut txn = Txn::default();
+                let restored = self.pending.over(ctx.view);
                 due::unpark(&mut on_view(ctx, &restored), &mut txn, uuid)?;
                 self.pending.add(txn);
                 let path = self.mount_at_free_path(&mut table, mount.clone());
@@ -244,9 +258,10 @@ impl Merger {
                 continue;
             }
 
-            let now = live(present.table, mount.uuid()).filter(|now| now.path() == mount.path());
-            mount.record.token_root_id =
-                now.map_or_else(|| new_uuid(ctx), |now| now.token_root_id().to_owned());
+            let present_mount = find_mounted(present.table, mount.uuid())
+                .filter(|present_mount| present_mount.path() == mount.path());
+            mount.record.token_root_id = present_mount
+                .map_or_else(|| new_uuid(ctx), |present_mount| present_mount.token_root_id().to_owned());
             let mut txn = Txn::default();
             mount_root::put(ctx, &mut txn, mount.token_root_id())?;
             txn.delete(rolled_back_key(&root_key(ctx.barrier, mount)));
@@ -299,14 +314,14 @@ fn keep_safeguards(table: &mut MountTable, present: &MountTable, report: &mut Re
     table.trash_retention_s = table.trash_retention_s.max(present.trash_retention_s);
     unite("", &mut table.protected, &present.protected);
     for mount in table.mounts.values_mut() {
-        if let Some(now) = live(present, mount.uuid()) {
-            unite(now.path(), &mut mount.record.protected, &now.record.protected);
+        if let Some(present_mount) = find_mounted(present, mount.uuid()) {
+            unite(present_mount.path(), &mut mount.record.protected, &present_mount.record.protected);
         }
     }
 
     for mount in table.mounts.values_mut() {
-        let Some(now) = live(present, mount.uuid()) else { continue };
-        for folder in &now.record.approval_folders {
+        let Some(present_mount) = find_mounted(present, mount.uuid()) else { continue };
+        for folder in &present_mount.record.approval_folders {
             if let Err(at) = mount.record.approval_folders.binary_search(folder) {
                 mount.record.approval_folders.insert(at, folder.clone());
                 report.warn(format!(
@@ -318,10 +333,11 @@ fn keep_safeguards(table: &mut MountTable, present: &MountTable, report: &mut Re
     }
 }
 
-fn live<'t>(table: &'t MountTable, uuid: &str) -> Option<&'t Mount> {
+fn find_mounted<'t>(table: &'t MountTable, uuid: &str) -> Option<&'t Mount> {
     table.iter().find(|mount| mount.uuid() == uuid)
 }
 
+/// Returns the mounts of a table, followed by the complete mounts in its trash.
 fn with_trashed(table: &MountTable) -> impl Iterator<Item = Mount> {
     let complete = table.trashed.iter().filter(|trashed| !trashed.is_incomplete);
     table.iter().cloned().chain(complete.map(|trashed| table.mount_of(trashed.record.clone())))

@@ -45,16 +45,19 @@ impl Merger {
         if is_rewritten || self.merge_lease_or_due(ctx, present, &pair)? {
             return Ok(());
         }
-        let (row, fate) = (range.row, self.fate(present, range.mount));
-        let is_carried =
-            row.is_always_merged || matches!(row.class, Class::KeyMaterial(..) | Class::Revocation(_));
+        let row = range.row;
+        let fate = self.fate(present, range.mount);
+        let is_key_or_revocation = matches!(row.class, Class::KeyMaterial(..) | Class::Revocation(_));
+        let is_carried = row.is_always_merged || is_key_or_revocation;
         if is_served && !(is_carried && fate == Fate::Shared) {
             return Ok(());
         }
 
         // A mount that is newer than the backup is kept if its trash holds an object with keys.
         if let (Some(mount), Some(record)) = (range.mount, &pair.present)
-            && (fate == Fate::Newer && row.kind == Kind::TrashedObject && !self.mode.is_exact)
+            && fate == Fate::Newer
+            && row.kind == Kind::TrashedObject
+            && !self.mode.is_exact
             && is_trashed_key(&ctx.barrier.open(pair.key, &record.sealed)?.payload)
         {
             self.keep_mount(ctx, mount);
@@ -76,9 +79,7 @@ impl Merger {
         };
         let is_reported = fate != Fate::Newer && !present.roots.contains(pair.key);
         // The keys of a newer mount decide whether it is kept, and its revocations may reach into other mounts.
-        if !is_mirrored
-            && (fate != Fate::Newer || matches!(row.class, Class::KeyMaterial(..) | Class::Revocation(_)))
-        {
+        if !is_mirrored && (fate != Fate::Newer || is_key_or_revocation) {
             self.apply_rule(ctx, present, range, &pair, rolled_back.as_ref(), is_reported)?;
         }
 
@@ -102,12 +103,13 @@ impl Merger {
         }
 
         let is_newer = pair.present.is_some() && !is_restored;
-        let note = pair
-            .present
-            .and_then(|record| note_of(self.mode, row, fate, record))
-            .or(rolled_back)
-            .filter(|_| !is_restored);
-        if !self.note_rolled_back(ctx, pair.key, note)? && is_newer && is_counted {
+        let note = if is_restored {
+            None
+        } else {
+            pair.present.and_then(|record| rolled_back_note(self.mode, row, fate, record)).or(rolled_back)
+        };
+        let had_note = self.note_rolled_back(ctx, pair.key, note)?;
+        if !had_note && is_newer && is_counted {
             self.report.add(Outcome::Removed, row.name, 1);
         }
         Ok(())
@@ -124,7 +126,8 @@ impl Merger {
         rolled_back: Option<&Record>,
         is_reported: bool,
     ) -> Result<(), Error> {
-        let (row, fate) = (range.row, self.fate(present, range.mount));
+        let row = range.row;
+        let fate = self.fate(present, range.mount);
         let is_applied = !self.mode.is_exact || (row.is_always_merged && fate != Fate::Newer);
         let with_content = rolled_back.filter(|record| record.sealed != WITHHELD && pair.restored.is_some());
 
@@ -188,7 +191,7 @@ impl Merger {
         // A newer mount is kept whole if the rule keeps one of its keys. Of the rule's writes, only those to
         // other mounts count.
         let has_keys = matches!(row.class, Class::KeyMaterial(..)) && txn.values() > 0;
-        let newer_with_keys = range.mount.filter(|_| fate == Fate::Newer && has_keys);
+        let newer_with_keys = if fate == Fate::Newer && has_keys { range.mount } else { None };
         if fate == Fate::Newer {
             let mount_at = |key: &[u8]| present.index.find(key)?.mount;
             txn.writes.retain(|write| {
@@ -199,22 +202,25 @@ impl Merger {
         // Avoid counting twice. A record that changes during the restore is merged again, and that merge
         // counts only if it writes something. If the rules are not applied, data is not counted either,
         // because the rule for its revocations counts the same things.
-        let is_repeated = match is_applied {
-            true => txn.is_empty() && (pair.is_late || (self.mode.is_undo && !is_present_newer)),
-            false => pair.is_late || matches!(row.class, Class::Data(_)),
+        let is_repeated = if is_applied {
+            txn.is_empty() && (pair.is_late || (self.mode.is_undo && !is_present_newer))
+        } else {
+            pair.is_late || matches!(row.class, Class::Data(_))
         };
         if (is_reported || (newer_with_keys.is_some() && !is_applied)) && !is_repeated {
             self.report.add_rule(&mut difference, is_applied);
         }
 
-        match newer_with_keys {
-            Some(mount) if is_applied => self.keep_mount(ctx, mount),
-            _ if is_applied => self.pending.add(txn),
-            _ => {}
+        if is_applied {
+            match newer_with_keys {
+                Some(mount) => self.keep_mount(ctx, mount),
+                None => self.pending.add(txn),
+            }
         }
         Ok(())
     }
 
+    /// Whether the present record, or its absence, is known to be newer than the restored record.
     fn is_present_newer(
         &self,
         ctx: &Context<'_>,
@@ -296,10 +302,11 @@ fn merge_sealed(row: &RecordType, txn: &mut Txn, difference: &Difference<'_>) ->
     let is_union = matches!(row.merge(), Merge::Union);
     let (takes_present, outcome) = match (difference.restored, difference.present) {
         // Other records may need this one for as long as either state says, so the later expiry wins.
-        (Some(one), Some(other)) if is_union && !difference.is_present_newer => (
-            one.expires_at_ms != 0 && (other.expires_at_ms == 0 || other.expires_at_ms > one.expires_at_ms),
-            None,
-        ),
+        (Some(restored), Some(present)) if is_union && !difference.is_present_newer => {
+            let present_lasts_longer = restored.expires_at_ms != 0
+                && (present.expires_at_ms == 0 || present.expires_at_ms > restored.expires_at_ms);
+            (present_lasts_longer, None)
+        }
         (Some(_), Some(_)) => (difference.is_present_newer, None),
         (None, _) => (is_union, is_union.then_some(Outcome::Kept)),
         (Some(_), None) if is_union || planted::is(Bug::CredentialsRevived) => (false, None),
@@ -314,7 +321,7 @@ fn merge_sealed(row: &RecordType, txn: &mut Txn, difference: &Difference<'_>) ->
 
 /// Returns the note for a present record that the restore removes, if it needs one. The note keeps what a
 /// later merge needs, such as the uses that a token has left, but no secret and no key.
-fn note_of(mode: Mode, row: &RecordType, fate: Fate, record: Record) -> Option<Record> {
+fn rolled_back_note(mode: Mode, row: &RecordType, fate: Fate, record: Record) -> Option<Record> {
     // A record that came with an older backup has ended if the newer state that is restored lacks it. But a
     // record that an undo removes may have come with a newer backup.
     let has_ended = record.revision <= mode.older_until && (!mode.is_undo || mode.follows_exact);

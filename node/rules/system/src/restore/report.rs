@@ -26,13 +26,14 @@ impl Report {
     }
 
     pub fn warn(&mut self, warning: String) {
-        if self.warnings.len() <= WARNINGS_MAX && !self.warnings.contains(&warning) {
-            let is_full = self.warnings.len() == WARNINGS_MAX;
-            self.warnings.push(if is_full {
-                "There are more warnings than these".to_owned()
-            } else {
-                warning
-            });
+        if self.warnings.len() > WARNINGS_MAX || self.warnings.contains(&warning) {
+            return;
+        }
+
+        if self.warnings.len() == WARNINGS_MAX {
+            self.warnings.push("There are more warnings than these".to_owned());
+        } else {
+            self.warnings.push(warning);
         }
     }
 

@@ -38,7 +38,7 @@ pub fn plan_reservation(ctx: &mut Context<'_>) -> Result<(Reservation, Txn), Err
     let mut txn = Txn::default();
     let key = plain_key(Kind::SealCount);
     txn.require(key.clone(), revision);
-    txn.put(key.clone(), sealed(ctx.barrier, &key, until, ctx.rng)?);
+    txn.put(key.clone(), seal_record(ctx.barrier, &key, until, ctx.rng)?);
     Ok((Reservation { from, until }, txn))
 }
 
@@ -63,7 +63,7 @@ fn load(view: &dyn View, barrier: &Barrier) -> Result<(u64, u64), Error> {
     Ok((counted, record.revision))
 }
 
-fn sealed(barrier: &Barrier, key: &[u8], seals: u64, rng: &mut dyn CryptoRng) -> Result<Vec<u8>, Error> {
+fn seal_record(barrier: &Barrier, key: &[u8], seals: u64, rng: &mut dyn CryptoRng) -> Result<Vec<u8>, Error> {
     let mut content = Vec::with_capacity(RECORD_BYTES);
     content.push(VERSION);
     content.extend_from_slice(&barrier.keyring().active_term().to_be_bytes());

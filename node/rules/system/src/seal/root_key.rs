@@ -9,6 +9,7 @@ use super::ceremony::require_no_change;
 use super::config::SealConfig;
 use super::keys::load_keyring;
 
+/// The replacement of the `present` root key by `next`.
 pub struct Replacement<'a> {
     pub present: &'a RootKey,
     pub next: &'a RootKey,

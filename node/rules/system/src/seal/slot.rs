@@ -67,7 +67,8 @@ impl Slot {
         self.ciphertext.is_empty()
     }
 
-    /// Checks a slot that is not direct. Its parts come from a KMS or a stranger's backup, and are shown in logs and terminals.
+    /// Checks a slot that is not direct. Its parts come from a KMS or from an untrusted backup, and are shown
+    /// in logs and terminals.
     ///
     /// # Errors
     /// [`Error::Invalid`]: the slot cannot be stored.

@@ -54,10 +54,11 @@ impl Undo<'_> {
             } else {
                 batch.skipped += 1;
                 let present = self.realm.read_one(ctx, home, own_path)?;
-                if present.is_some_and(|present| {
+                let differs = present.is_some_and(|present| {
                     found.has_keys_beyond(&present)
-                        || !found.has_keys() && present.object.shown != found.object.shown
-                }) {
+                        || (!found.has_keys() && present.object.shown != found.object.shown)
+                });
+                if differs {
                     let shown = self.realm.full_path(own_path);
                     batch.warnings.push(format!(
                         "{shown} differs from the backup, and stays as it is unless you name it alone"
@@ -76,7 +77,8 @@ impl Undo<'_> {
         path: &str,
         from: &str,
     ) -> Result<BTreeMap<String, Home>, Error> {
-        let (wants_keys, mut selected) = (self.stands_for_all_keys(path), BTreeMap::new());
+        let wants_keys = self.stands_for_all_keys(path);
+        let mut selected = BTreeMap::new();
         self.realm.each(backup, if wants_keys { "" } else { path }, &mut |found| {
             let is_named = found.object.paths().any(|own| may_name(self.caller, &self.realm.full_path(own)));
             if is_named && (!wants_keys || found.has_keys()) && found.object.path.as_str() >= from {
@@ -108,7 +110,8 @@ impl Undo<'_> {
     ) -> Result<(), Error> {
         let step = self.put_found_back(ctx, batch, found, named)?;
         if step.loses_keys {
-            let (shown, noun) = (self.realm.full_path(named), found.object.noun);
+            let shown = self.realm.full_path(named);
+            let noun = found.object.noun;
             return Err(Error::invalid(format!(
                 "{shown} is another {noun} than that of the backup, and no key is overwritten: delete it first"
             )));
@@ -160,7 +163,8 @@ impl Undo<'_> {
         found: &Found,
         named: &str,
     ) -> Result<Step, Error> {
-        let (Found { object, home, .. }, cause) = (found, VersionCause::Restore);
+        let Found { object, home, .. } = found;
+        let cause = VersionCause::Restore;
         self.put_back(
             ctx,
             batch,

@@ -43,7 +43,7 @@ impl Entry {
 
     /// Returns the path whose rights count for a request to `named`. For a key that is always its own path,
     /// because an alias such as `default` passes from one key to the next.
-    pub fn judged_path<'p>(&'p self, named: &'p str) -> &'p str {
+    pub fn path_for_rights<'p>(&'p self, named: &'p str) -> &'p str {
         if !self.has_keys && self.paths().any(|own| own == named) { named } else { &self.path }
     }
 

@@ -142,13 +142,15 @@ impl<'a> History<'a> {
 
     pub fn add(&mut self, ctx: &Context<'_>, object: &Object, authorship: Authorship) -> Result<(), Error> {
         // The history of a built-in object starts with its built-in form.
-        if let Some(built_in) = object.built_in.as_deref().filter(|_| self.versions.is_empty()) {
+        if self.versions.is_empty()
+            && let Some(built_in) = object.built_in.as_deref()
+        {
             self.push(built_in, Version::default());
         }
 
         let before = self.versions.last().map(|newest| self.shown(ctx, newest)).transpose()?;
         let is_same = before.as_ref() == Some(&object.shown) && authorship.cause != VersionCause::Restore;
-        if let Some(newest) = self.versions.last_mut().filter(|_| is_same) {
+        if is_same && let Some(newest) = self.versions.last_mut() {
             newest.last_number = newest.last_number.max(object.version);
             return Ok(());
         }
@@ -193,7 +195,8 @@ impl<'a> History<'a> {
 
     /// Replaces this history's versions by those of `other`.
     pub fn copy_from(&mut self, ctx: &Context<'_>, other: &Self) -> Result<(), Error> {
-        (self.unsaved, self.versions) = (other.contents(ctx)?, other.versions.clone());
+        self.unsaved = other.contents(ctx)?;
+        self.versions = other.versions.clone();
         Ok(())
     }
 
@@ -225,16 +228,18 @@ impl<'a> History<'a> {
     }
 
     pub fn delete(self, ctx: &Context<'_>, txn: &mut Txn) {
-        if self.revision > 0 {
-            let index = self.guarded_index(ctx, txn);
-            self.saved
-                .iter()
-                .flat_map(|number| self.keys(ctx, *number))
-                .chain([index])
-                .for_each(|key| txn.delete(key));
+        if self.revision == 0 {
+            return;
         }
+
+        let index = self.guarded_index(ctx, txn);
+        for key in self.saved.iter().flat_map(|number| self.keys(ctx, *number)) {
+            txn.delete(key);
+        }
+        txn.delete(index);
     }
 
+    /// Returns the key of the list of versions, and makes `txn` require that this list is unchanged.
     fn guarded_index(&self, ctx: &Context<'_>, txn: &mut Txn) -> Vec<u8> {
         let key = self.realm.key(ctx.barrier, self.kind, &[AREA, &self.name]);
         txn.require(key.clone(), self.revision);

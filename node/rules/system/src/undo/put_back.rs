@@ -91,21 +91,19 @@ impl Undo<'_> {
         batch: &Batch,
         candidate: &Candidate<'_>,
     ) -> Result<Step, Error> {
-        let (&Candidate { path, named, home, stored, cause, entry }, realm) = (candidate, self.realm);
+        let &Candidate { path, named, home, stored, cause, entry } = candidate;
+        let realm = self.realm;
         let preview = Preview::new(ctx.view, &batch.txn.writes, None);
         let ctx = &mut on_view(ctx, &preview);
         let present = realm.read_one(ctx, home, path)?;
 
         // The rights at an alias count only while it leads to the object, or did when that was deleted.
-        let written = if present.as_ref().map_or(entry.is_some(), |present| present.is_at(named)) {
-            named
-        } else {
-            path
-        };
+        let alias_counts = present.as_ref().map_or(entry.is_some(), |present| present.is_at(named));
+        let written = if alias_counts { named } else { path };
         let right = self.right(ctx, Operation::Write, written, present.is_none());
         self.caller.acl().require(&right)?;
 
-        let object_type = realm.type_of(ctx.barrier, &home.key).ok_or_else(stored::unknown)?;
+        let object_type = realm.object_type(ctx.barrier, &home.key).ok_or_else(stored::unknown)?;
         let earlier = Earlier {
             mounts: realm.table,
             mount: realm.mount,
@@ -130,7 +128,9 @@ impl Undo<'_> {
         let tracker = Tracker { realm, path, query: &Query::default(), author: self.author, cause };
         let undo_hint = tracker.track_with(ctx, &mut txn, entry.map(|entry| &entry.value))?;
         warnings.extend(undo_hint);
-        entry.map_or(Ok(()), |entry| entry::remove(ctx, &mut txn, realm, entry))?;
+        if let Some(entry) = entry {
+            entry::remove(ctx, &mut txn, realm, entry)?;
+        }
 
         let present = present.as_ref();
         Ok(Step {

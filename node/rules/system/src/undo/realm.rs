@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 /// Takes the place of a mount's uuid in the keys of the cluster's own history and trash.
 const CLUSTER: &str = "sys";
 
+/// The owner of some objects: one mount, or the cluster itself.
 #[derive(Clone, Copy)]
 pub struct Realm<'a> {
     pub types: RecordTypes,
@@ -31,6 +32,7 @@ pub(super) struct Home {
     pub sealed_path: String,
 }
 
+/// An object, with the record that it was read from.
 pub(super) struct Found {
     pub object: Object,
     pub home: Home,
@@ -108,11 +110,11 @@ impl<'a> Realm<'a> {
 
     /// Returns the type of the objects in the record at `key`, if it holds objects. For most kinds of
     /// records, this computes no hash.
-    pub(super) fn type_of(&self, barrier: &Barrier, key: &[u8]) -> Option<&'static ObjectType> {
-        let has =
+    pub(super) fn object_type(&self, barrier: &Barrier, key: &[u8]) -> Option<&'static ObjectType> {
+        let contains_key =
             |row: &&RecordType| row.kind.matches(key) && key.starts_with(&row.prefix(barrier, self.mount));
-        self.object_rows().find(has)?;
-        self.types.rows(self.mount).filter(has).max_by_key(|row| row.area.len())?.object()
+        self.object_rows().find(contains_key)?;
+        self.types.rows(self.mount).filter(contains_key).max_by_key(|row| row.area.len())?.object()
     }
 
     /// Whether an object can have this path.
@@ -148,9 +150,10 @@ impl<'a> Realm<'a> {
 
     fn open(&self, ctx: &Context<'_>, key: &[u8], record: &Record) -> Result<Vec<Found>, Error> {
         let expires_at_ms = record.expires_at_ms;
-        let object_type =
-            self.type_of(ctx.barrier, key).filter(|_| !stored::has_expired(expires_at_ms, ctx.now_ms));
-        let Some(object_type) = object_type else { return Ok(Vec::new()) };
+        if stored::has_expired(expires_at_ms, ctx.now_ms) {
+            return Ok(Vec::new());
+        }
+        let Some(object_type) = self.object_type(ctx.barrier, key) else { return Ok(Vec::new()) };
 
         let opened = ctx.barrier.open(key, &record.sealed)?;
         let mount_uuid = self.mount.map_or("", Mount::uuid);
@@ -230,9 +233,9 @@ impl<'a> Realm<'a> {
     pub fn resolve(&self, ctx: &Context<'_>, path: &str) -> Result<Option<String>, Error> {
         let mut resolved = None;
         self.each(ctx, path, &mut |found| {
-            let is_it = found.is_at(path);
-            resolved = Some(if is_it { found.object.path } else { path.to_owned() });
-            if is_it { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            let is_exact = found.is_at(path);
+            resolved = Some(if is_exact { found.object.path } else { path.to_owned() });
+            if is_exact { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         Ok(resolved)
     }

@@ -94,7 +94,7 @@ impl Tracker<'_> {
             .writes
             .iter()
             .map(|write| &write.key)
-            .filter(|key| self.realm.type_of(ctx.barrier, key).is_some());
+            .filter(|key| self.realm.object_type(ctx.barrier, key).is_some());
         let keys = BTreeSet::from_iter(keys.cloned());
         let mut differences = Differences::default();
         if keys.is_empty() {
@@ -121,7 +121,9 @@ impl Tracker<'_> {
                     && rotated != after.object.rotated_password
                 {
                     let before = self.realm.read_one(ctx, &after.home, &after.object.path)?;
-                    differences.lost.extend(before.map(|before| (before, true)));
+                    if let Some(before) = before {
+                        differences.lost.push((before, true));
+                    }
                 }
 
                 // Keys have no history: a key that is lost goes to the trash.
@@ -148,7 +150,9 @@ impl Tracker<'_> {
     ) -> Result<(), Error> {
         // A password may always be replaced: it may have been changed in the other system.
         for (found, _) in lost.iter().filter(|(found, stays)| !stays || found.has_keys()) {
-            if let Some(mount) = self.realm.mount.filter(|_| found.has_secrets()) {
+            if found.has_secrets()
+                && let Some(mount) = self.realm.mount
+            {
                 mount.check_keys_deletable(found.object.noun)?;
             }
             self.realm.check_deletable(found)?;

@@ -25,33 +25,36 @@ impl Undo<'_> {
         entry::each(ctx, self.realm, &mut |Stored { value: entry, expires_at_ms, .. }| {
             let paths = Vec::from_iter(entry.paths().map(|path| self.realm.full_path(path)));
             let request_path = self.realm.full_path(&entry.request_path);
-            if paths.iter().chain([&request_path]).any(|path| path.starts_with(prefix))
-                && self.may_name(&entry)
-            {
-                let key = format!("{} {:020} {}", paths[0], entry.deletion.at_ms, entry.id);
-                let name = entry.aliases.first().unwrap_or(&entry.path).rsplit('/').next();
-                let name =
-                    name.filter(|name| !entry.path.ends_with(&format!("/{name}")) && *name != entry.path);
-                let object = TrashedObject {
-                    object: true,
-                    name: name.map(str::to_owned),
-                    aliases: paths[1..].to_vec(),
-                    request_path,
-                    key: entry.has_keys,
-                    overwritten: entry.was_overwritten,
-                };
-                let listed = TrashEntry {
-                    path: paths[0].clone(),
-                    kind: entry.noun,
-                    id: entry.id,
-                    deleted_by: entry.deletion.by,
-                    deleted_time: time_text(entry.deletion.at_ms),
-                    purge_time: Some(time_text(expires_at_ms)),
-                    object: Some(object),
-                    ..TrashEntry::default()
-                };
-                visit(key, listed);
+            let is_below_prefix = paths.iter().chain([&request_path]).any(|path| path.starts_with(prefix));
+            if !is_below_prefix || !self.may_name(&entry) {
+                return;
             }
+
+            let key = format!("{} {:020} {}", paths[0], entry.deletion.at_ms, entry.id);
+
+            // An object whose path ends in its ID is also listed with its name.
+            let name = entry.aliases.first().unwrap_or(&entry.path).rsplit('/').next();
+            let name = name.filter(|name| !entry.path.ends_with(&format!("/{name}")) && *name != entry.path);
+
+            let object = TrashedObject {
+                object: true,
+                name: name.map(str::to_owned),
+                aliases: paths[1..].to_vec(),
+                request_path,
+                key: entry.has_keys,
+                overwritten: entry.was_overwritten,
+            };
+            let listed = TrashEntry {
+                path: paths[0].clone(),
+                kind: entry.noun,
+                id: entry.id,
+                deleted_by: entry.deletion.by,
+                deleted_time: time_text(entry.deletion.at_ms),
+                purge_time: Some(time_text(expires_at_ms)),
+                object: Some(object),
+                ..TrashEntry::default()
+            };
+            visit(key, listed);
         })
     }
 
@@ -143,8 +146,9 @@ impl Undo<'_> {
         entry: &Stored<Entry>,
         named: &str,
     ) -> Result<Step, Error> {
-        let (Entry { path, home, .. }, whole) = (&entry.value, entry.value.whole(ctx, self.realm)?);
-        let named = entry.value.judged_path(named);
+        let Entry { path, home, .. } = &entry.value;
+        let whole = entry.value.whole(ctx, self.realm)?;
+        let named = entry.value.path_for_rights(named);
         let cause = VersionCause::Restore;
         self.put_back(ctx, batch, &Candidate { path, named, home, stored: &whole, cause, entry: Some(entry) })
     }
@@ -157,8 +161,10 @@ impl Undo<'_> {
         batch.txn.require(MountTable::record_key(ctx.barrier), self.realm.table.revision());
 
         for entry in &selected {
-            self.require(ctx, Operation::Delete, entry.value.judged_path(&named))?;
-            if let Some(mount) = self.realm.mount.filter(|_| entry.value.has_secrets) {
+            self.require(ctx, Operation::Delete, entry.value.path_for_rights(&named))?;
+            if entry.value.has_secrets
+                && let Some(mount) = self.realm.mount
+            {
                 mount.check_keys_deletable(&entry.value.noun)?;
             }
             entry.value.paths().try_for_each(|path| self.realm.check_path_deletable(path))?;

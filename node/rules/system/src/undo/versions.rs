@@ -35,9 +35,12 @@ enum State {
 impl Subject<'_> {
     fn version(&self, number: u64) -> Result<&Version, Error> {
         self.history.find(number).ok_or_else(|| {
-let path = &self.path;
-let word = quoted(&self.path);
-            Error::invalid(format!("{path} has no version {number}, or no longer. To see those that are kept: conclave history list {word}"))
+            let path = &self.path;
+            let word = quoted(&self.path);
+            Error::invalid(format!(
+                "{path} has no version {number}, or no longer. To see those that are kept: \
+                 conclave history list {word}"
+            ))
         })
     }
 

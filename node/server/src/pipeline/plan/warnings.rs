@@ -13,7 +13,7 @@ use conclave_proto::wire::{
     REFUSE_LOCK_OUT, REFUSE_UNKNOWN_FIELDS, WARNING_LOCK_OUT, WARNING_NOTHING_CHANGED,
 };
 use conclave_system::credentials::Credentials;
-use conclave_system::offboard::Ended;
+use conclave_system::offboard::Revocations;
 use conclave_system::warnings;
 use conclave_teams::project::advice;
 use serde_json::{Map, Value};
@@ -172,7 +172,7 @@ impl Decision<'_> {
         if !["auth/token/revoke", "identity/entity"].iter().any(|prefix| self.call.path.starts_with(prefix)) {
             return Ok(None);
         }
-        let Some(ended) = Ended::by(ctx, txn)? else { return Ok(None) };
+        let Some(ended) = Revocations::by(ctx, txn)? else { return Ok(None) };
 
         let view = StepLimitedView::new(ctx.view, SURVIVORS_STEPS_MAX);
         let ctx = &mut Context { view: &view, rng: &mut *ctx.rng, ..*ctx };

@@ -28,6 +28,6 @@ fn each(ctx: &Context<'_>, _: &Mount, _: &Selection, visit: Visit<'_>) -> Result
 }
 
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, found: &[Credential]) -> Result<(), Error> {
-    txn.append(api::plan_removal(ctx, found.iter().map(|one| one.handle.as_str()))?);
+    txn.append(api::plan_removal(ctx, found.iter().map(|receiver| receiver.handle.as_str()))?);
     Ok(())
 }

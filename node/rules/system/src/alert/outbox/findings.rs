@@ -76,14 +76,15 @@ pub fn message(ctx: &mut Context<'_>, code: &str, findings: &[&Finding]) -> Mess
         [] => quoted(&finding.problem),
         nodes => quoted(&format!("{}: {}", nodes.join(", "), finding.problem)),
     }));
-    lines.extend((findings.len() > NAMED_MAX).then(|| format!("and {} more", findings.len() - NAMED_MAX)));
+    if findings.len() > NAMED_MAX {
+        lines.push(format!("and {} more", findings.len() - NAMED_MAX));
+    }
     lines.push("For the remedy: `conclave doctor`".to_owned());
 
     // The commands are left out, because they may contain the accessors of tokens.
-    let attached = findings
-        .iter()
-        .take(ATTACHED_MAX)
-        .map(|one| json!({ "problem": one.problem, "nodes": one.nodes, "remedy": one.remedy }));
+    let attached = findings.iter().take(ATTACHED_MAX).map(
+        |finding| json!({ "problem": finding.problem, "nodes": finding.nodes, "remedy": finding.remedy }),
+    );
     let data = json!({ "code": code, "count": findings.len(), "findings": Vec::from_iter(attached) });
     Message::new(
         format!("finding-{}", new_uuid(ctx)),
@@ -142,7 +143,8 @@ fn plan_messages(
         let found = stored::load::<BTreeMap<String, u64>>(ctx.view, ctx.barrier, &key, 0)?;
         let (revision, before) = found.map(|found| (found.revision, found.value)).unwrap_or_default();
 
-        let (mut sent, mut new) = (BTreeMap::new(), BTreeMap::<&str, Vec<&Finding>>::new());
+        let mut sent = BTreeMap::new();
+        let mut new = BTreeMap::<&str, Vec<&Finding>>::new();
         for (identity, finding) in findings {
             if let Some(sent_ms) = before.get(identity).filter(|sent_ms| ctx.now_ms < **sent_ms + REMINDER_MS)
             {

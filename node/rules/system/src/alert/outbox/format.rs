@@ -47,7 +47,7 @@ impl Format {
             (Some(link), _) => format!(" {link}"),
         };
         let linked =
-            |text: &str| shortened(text, TEXT_BYTES_MAX.saturating_sub(link_suffix.len())) + &link_suffix;
+            |text: &str| shorten(text, TEXT_BYTES_MAX.saturating_sub(link_suffix.len())) + &link_suffix;
 
         match self {
             Self::Json => {
@@ -63,7 +63,7 @@ impl Format {
                 json!({ "text": text, "blocks": [section], "unfurl_links": false, "unfurl_media": false })
             }
             Self::Teams => {
-                let lines = Value::from_iter(shortened(text, TEXT_BYTES_MAX).lines().map(rich_text));
+                let lines = Value::from_iter(shorten(text, TEXT_BYTES_MAX).lines().map(rich_text));
                 let mut card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": lines });
                 if let Some(link) = link {
                     card["actions"] = json!([{ "type": "Action.OpenUrl", "title": LINK_TITLE, "url": link }]);
@@ -96,7 +96,7 @@ fn rich_text(line: &str) -> Value {
 }
 
 /// Cuts a text to `bytes_max`, and marks the cut. A code span that is cut is closed again.
-fn shortened(text: &str, bytes_max: usize) -> String {
+fn shorten(text: &str, bytes_max: usize) -> String {
     let kept = &text[..text.floor_char_boundary(bytes_max)];
     if kept.len() == text.len() {
         return text.to_owned();
@@ -107,13 +107,13 @@ fn shortened(text: &str, bytes_max: usize) -> String {
 /// Puts a text into a code span that it cannot break out of. URLs, and the angle brackets of links and
 /// mentions, are defused.
 pub fn quoted(text: &str) -> String {
-    let plain = |sign: char| match sign {
+    let plain = |character: char| match character {
         '`' => '\'',
         '<' => '‹',
         '>' => '›',
         '\\' => '∖',
-        sign if sign.is_control() || sign.is_whitespace() => ' ',
-        sign => sign,
+        character if character.is_control() || character.is_whitespace() => ' ',
+        character => character,
     };
     let kept = text.chars().take(QUOTED_MAX).map(plain).collect::<String>().replace("://", "[:]//");
     let end = if text.chars().nth(QUOTED_MAX).is_some() || kept.trim().is_empty() { "…" } else { "" };

@@ -82,8 +82,10 @@ impl Message {
     #[must_use]
     pub fn with_link(mut self, receiver: &Receiver, own_console: Option<&str>) -> Self {
         let console = receiver.webhook.console_url.as_deref().or(own_console);
-        let request_id = self.body["data"]["id"].as_str().filter(|_| self.body["type"] == "conclave/request");
-        if let Some((console, id)) = console.zip(request_id) {
+        if self.body["type"] == "conclave/request"
+            && let Some(console) = console
+            && let Some(id) = self.body["data"]["id"].as_str()
+        {
             self.body["link"] = format!("{}/ui/requests/{id}", console.trim_end_matches('/')).into();
         }
         self
@@ -197,8 +199,10 @@ impl Queue<'_> {
             reason: rejection.reason.clone(),
             is_final: rejection.blame == Blame::Message,
         });
-        let (mut txn, before, failure_key, is_test) =
-            (Txn::default(), self.failure(ctx)?, self.failure_key(ctx), key.is_none());
+        let before = self.failure(ctx)?;
+        let failure_key = self.failure_key(ctx);
+        let is_test = key.is_none();
+        let mut txn = Txn::default();
 
         // A message leaves the queue when it is accepted, or refused for good.
         if let Some(key) = key
@@ -213,8 +217,8 @@ impl Queue<'_> {
             }
             (Some(rejection), Some(before)) if !rejection.is_final && rejection == before.rejection => {}
             (Some(rejection), before) if ctx.view.format() >= OUTBOX => {
-                let (since_ms, until_ms) =
-                    (before.map_or(ctx.now_ms, |before| before.since_ms), ctx.now_ms + RETENTION_MS);
+                let since_ms = before.map_or(ctx.now_ms, |before| before.since_ms);
+                let until_ms = ctx.now_ms + RETENTION_MS;
                 stored::put(
                     ctx,
                     &mut txn,
@@ -233,13 +237,13 @@ impl Queue<'_> {
     /// Deletes the messages and other records of a receiver that is deleted, so that a later one of the same
     /// name begins afresh.
     pub(super) fn clear(self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
-        let others = findings::Scope::ALL
-            .map(|scope| scope.key(ctx, self.0))
-            .into_iter()
-            .chain([self.failure_key(ctx)]);
-        for key in
-            others.filter(|_| ctx.view.format() >= OUTBOX).chain(self.keys(ctx, None, 2 * WAITING_MAX)?)
-        {
+        if ctx.view.format() >= OUTBOX {
+            for scope in findings::Scope::ALL {
+                txn.delete(scope.key(ctx, self.0));
+            }
+            txn.delete(self.failure_key(ctx));
+        }
+        for key in self.keys(ctx, None, 2 * WAITING_MAX)? {
             txn.delete(key);
         }
         Ok(())

@@ -17,7 +17,7 @@ const CONNECTOR_FAILURES: [&str; 2] =
 /// Why a message was not accepted.
 #[derive(Clone)]
 pub struct Rejection {
-    /// It quotes neither the URL, which may be a secret, nor the response.
+    /// The reason quotes neither the URL, which may be a secret, nor the response.
     pub reason: String,
     pub blame: Blame,
     /// How long the receiver has asked us to wait.

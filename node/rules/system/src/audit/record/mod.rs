@@ -50,7 +50,7 @@ impl MountPoint<'_> {
         member_if_any("mount_accessor", self.accessor, out);
     }
 
-    /// Appends the members that follow them. `version` is the name of the member for the version of the
+    /// Appends the mount's version and class. `version` is the name of the member for the version of the
     /// engine or login method.
     fn write_kind(&self, version: &str, out: &mut Vec<u8>) {
         word(version, RUNNING_VERSION, out);
@@ -166,9 +166,9 @@ impl AuditedRequest<'_> {
 
         // The response names the mount too.
         let mount_at = out.len();
-        if let Some(at) = &self.mount {
+        if let Some(mount) = &self.mount {
             out.extend_from_within(mount_names);
-            at.write_kind("mount_running_plugin_version", &mut out);
+            mount.write_kind("mount_running_plugin_version", &mut out);
         }
 
         let answers = if self.path.starts_with(TOKEN_MOUNT_PATH) { Texts::OfTokens } else { Texts::Secrets };
@@ -234,7 +234,7 @@ impl AuditedRequest<'_> {
         const NOTHING: [&[u8]; 3] = [b"", b"null", b"{}"];
         if let Some(body) = self.body.map(<[u8]>::trim_ascii).filter(|body| !NOTHING.contains(body)) {
             let plain = self.mount.as_ref().map_or(&[][..], |mount| mount.plain_request_keys);
-            data(salt, Texts::Secrets, body, plain, out);
+            write_hashed_data(salt, Texts::Secrets, body, plain, out);
             return;
         }
 
@@ -274,11 +274,11 @@ impl Record {
         time_ns: i128,
         salt: Option<&Salt>,
         plain_keys: &[String],
-        answered: &AuditedResponse<'_>,
+        response: &AuditedResponse<'_>,
         out: &mut Vec<u8>,
     ) {
-        let granted = salt.and_then(|salt| Some((salt, Granted::read(answered.auth?)?)));
-        let holder = answered.is_login.then(|| {
+        let granted = salt.and_then(|salt| Some((salt, Granted::read(response.auth?)?)));
+        let holder = response.is_login.then(|| {
             let mut holder = AUTH.to_vec();
             match &granted {
                 Some((salt, granted)) => granted.write(salt, TokenPosition::Caller, &mut holder),
@@ -290,28 +290,30 @@ impl Record {
 
         out.extend_from_slice(b",\"response\":");
         object(out, |out| {
-            if let Some((salt, granted)) = granted.as_ref().filter(|_| answered.wrap_info.is_none()) {
+            if response.wrap_info.is_none()
+                && let Some((salt, granted)) = &granted
+            {
                 out.extend_from_slice(AUTH);
                 granted.write(salt, TokenPosition::Answer, out);
             }
             out.extend_from_slice(&self.shared[self.mount_at..]);
             if let Some(salt) = salt {
-                answered.write_contents(salt, self, plain_keys, out);
+                response.write_contents(salt, self, plain_keys, out);
             }
         });
 
-        member("status", &answered.status, out);
-        if let Some(index) = answered.index {
+        member("status", &response.status, out);
+        if let Some(index) = response.index {
             member("index", &index, out);
         }
-        if let Some(version) = answered.secret_version {
+        if let Some(version) = response.secret_version {
             member("secret_version", &version, out);
         }
-        if let Some(targets) = answered.references {
+        if let Some(targets) = response.references {
             raw("references", targets.as_bytes(), out);
         }
-        if answered.refusal.is_some() {
-            member("error", error_of(answered.status), out);
+        if response.refusal.is_some() {
+            member("error", error_of(response.status), out);
         }
         out.push(b'}');
     }
@@ -323,7 +325,7 @@ impl Record {
         time(time_ns, out);
         word("type", kind, out);
         out.extend_from_slice(holder.unwrap_or_default());
-        let from = holder.map_or(0, |_| self.request_at);
+        let from = if holder.is_some() { self.request_at } else { 0 };
         out.extend_from_slice(&self.shared[from..self.mount_at]);
     }
 }
@@ -339,7 +341,7 @@ impl AuditedResponse<'_> {
             salt.write_hash(refusal, out);
             out.push(b'}');
         } else if let Some(json) = self.data.filter(|json| json.trim_ascii() != b"null") {
-            let write = |out: &mut Vec<u8>| data(salt, record.answers, json, plain_keys, out);
+            let write = |out: &mut Vec<u8>| write_hashed_data(salt, record.answers, json, plain_keys, out);
             match record.read_path {
                 Some(path) => salt.reads.write(path, json, plain_keys, out, write),
                 None => write(out),
@@ -370,7 +372,7 @@ pub fn error_of(status: u16) -> &'static str {
     }
 }
 
-fn data(salt: &Salt, texts: Texts, json: &[u8], plain: &[String], out: &mut Vec<u8>) {
+fn write_hashed_data(salt: &Salt, texts: Texts, json: &[u8], plain: &[String], out: &mut Vec<u8>) {
     out.extend_from_slice(b",\"data\":");
     if salt.rewrite(texts, json, plain, DATA_BYTES_MAX, out).is_err() {
         out.extend_from_slice(OMITTED);

@@ -63,7 +63,7 @@ pub struct Verifier {
     anchors: Vec<Head>,
     log: Option<Log>,
     last: Option<LastHashedLine>,
-    together: UnhashedLines,
+    unhashed: UnhashedLines,
     end: LinePosition,
     /// The deletion of old files that reaches furthest, according to the log's own records.
     retention: Option<Retention>,
@@ -110,7 +110,7 @@ impl Verifier {
             anchors,
             log: None,
             last: None,
-            together: UnhashedLines::new(),
+            unhashed: UnhashedLines::new(),
             end: LinePosition { file: 1, line: 0 },
             retention: None,
             missing_begin: None,
@@ -132,13 +132,13 @@ impl Verifier {
         self.verdict.lines += 1;
 
         if !ended {
-            self.find(place, "this line is cut off: it has no newline");
+            self.report(place, "this line is cut off: it has no newline");
         }
         let Some(link) = chain::read(line) else {
             if ended {
-                self.find(place, "this line is not an audit record: it was changed or inserted");
+                self.report(place, "this line is not an audit record: it was changed or inserted");
             }
-            self.together.unreadable += 1;
+            self.unhashed.unreadable += 1;
             return;
         };
         if let Some(deletion) = Retention::parse(line)
@@ -148,22 +148,22 @@ impl Verifier {
         }
 
         // A line without hashes is covered by those of a later line.
-        let mut together = std::mem::replace(&mut self.together, UnhashedLines::new());
-        let first = *together.first.get_or_insert(place);
-        together.lines += 1;
+        let mut unhashed = std::mem::replace(&mut self.unhashed, UnhashedLines::new());
+        let first = *unhashed.first.get_or_insert(place);
+        unhashed.lines += 1;
         let Some(hashes) = &link.hashes else {
-            together.hasher = together.hasher.with(line).with(b"\n");
-            self.together = together;
+            unhashed.hasher = unhashed.hasher.with(line).with(b"\n");
+            self.unhashed = unhashed;
             return;
         };
 
-        let computed = together.hasher.with(&line[..hashes.covered]).finish(&hashes.previous);
-        let (lines, unreadable) = (together.lines, together.unreadable);
+        let computed = unhashed.hasher.with(&line[..hashes.covered]).finish(&hashes.previous);
+        let UnhashedLines { lines, unreadable, .. } = unhashed;
         if hashes.own != computed || !hashes.ends_as_written {
             // The changed lines are taken for the next ones in the chain, whatever numbers they state.
-            let number = self.expected().saturating_add(lines + unreadable - 1);
+            let number = self.next_number().saturating_add(lines + unreadable - 1);
             if unreadable == 0 {
-                self.find(first, changed_message(lines, link.number == number));
+                self.report(first, changed_message(lines, link.number == number));
             }
             self.last =
                 Some(LastHashedLine { numbers: [number, link.number], hashes: [hashes.own, computed] });
@@ -182,7 +182,7 @@ impl Verifier {
         let Log { node, device, .. } = log.get_or_insert_with(|| Log {
             node: link.node.clone(),
             device: link.device.clone(),
-            noted: noted_of(anchors, &link.node, &link.device),
+            noted: noted_hashes(anchors, &link.node, &link.device),
         });
         if (node.as_str(), device.as_str()) == (link.node.as_str(), link.device.as_str()) {
             return true;
@@ -192,12 +192,12 @@ impl Verifier {
             "this line belongs to another audit log, that of the device {} of node {}: it was inserted",
             link.device, link.node
         );
-        self.find(place, message);
+        self.report(place, message);
         false
     }
 
     /// The number of the next line, unless the last one was changed.
-    fn expected(&self) -> u64 {
+    fn next_number(&self) -> u64 {
         self.last.as_ref().map_or(self.from, |last| last.numbers[0].saturating_add(1))
     }
 
@@ -210,13 +210,13 @@ impl Verifier {
         unreadable: u64,
         hashes: &Hashes,
     ) -> bool {
-        let expected = self.expected();
+        let expected = self.next_number();
         let follows = self.last.as_ref().is_some_and(|last| last.numbers.contains(&number.saturating_sub(1)));
         if number < expected && !follows {
             let before = expected - 1;
             let message =
                 format!("line number {number} comes after number {before}: it was moved or inserted");
-            self.find(place, message);
+            self.report(place, message);
             return false;
         }
 
@@ -225,16 +225,16 @@ impl Verifier {
             if self.last.is_none() {
                 self.missing_begin = Some(self.verdict.findings.len());
             }
-            self.find(place, missing_message(missing, self.last.is_none()));
+            self.report(place, missing_message(missing, self.last.is_none()));
         } else if let Some(last) = &self.last {
             if follows && !last.hashes.contains(&hashes.previous) {
-                self.find(
+                self.report(
                     place,
                     "this line does not follow from the one before it: one of the two was replaced",
                 );
             }
         } else if number == 1 && hashes.previous != [0; HASH_BYTES] {
-            self.find(place, "this line has number 1, but states the hash of a line before it");
+            self.report(place, "this line has number 1, but states the hash of a line before it");
         }
         true
     }
@@ -253,7 +253,7 @@ impl Verifier {
                     "line number {number} does not match the hash that was noted elsewhere: the audit log \
                      was rewritten up to here"
                 );
-                self.find(place, message);
+                self.report(place, message);
             }
         }
     }
@@ -268,8 +268,11 @@ impl Verifier {
             self.verdict.deleted_for = Some(if retention.lacks_space { DISK_SPACE } else { RETENTION });
         }
 
-        if let Some(first) = self.together.first {
-            self.find(first, "the audit log ends before the hash that covers this line: its end is missing");
+        if let Some(first) = self.unhashed.first {
+            self.report(
+                first,
+                "the audit log ends before the hash that covers this line: its end is missing",
+            );
         }
 
         let newest = self.last.as_ref().map_or(0, |last| last.numbers[0].max(last.numbers[1]));
@@ -282,17 +285,16 @@ impl Verifier {
                 "the audit log ends with line number {newest}, but was noted elsewhere up to number \
                  {number}: its end is missing"
             );
-            self.find(self.end, message);
+            self.report(self.end, message);
         }
 
         if let (Some(Log { node, device, .. }), Some(last)) = (self.log, self.last) {
-            let ([number, _], [hash, _]) = (last.numbers, last.hashes);
-            self.verdict.head = Some(Head { node, device, number, hash });
+            self.verdict.head = Some(Head { node, device, number: last.numbers[0], hash: last.hashes[0] });
         }
         self.verdict
     }
 
-    fn find(&mut self, place: LinePosition, message: impl Into<String>) {
+    fn report(&mut self, place: LinePosition, message: impl Into<String>) {
         if self.verdict.findings.len() < FINDINGS_MAX {
             self.verdict.findings.push(Finding { place, message: message.into() });
         } else {
@@ -301,7 +303,7 @@ impl Verifier {
     }
 }
 
-fn noted_of(anchors: &[Head], node: &str, device: &str) -> BTreeMap<u64, [u8; HASH_BYTES]> {
+fn noted_hashes(anchors: &[Head], node: &str, device: &str) -> BTreeMap<u64, [u8; HASH_BYTES]> {
     let mut noted = BTreeMap::new();
     for anchor in anchors.iter().filter(|anchor| anchor.node == node && anchor.device == device) {
         // The first head noted of a line was noted before the line could be rewritten.
@@ -310,9 +312,9 @@ fn noted_of(anchors: &[Head], node: &str, device: &str) -> BTreeMap<u64, [u8; HA
     noted
 }
 
-/// Describes a group of `lines` that does not match its hash. `as_many` says that by their numbers, none was
-/// deleted or inserted.
-fn changed_message(lines: u64, as_many: bool) -> String {
+/// Describes a group of `lines` that does not match its hash. `is_count_right` says that their numbers show
+/// no deleted or inserted line.
+fn changed_message(lines: u64, is_count_right: bool) -> String {
     let which = match lines {
         1 => "this line was changed: it does not match the hash that it states".to_owned(),
         _ => format!(
@@ -320,7 +322,7 @@ fn changed_message(lines: u64, as_many: bool) -> String {
              one states"
         ),
     };
-    if as_many { which } else { format!("{which}; or lines next to it were deleted or inserted") }
+    if is_count_right { which } else { format!("{which}; or lines next to it were deleted or inserted") }
 }
 
 fn missing_message(missing: u64, at_begin: bool) -> String {

@@ -62,7 +62,7 @@ pub fn handle(
         }
         BackupRequest::Start => found.ok_or(Error::NotFound).and_then(|_| start(ctx, named)),
         BackupRequest::Write => write(ctx, schedules, named, body),
-        BackupRequest::Delete if configured.is_some() => Err(of_configuration()),
+        BackupRequest::Delete if configured.is_some() => Err(set_by_configuration()),
         BackupRequest::Delete => delete(ctx, schedules, named),
     }
 }
@@ -93,7 +93,7 @@ fn start(ctx: &mut Context<'_>, named: &str) -> Result<Plan, Error> {
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&describe_status(&status, ctx.now_ms)) } })
 }
 
-fn of_configuration() -> Error {
+fn set_by_configuration() -> Error {
     Error::invalid(format!(
         "{CONFIGURED:?} is set by the nodes' configuration: change its section [backup] instead"
     ))
@@ -106,7 +106,7 @@ fn write(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     if named == CONFIGURED {
-        return Err(of_configuration());
+        return Err(set_by_configuration());
     }
     if named.is_empty() || named.len() > NAME_BYTES_MAX || !is_plain(named) {
         let message =

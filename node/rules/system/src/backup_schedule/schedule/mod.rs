@@ -115,8 +115,11 @@ impl Schedule {
             return Err(Error::invalid("'autoload_enabled' is not supported: leave it out"));
         }
 
-        let place =
-            place(&request.storage_type.unwrap_or_default(), body, before.map(|before| &before.place))?;
+        let place = parse_destination(
+            &request.storage_type.unwrap_or_default(),
+            body,
+            before.map(|before| &before.place),
+        )?;
         let path_prefix = request.path_prefix.or_else(|| before.map(|before| before.path_prefix.clone()));
         let path_prefix = match (&place, path_prefix.unwrap_or_default()) {
             (Destination::Local { .. }, folder) => check_folder(folder)?,
@@ -160,7 +163,7 @@ pub(super) fn is_plain(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
 }
 
-fn place(
+fn parse_destination(
     storage_type: &OneOf<StorageType>,
     body: &Map<String, Value>,
     before: Option<&Destination>,
@@ -188,13 +191,10 @@ fn place(
     let max_bytes = match LocalRequest::parse(body)?.local_max_space {
         Some(given) => u64::try_from(given)
             .map_err(|_| Error::invalid("'local_max_space' is a number of bytes; 0 stands for no limit"))?,
-        None => {
-            if let Some(Destination::Local { max_bytes }) = before {
-                *max_bytes
-            } else {
-                0
-            }
-        }
+        None => match before {
+            Some(Destination::Local { max_bytes }) => *max_bytes,
+            _ => 0,
+        },
     };
     Ok(Destination::Local { max_bytes })
 }
@@ -268,7 +268,7 @@ fn keys(request: S3Request, before: Option<&Keys>) -> Result<Option<Keys>, Error
     let id = request.aws_access_key_id;
     let secret = request.aws_secret_access_key;
     let session_token = trimmed(&request.aws_session_token);
-    if (id.is_none() && secret.is_none()) && session_token.is_empty() {
+    if id.is_none() && secret.is_none() && session_token.is_empty() {
         return Ok(before.cloned());
     }
 
@@ -350,8 +350,8 @@ impl S3 {
 
         let host = match url.host().ok_or_else(invalid)? {
             Host::Domain(name) => Some(name.to_owned()),
-            Host::Ipv4(address) if address.is_link_local() => return Err(is_metadata()),
-            Host::Ipv6(address) if is_link_local(address) => return Err(is_metadata()),
+            Host::Ipv4(address) if address.is_link_local() => return Err(metadata_address_error()),
+            Host::Ipv6(address) if is_link_local(address) => return Err(metadata_address_error()),
             Host::Ipv4(_) | Host::Ipv6(_) => None,
         };
 
@@ -378,7 +378,7 @@ fn is_link_local(address: Ipv6Addr) -> bool {
 }
 
 /// Returns the error for an endpoint at an address where clouds serve the credentials of instances.
-fn is_metadata() -> Error {
+fn metadata_address_error() -> Error {
     Error::invalid(
         "'aws_s3_endpoint' must not be a link-local address: clouds serve the credentials of instances there",
     )

@@ -141,7 +141,7 @@ impl Status {
         self.failure = Some(Failure {
             since_ms: before.map_or(now_ms, |before| before.since_ms),
             in_a_row,
-            error: bounded(error),
+            error: truncate_error(error),
             node_id: run.node_id,
             node: run.node.clone(),
         });
@@ -156,7 +156,7 @@ impl Status {
             Outcome::Good { bytes, index, rotation_error } => {
                 self.next_ms = run.began_ms.saturating_add(interval_s.saturating_mul(1_000));
                 self.failure = None;
-                self.rotation_error = bounded(&rotation_error);
+                self.rotation_error = truncate_error(&rotation_error);
                 let Run { node_id, node, began_ms, url, .. } = run;
                 self.last = Some(Good { node_id, node, began_ms, ended_ms: now_ms, url, bytes, index });
             }
@@ -164,9 +164,8 @@ impl Status {
     }
 }
 
-fn bounded(text: &str) -> String {
-    let end = (0..=ERROR_BYTES_MAX.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
-    text[..end.unwrap_or(0)].to_owned()
+fn truncate_error(text: &str) -> String {
+    text[..text.floor_char_boundary(ERROR_BYTES_MAX)].to_owned()
 }
 
 fn key(barrier: &Barrier, name: &str) -> Vec<u8> {

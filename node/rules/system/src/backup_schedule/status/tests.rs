@@ -152,6 +152,6 @@ fn no_backup_is_made_of_half_a_restore() {
 
 #[test]
 fn long_errors_are_cut_between_signs() {
-    assert_eq!(bounded(&"é".repeat(ERROR_BYTES_MAX)).len(), ERROR_BYTES_MAX);
-    assert_eq!(bounded(&format!("x{}", "é".repeat(ERROR_BYTES_MAX))).len(), ERROR_BYTES_MAX - 1);
+    assert_eq!(truncate_error(&"é".repeat(ERROR_BYTES_MAX)).len(), ERROR_BYTES_MAX);
+    assert_eq!(truncate_error(&format!("x{}", "é".repeat(ERROR_BYTES_MAX))).len(), ERROR_BYTES_MAX - 1);
 }

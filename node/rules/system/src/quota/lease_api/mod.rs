@@ -62,7 +62,7 @@ pub fn handle(
             let rule = quotas.named(named).ok_or(Error::NotFound)?;
             let uuid = mounted(&rule.path).and_then(|mounted| mounted.uuid).unwrap_or_default();
             let counter = rule.count(ctx.view, ctx.barrier, &uuid)?;
-            Ok(Reply::legacy(&described(rule, counter)).into())
+            Ok(Reply::legacy(&describe(rule, counter)).into())
         }
         LeaseQuotaRequest::Write => {
             let rule = parse(named, quotas.named(named), body, mounted)?;
@@ -80,7 +80,7 @@ pub fn handle(
     }
 }
 
-fn described(rule: &LeaseRule, counter: u64) -> LeaseCountQuota {
+fn describe(rule: &LeaseRule, counter: u64) -> LeaseCountQuota {
     LeaseCountQuota {
         name: rule.name.clone(),
         r#type: "lease-count".to_owned(),

@@ -125,9 +125,10 @@ pub fn handle(
             return Err(Error::Denied);
         }
 
-        let takes_new_shares = matches!(ceremony.step, Step::RekeyVerify(_));
         // A new share is not in the seal configuration yet, so the verification step checks it.
-        if !(takes_new_shares && ceremony.operation == Operation::Write) {
+        let takes_new_share =
+            matches!(ceremony.step, Step::RekeyVerify(_)) && ceremony.operation == Operation::Write;
+        if !takes_new_share {
             quorum::recognise(&seal.config, &share)?;
         }
     }
@@ -195,7 +196,7 @@ trait Running: Serialize + DeserializeOwned {
 fn load<T: Running>(ctx: &Context<'_>, seal: &Seal) -> Result<Option<Stored<T>>, Error> {
     let found = stored::load::<T>(ctx.view, ctx.barrier, &plain_key(T::KIND), ctx.now_ms)?;
     // If the shares were replaced since the ceremony began, the submitted ones prove nothing.
-    Ok(found.filter(|found| found.value.shown().is_of(&seal.config)))
+    Ok(found.filter(|found| found.value.shown().belong_to(&seal.config)))
 }
 
 /// Makes `txn` require that no ceremony of type `T` is in progress. Fails with `refusal` if one is.
@@ -225,11 +226,11 @@ pub(super) fn require_no_change(ctx: &Context<'_>, txn: &mut Txn) -> Result<(), 
     require_none::<seal_change::Change>(ctx, &seal, txn, refusal)
 }
 
-/// Plans to store `now` as the ceremony's state, which expires at `ends_ms`.
-fn plan_keep<T: Running>(ctx: &mut Context<'_>, seal: &Seal, now: &T, ends_ms: u64) -> Result<Txn, Error> {
+/// Plans to store the ceremony's `state`, which expires at `ends_ms`.
+fn plan_keep<T: Running>(ctx: &mut Context<'_>, seal: &Seal, state: &T, ends_ms: u64) -> Result<Txn, Error> {
     let key = plain_key(T::KIND);
     let mut txn = txn_guarded_by(ctx, seal, &key)?;
-    stored::put(ctx, &mut txn, &key, "", now, ends_ms)?;
+    stored::put(ctx, &mut txn, &key, "", state, ends_ms)?;
     Ok(txn)
 }
 
@@ -254,7 +255,7 @@ fn plan_end<T: Running>(ctx: &Context<'_>, seal: &Seal) -> Result<Txn, Error> {
 }
 
 /// Adds OpenBao's warning about unknown fields to a reply in OpenBao's form.
-fn warned(reply: Reply, form: Form, body: &Map<String, Value>, known: Groups) -> Reply {
+fn with_field_warnings(reply: Reply, form: Form, body: &Map<String, Value>, known: Groups) -> Reply {
     let warnings = match form {
         Form::OpenBao => fields::body_warnings(body, known),
         Form::Vault => Vec::new(),

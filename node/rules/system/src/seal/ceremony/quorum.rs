@@ -18,7 +18,7 @@ pub(super) struct SubmittedShares {
 
 impl SubmittedShares {
     /// Returns an empty set for the current shares of `config`.
-    pub(super) fn none_of(config: &SealConfig) -> Result<Self, Error> {
+    pub(super) fn empty_for(config: &SealConfig) -> Result<Self, Error> {
         let slot = config.share_slot().ok_or_else(no_shares)?;
         Ok(Self { set_id: slot.set_id, numbers: Vec::new() })
     }
@@ -28,7 +28,7 @@ impl SubmittedShares {
     }
 
     /// Whether these are shares of the split that opens `config`, and not of an earlier one.
-    pub(super) fn is_of(&self, config: &SealConfig) -> bool {
+    pub(super) fn belong_to(&self, config: &SealConfig) -> bool {
         config.share_slot().map(|slot| slot.set_id).unwrap_or_default() == self.set_id
     }
 

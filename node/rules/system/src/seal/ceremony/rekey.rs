@@ -24,7 +24,7 @@ use super::quorum::{SubmittedShares, recognise};
 use super::rekey_backup::Backup;
 use super::{
     CEREMONY_MS, Caller, Ceremony, Form, Running, Seal, Step, begun_by, cancel, check_cancel, load,
-    new_nonce, plan_end, plan_keep, warned,
+    new_nonce, plan_end, plan_keep, with_field_warnings,
 };
 
 /// A rekey that is in progress.
@@ -99,7 +99,7 @@ pub(super) fn handle(
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
     let current = load::<Rekey>(ctx, seal)?;
-    let words = ErrorMessages(ceremony.form);
+    let errors = ErrorMessages(ceremony.form);
     match (ceremony.step, ceremony.operation) {
         (Step::RekeyInit(_), Operation::Read) => {
             Ok(status(current.as_ref().map(|found| &found.value), ceremony.form, seal).into())
@@ -108,7 +108,7 @@ pub(super) fn handle(
         (Step::RekeyInit(_), Operation::Delete) => cancel(ctx, ceremony, seal, current.as_ref()),
         (Step::RekeyUpdate(_), Operation::Write) => update(ctx, ceremony, seal, current, body),
         (Step::RekeyVerify(_), Operation::Read) => {
-            Ok(verify_status(&current.ok_or_else(|| words.no_configuration())?.value).into())
+            Ok(verify_status(&current.ok_or_else(|| errors.no_configuration())?.value).into())
         }
         (Step::RekeyVerify(_), Operation::Write) => verify(ctx, ceremony, seal, current, body),
         (Step::RekeyVerify(_), Operation::Delete) => restart_verify(ctx, ceremony, seal, current),
@@ -139,7 +139,7 @@ fn begin(
     let holders = Recipient::for_shares(body, "pgp_keys", shares, ctx.now_ms)?;
 
     if is_running {
-        return Err(ErrorMessages(ceremony.form).already());
+        return Err(ErrorMessages(ceremony.form).already_running());
     }
 
     // A cluster without shares has no quorum to wait for, so it gets its first shares at once.
@@ -150,7 +150,7 @@ fn begin(
         threshold,
         verify: request.require_verification,
         begun_by: begun_by(&ceremony.caller),
-        shown: if is_first { SubmittedShares::default() } else { SubmittedShares::none_of(&seal.config)? },
+        shown: if is_first { SubmittedShares::default() } else { SubmittedShares::empty_for(&seal.config)? },
         made: None,
         holders,
         backup: request.backup,
@@ -158,13 +158,16 @@ fn begin(
     if is_first {
         check_first(ceremony)?;
         let Plan { txn, reply } = make_shares(ctx, ceremony, seal, rekey, ctx.now_ms + CEREMONY_MS)?;
-        return Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &[RekeyRequest::FIELDS]) });
+        return Ok(Plan {
+            txn,
+            reply: with_field_warnings(reply, ceremony.form, body, &[RekeyRequest::FIELDS]),
+        });
     }
 
     let txn = plan_keep(ctx, seal, &rekey, ctx.now_ms + CEREMONY_MS)?;
     Ok(Plan {
         txn,
-        reply: warned(
+        reply: with_field_warnings(
             status(Some(&rekey), ceremony.form, seal),
             ceremony.form,
             body,
@@ -208,27 +211,30 @@ fn update(
     current: Option<Stored<Rekey>>,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let words = ErrorMessages(ceremony.form);
+    let errors = ErrorMessages(ceremony.form);
     let KeyShareRequest { key: share, nonce } = KeyShareRequest::parse(body)?;
     if share.is_empty() {
-        return Err(words.no_key());
+        return Err(errors.no_key());
     }
 
-    let current = current.ok_or_else(|| words.none_running())?;
+    let current = current.ok_or_else(|| errors.none_running())?;
     let mut rekey = current.value;
     if let Some(made) = &rekey.made {
-        return Err(words.already_made(&made.nonce));
+        return Err(errors.already_made(&made.nonce));
     }
-    words.check_nonce(&nonce, &rekey.nonce)?;
+    errors.check_nonce(&nonce, &rekey.nonce)?;
 
-    if !rekey.shown.take(&seal.config, &share, words.repeated())? {
+    if !rekey.shown.take(&seal.config, &share, errors.repeated())? {
         let txn = plan_keep(ctx, seal, &rekey, current.expires_at_ms)?;
         let reply = status(Some(&rekey), ceremony.form, seal);
-        return Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &[KeyShareRequest::FIELDS]) });
+        return Ok(Plan {
+            txn,
+            reply: with_field_warnings(reply, ceremony.form, body, &[KeyShareRequest::FIELDS]),
+        });
     }
 
     let Plan { txn, reply } = make_shares(ctx, ceremony, seal, rekey, current.expires_at_ms)?;
-    Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &[KeyShareRequest::FIELDS]) })
+    Ok(Plan { txn, reply: with_field_warnings(reply, ceremony.form, body, &[KeyShareRequest::FIELDS]) })
 }
 
 /// Makes the new shares and returns them in the reply. They become valid at once, unless they must be
@@ -253,14 +259,14 @@ fn make_shares(
     let backup = rekey.backup.then(|| Backup::new(&rekey.nonce, &rekey.holders, &handout));
 
     let txn = if rekey.verify {
-        let shown = SubmittedShares::none_of(&config)?;
+        let shown = SubmittedShares::empty_for(&config)?;
         let config = String::from_utf8(config.to_bytes()).expect("JSON is text");
         rekey.made = Some(PendingShares { nonce: new_nonce(ctx.rng), config, shown, backup });
         plan_keep(ctx, seal, &rekey, ends_ms)?
     } else {
         plan_seal(ctx, seal, &config, backup.as_ref())?
     };
-    Ok(Plan { txn, reply: handed_out(&rekey, handout, ceremony.form) })
+    Ok(Plan { txn, reply: new_shares_reply(&rekey, handout, ceremony.form) })
 }
 
 /// Takes one of the new shares. The share that completes their quorum makes them valid.
@@ -271,18 +277,18 @@ fn verify(
     current: Option<Stored<Rekey>>,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let words = ErrorMessages(ceremony.form);
+    let errors = ErrorMessages(ceremony.form);
     let RekeyVerificationRequest { key: share, nonce } = RekeyVerificationRequest::parse(body)?;
     if share.is_empty() {
-        return Err(words.no_key());
+        return Err(errors.no_key());
     }
     if matches!(ceremony.caller, Caller::Keeper) {
         check_keeper(seal, current.as_ref().map(|found| &found.value), &share)?;
     }
 
-    let current = current.ok_or_else(|| words.none_running())?;
+    let current = current.ok_or_else(|| errors.none_running())?;
     let mut rekey = current.value;
-    let made = rekey.made.as_mut().ok_or_else(|| words.none_to_verify())?;
+    let made = rekey.made.as_mut().ok_or_else(|| errors.none_to_verify())?;
     if nonce.get()? != made.nonce {
         return Err(Error::invalid(format!(
             "incorrect nonce supplied; nonce for this verify operation is \"{}\"",
@@ -299,7 +305,10 @@ fn verify(
     } else {
         (plan_keep(ctx, seal, &rekey, current.expires_at_ms)?, verify_status(&rekey))
     };
-    Ok(Plan { txn, reply: warned(reply, ceremony.form, body, &[RekeyVerificationRequest::FIELDS]) })
+    Ok(Plan {
+        txn,
+        reply: with_field_warnings(reply, ceremony.form, body, &[RekeyVerificationRequest::FIELDS]),
+    })
 }
 
 /// Ends the rekey and stores the shares of `prepared`. From then on the new shares open the seal, and the old
@@ -336,13 +345,13 @@ fn restart_verify(
     seal: &Seal,
     current: Option<Stored<Rekey>>,
 ) -> Result<Plan, Error> {
-    let words = ErrorMessages(ceremony.form);
-    let current = current.ok_or_else(|| words.no_configuration())?;
+    let errors = ErrorMessages(ceremony.form);
+    let current = current.ok_or_else(|| errors.no_configuration())?;
     let mut rekey = current.value;
     check_cancel(&ceremony.caller, rekey.begun_by.as_deref())?;
 
     let Some(made) = rekey.made.as_mut() else { return Ok(verify_status(&rekey).into()) };
-    made.shown = SubmittedShares::none_of(&SealConfig::from_bytes(made.config.as_bytes())?)?;
+    made.shown = SubmittedShares::empty_for(&SealConfig::from_bytes(made.config.as_bytes())?)?;
     made.nonce = new_nonce(ctx.rng);
     let txn = plan_keep(ctx, seal, &rekey, current.expires_at_ms)?;
     Ok(Plan { txn, reply: verify_status(&rekey) })
@@ -379,7 +388,7 @@ fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply {
 }
 
 /// Builds the response with the new shares, which are returned only once.
-fn handed_out(rekey: &Rekey, handout: Handout, form: Form) -> Reply {
+fn new_shares_reply(rekey: &Rekey, handout: Handout, form: Form) -> Reply {
     Reply::legacy(&NewKeyShares {
         nonce: rekey.nonce.clone(),
         complete: true,
@@ -415,7 +424,7 @@ impl ErrorMessages {
         })
     }
 
-    fn already(&self) -> Error {
+    fn already_running(&self) -> Error {
         self.pick("rekey already in progress", "rotation already in progress")
     }
 

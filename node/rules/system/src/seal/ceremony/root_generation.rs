@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 use super::quorum::SubmittedShares;
 use super::{
     CEREMONY_MS, Ceremony, Form, Running, Seal, Step, begun_by, cancel, load, new_nonce, plan_end, plan_keep,
-    warned,
+    with_field_warnings,
 };
 
 /// The lengths of OpenBao's and Vault's one-time passwords, which client programs have built in. Clients
@@ -102,7 +102,7 @@ fn begin(
     if is_running {
         return Err(Error::invalid("root generation already in progress"));
     }
-    let shown = SubmittedShares::none_of(&seal.config)?;
+    let shown = SubmittedShares::empty_for(&seal.config)?;
 
     // A caller who gave neither a password nor a PGP key gets a generated password.
     let made = (given.is_none() && recipient.is_none()).then(|| token::one_time_password(ctx.rng));
@@ -115,7 +115,7 @@ fn begin(
         GenerationStatus { generation: Some(generation), otp: made, ..GenerationStatus::default() };
     Ok(Plan {
         txn,
-        reply: warned(
+        reply: with_field_warnings(
             progress.reply(ceremony.form, seal),
             ceremony.form,
             body,
@@ -181,7 +181,12 @@ fn update(
     progress.generation = Some(generation);
     Ok(Plan {
         txn,
-        reply: warned(progress.reply(ceremony.form, seal), ceremony.form, body, &[KeyShareRequest::FIELDS]),
+        reply: with_field_warnings(
+            progress.reply(ceremony.form, seal),
+            ceremony.form,
+            body,
+            &[KeyShareRequest::FIELDS],
+        ),
     })
 }
 

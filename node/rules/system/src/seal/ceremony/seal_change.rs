@@ -157,7 +157,7 @@ fn begin(
         action,
         name,
         begun_by,
-        shown: SubmittedShares::none_of(&seal.config)?,
+        shown: SubmittedShares::empty_for(&seal.config)?,
         config: String::from_utf8(config.to_bytes()).expect("JSON is text"),
     };
     let txn = plan_keep(ctx, seal, &change, ctx.now_ms + CEREMONY_MS)?;

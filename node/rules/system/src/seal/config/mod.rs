@@ -381,7 +381,9 @@ impl SealConfig {
     }
 
     pub(super) fn clear_slot(&mut self, name: &str) {
-        self.static_key.take_if(|_| name == STATIC);
+        if name == STATIC {
+            self.static_key = None;
+        }
         self.slots.retain(|slot| slot.name != name);
     }
 

@@ -53,10 +53,11 @@ pub struct Opening {
     shares: Vec<Share>,
 }
 
-/// What a quorum of shares yields. `numbers` are those of the shares, in ascending order.
+/// The keys that a quorum of shares yields.
 pub struct Opened {
     pub cluster_id: ClusterId,
     pub root_key: RootKey,
+    /// The numbers of the submitted shares, in ascending order.
     pub numbers: Vec<u8>,
     pub proof_key: Secret<[u8; KEY_BYTES]>,
 }
@@ -109,8 +110,8 @@ impl Opening {
                 })?;
 
         let hashes: String = shares.iter().map(|share| hex::encode(share.hash())).collect();
-        let (numbers, proof_key) =
-            (shares.iter().map(Share::number).collect(), proof_key(&root_key, &hashes));
+        let numbers = shares.iter().map(Share::number).collect();
+        let proof_key = proof_key(&root_key, &hashes);
         Ok(Some(Opened { cluster_id: *cluster_id, root_key, numbers, proof_key }))
     }
 }

@@ -83,7 +83,7 @@ pub fn replace_shares(
     rng: &mut dyn CryptoRng,
 ) -> Result<(SealConfig, Vec<Share>), Error> {
     shamir::check_split(shares, threshold)?;
-    let mut config = checked(config, root_key)?;
+    let mut config = copy_if_root_key_matches(config, root_key)?;
     let shares = config.set_shares(root_key, shares, threshold, now_ms, rng)?;
     Ok((config, shares))
 }
@@ -99,7 +99,7 @@ pub fn with_slot(
     slot: &NewSlot,
     rng: &mut dyn CryptoRng,
 ) -> Result<SealConfig, Error> {
-    let mut config = checked(config, root_key)?;
+    let mut config = copy_if_root_key_matches(config, root_key)?;
     config.set_slot(root_key, slot, rng)?;
     Ok(config)
 }
@@ -128,7 +128,7 @@ pub fn without_slot(config: &SealConfig, name: &str) -> Result<SealConfig, Error
 
 /// Returns a copy of `config` if `root_key` is this cluster's. Wrapping a wrong root key would lock the
 /// cluster permanently.
-fn checked(config: &SealConfig, root_key: &RootKey) -> Result<SealConfig, Error> {
+fn copy_if_root_key_matches(config: &SealConfig, root_key: &RootKey) -> Result<SealConfig, Error> {
     if config.is_root_key(root_key) {
         Ok(config.clone())
     } else {

@@ -36,7 +36,7 @@ pub const JOIN_TOKEN_TTL_MS_DEFAULT: u64 = 10 * 60 * 1000;
 pub const JOIN_TOKEN_TTL_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 
 const PREFIX: &str = "cj1";
-const SHOWN_PREFIX: &str = "cjp1.";
+const PROOF_PREFIX: &str = "cjp1.";
 const CREDENTIAL_BYTES: usize = 16;
 /// Length of the text: prefix, 32 bytes and 16 bytes in base64url, two dots.
 const TEXT_BYTES: usize = 3 + 1 + 43 + 1 + 22;
@@ -94,16 +94,16 @@ impl JoinToken {
 
     /// Returns the proof that a node has this token, valid only for the request with this hash.
     pub fn show(&self, request_sha256: &[u8; 32]) -> JoinProof {
-        let proof = hmac(&*self.derived(b"proof"), request_sha256);
-        JoinProof { ca_sha256: self.ca_sha256, id: *self.derived(b"id"), proof }
+        let proof = hmac(&*self.derive(b"proof"), request_sha256);
+        JoinProof { ca_sha256: self.ca_sha256, id: *self.derive(b"id"), proof }
     }
 
     /// Returns the id by which the cluster finds the token's record.
     pub fn id(&self) -> String {
-        hex::encode(*self.derived(b"id"))
+        hex::encode(*self.derive(b"id"))
     }
 
-    fn derived(&self, what: &[u8]) -> Zeroizing<[u8; 32]> {
+    fn derive(&self, what: &[u8]) -> Zeroizing<[u8; 32]> {
         Zeroizing::new(hmac(self.credential.expose(), what))
     }
 }
@@ -121,7 +121,7 @@ impl JoinProof {
     /// [`Error::Invalid`]: the text is malformed.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let malformed = || Error::invalid("this is not a valid proof of a join token");
-        let mut parts = text.strip_prefix(SHOWN_PREFIX).ok_or_else(malformed)?.splitn(3, '.').map(|part| {
+        let mut parts = text.strip_prefix(PROOF_PREFIX).ok_or_else(malformed)?.splitn(3, '.').map(|part| {
             let bytes = BASE64URL.decode(part).map_err(|_| malformed())?;
             bytes.try_into().map_err(|_| malformed())
         });
@@ -131,7 +131,7 @@ impl JoinProof {
 
     pub fn to_text(&self) -> String {
         let parts = [self.ca_sha256, self.id, self.proof].map(|part| BASE64URL.encode(part));
-        format!("{SHOWN_PREFIX}{}", parts.join("."))
+        format!("{PROOF_PREFIX}{}", parts.join("."))
     }
 
     /// Returns the token's id, as [`JoinToken::id`] does.
@@ -141,7 +141,7 @@ impl JoinProof {
 }
 
 /// Returns the key of a token's record, and the hash that the record is sealed with in place of a path.
-fn place(barrier: &Barrier, id: &[u8; 32]) -> (Vec<u8>, String) {
+fn record_key_and_hash(barrier: &Barrier, id: &[u8; 32]) -> (Vec<u8>, String) {
     // The prefix keeps these hashes apart from those of API tokens.
     let hash = barrier.token_hash(&[b"join-token/", id.as_slice()].concat());
     (barrier.key(Kind::JoinToken, [hash.as_str()]), hash)
@@ -177,8 +177,8 @@ pub fn plan_create(
     let ca_sha256: [u8; 32] = Sha256::digest(ca_certificate_der).into();
     let token = JoinToken { ca_sha256, credential: Secret::new(*credential) };
 
-    let (key, hash) = place(ctx.barrier, &token.derived(b"id"));
-    let record = Zeroizing::new([ca_sha256, *token.derived(b"proof")].concat());
+    let (key, hash) = record_key_and_hash(ctx.barrier, &token.derive(b"id"));
+    let record = Zeroizing::new([ca_sha256, *token.derive(b"proof")].concat());
     let sealed = ctx.barrier.seal(&key, &hash, &record, ctx.rng)?;
     let mut txn = Txn::default();
     txn.require(key.clone(), 0);
@@ -201,7 +201,7 @@ pub enum Redemption {
 pub struct Unused {
     key: Vec<u8>,
     hash: String,
-    /// The key that proofs are checked with.
+    /// The start of the token's record: the hash of the CA, and the key that proofs are checked with.
     checked_with: Zeroizing<Vec<u8>>,
     holder: Holder,
     revision: u64,
@@ -221,7 +221,7 @@ pub fn redeem(
     request_sha256: &[u8; 32],
     holder: Holder,
 ) -> Result<Redemption, Error> {
-    let (key, hash) = place(ctx.barrier, &shown.id);
+    let (key, hash) = record_key_and_hash(ctx.barrier, &shown.id);
     let record = ctx.view.get(&key)?.ok_or(Error::Denied)?;
     if record.expires_at_ms <= ctx.view.clock_jump().time_for_record(record.revision, ctx.now_ms) {
         return Err(Error::Denied);
@@ -229,7 +229,7 @@ pub fn redeem(
 
     let opened = ctx.barrier.open(&key, &record.sealed)?;
     let malformed = || Error::Corrupt("the record of a join token".to_owned());
-    let (checked_with, use_of_it) = opened.payload.split_first_chunk::<64>().ok_or_else(malformed)?;
+    let (checked_with, redemption) = opened.payload.split_first_chunk::<64>().ok_or_else(malformed)?;
     let (ca_sha256, proof_key) = checked_with.split_at(32);
     let proof = hmac(proof_key, request_sha256);
     if !bool::from(ca_sha256.ct_eq(&shown.ca_sha256) & proof.ct_eq(&shown.proof)) {
@@ -237,12 +237,18 @@ pub fn redeem(
     }
 
     // The record of an unused token ends here. That of a used token also names the node that used it.
-    if use_of_it.is_empty() {
-        let (revision, expires_at_ms) = (record.revision, record.expires_at_ms);
-        let checked_with = Zeroizing::new(checked_with.to_vec());
-        return Ok(Redemption::First(Unused { key, hash, checked_with, holder, revision, expires_at_ms }));
+    if redemption.is_empty() {
+        return Ok(Redemption::First(Unused {
+            key,
+            hash,
+            checked_with: Zeroizing::new(checked_with.to_vec()),
+            holder,
+            revision: record.revision,
+            expires_at_ms: record.expires_at_ms,
+        }));
     }
-    let (used_by, node_id) = use_of_it.split_first_chunk::<32>().ok_or_else(malformed)?;
+
+    let (used_by, node_id) = redemption.split_first_chunk::<32>().ok_or_else(malformed)?;
     if *used_by != holder {
         return Err(Error::Denied);
     }

@@ -10,7 +10,7 @@
 //!
 //! The field arithmetic (GF(256) modulo 0x11d) comes from the `blahaj` crate. It uses lookup tables, so the
 //! processor's caches leak its operands (CVE-2023-25000). Therefore it never receives an unmasked key or
-//! share: see `masked`. If a key is "split" 1 of 1, the only share's `y` is the key itself.
+//! share: see `apply_masked`. If a key is "split" 1 of 1, the only share's `y` is the key itself.
 
 use std::fmt;
 
@@ -77,14 +77,16 @@ impl Share {
             return Err(Error::invalid("the key share is damaged or mistyped: its checksum does not match"));
         }
 
-        let (version, body) = (body[0], &body[1..]);
+        let version = body[0];
         if version != VERSION {
             return Err(Error::invalid(format!(
                 "the key share has version {version}, which this release does not support"
             )));
         }
-        let (set_id, body) = body.split_at(SET_ID_BYTES);
-        let (x, y) = (body[0], &body[1..]);
+
+        let (set_id, point) = body[1..].split_at(SET_ID_BYTES);
+        let x = point[0];
+        let y = &point[1..];
         if x == 0 {
             return Err(Error::invalid("the key share is damaged: it has number 0"));
         }
@@ -177,7 +179,7 @@ pub fn split(
         return Ok(vec![Share { set_id, x: 1, y: *key }]);
     }
 
-    let all_y = masked(key, rng, |key, mut rng| {
+    let all_y = apply_masked(key, rng, |key, mut rng| {
         let points = Sharks(threshold).dealer_rng(key, &mut rng).take(usize::from(shares));
         // Allocate all at once: a vector that grows leaves copies of its shares in freed memory.
         let mut all_y = Vec::with_capacity(usize::from(shares) * KEY_BYTES);
@@ -221,7 +223,7 @@ pub fn combine(
 
     let mut all_y = Zeroizing::new(Vec::with_capacity(shares.len() * KEY_BYTES));
     shares.iter().for_each(|share| all_y.extend_from_slice(&share.y));
-    let key = masked(&all_y, rng, |all_y, _| {
+    let key = apply_masked(&all_y, rng, |all_y, _| {
         let points = shares.iter().zip(all_y.chunks(KEY_BYTES)).map(|(share, y)| point(share.x, y));
         let points: Vec<_> = points.collect();
         Sharks(threshold).recover(&points).expect("as many different points of one length as are needed")
@@ -242,7 +244,7 @@ fn point(x: u8, y: &[u8]) -> sharks::Share {
 /// for its parts. So `secret` is split at random into two parts, each of which alone is uniformly random, and
 /// `linear` is applied to one after the other. This is first-order masking (S. Chari and others, "Towards
 /// Sound Approaches to Counteract Power-Analysis Attacks", 1999).
-fn masked(
+fn apply_masked(
     secret: &[u8],
     rng: &mut dyn CryptoRng,
     mut linear: impl FnMut(&[u8], &mut dyn CryptoRng) -> Vec<u8>,

@@ -188,7 +188,7 @@ fn what_multiplies_by_tables_is_shown_nothing_that_depends_on_the_secret() {
     let mut shown = [[0_u32; 256]; 2];
     for _ in 0..TIMES {
         let mut part = 0;
-        let whole = masked(&KEY, rng, |bytes, _| {
+        let whole = apply_masked(&KEY, rng, |bytes, _| {
             bytes.iter().for_each(|byte| shown[part][usize::from(*byte)] += 1);
             part += 1;
             bytes.to_vec()

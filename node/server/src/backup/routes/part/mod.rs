@@ -20,7 +20,7 @@ use conclave_kv::transfer::{Selection, Transfer};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
-use conclave_system::gate::Passed;
+use conclave_system::gate::GateReport;
 use conclave_system::mount::trash;
 use conclave_system::undo::{Realm, Undo, on_view};
 use conclave_teams::project::audience::Audiences;
@@ -308,7 +308,7 @@ impl Part<'_> {
         caller: &Identified,
         table: &MountTable,
         named: &str,
-    ) -> Result<Passed, Error> {
+    ) -> Result<GateReport, Error> {
         let mut gate = plan::gate(ctx.view, caller, table, named);
         gate.replay.is_exact = self.is_exact;
         gate.replay.backup_mounts = Some(self.mounts);
