@@ -104,7 +104,7 @@ fn exists(ctx: &Context<'_>, guard: &mut Txn, key: &[u8]) -> Result<bool, Error>
 }
 
 /// Loads all records below `prefix`, except the record at the prefix itself.
-fn below<T: DeserializeOwned>(
+fn load_below<T: DeserializeOwned>(
     view: &dyn View,
     barrier: &Barrier,
     prefix: &[u8],
@@ -154,7 +154,11 @@ pub fn put_withdrawn(
 /// signature says which one is meant.
 pub fn withdrawn(ctx: &Context<'_>, guard: &mut Txn, name: &str) -> Result<Vec<Authority>, Error> {
     let key = key(ctx, &[WITHDRAWN, name]);
-    if exists(ctx, guard, &key)? { below(ctx.view, ctx.barrier, &key, ctx.now_ms) } else { Ok(Vec::new()) }
+    if exists(ctx, guard, &key)? {
+        load_below(ctx.view, ctx.barrier, &key, ctx.now_ms)
+    } else {
+        Ok(Vec::new())
+    }
 }
 
 pub fn put_issuer(
@@ -170,7 +174,7 @@ pub fn put_issuer(
 
 /// The issuers that were made in this cluster with this [`scope`], and their renewals.
 pub fn issuers(ctx: &Context<'_>, scope: &str) -> Result<Vec<Authority>, Error> {
-    below(ctx.view, ctx.barrier, &key(ctx, &[ISSUERS, scope]), ctx.now_ms)
+    load_below(ctx.view, ctx.barrier, &key(ctx, &[ISSUERS, scope]), ctx.now_ms)
 }
 
 /// Masks or unmasks the tags, so that nobody else can tell which certificates one person got.
@@ -178,16 +182,20 @@ fn toggle_mask(barrier: &Barrier, serial: &mut [u8; SERIAL_BYTES]) {
     let (random, tags) = serial.split_at_mut(RANDOM_BYTES);
     // The zero byte keeps this hash apart from those of tokens, none of which begins with it.
     let mask = barrier.token_mac(&[b"\0serial/".as_slice(), random].concat());
-    tags.iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);
+    for (byte, mask) in tags.iter_mut().zip(mask) {
+        *byte ^= mask;
+    }
 }
 
 /// Writes the tags into a random serial number. Each tag is the beginning of the key that a [`Revocation`] of
 /// the entity or the credential would have. If `is_held`, the certificate ends with the maker's entity.
 pub fn tag_serial(ctx: &Context<'_>, serial: &mut [u8; SERIAL_BYTES], maker: &Maker, is_held: bool) {
+    // The lowest bit of the random part carries `is_held`.
     serial[RANDOM_BYTES - 1] = (serial[RANDOM_BYTES - 1] & !1) | u8::from(is_held);
-    let (of_entity, of_credential) = serial[RANDOM_BYTES..].split_at_mut(ENTITY_TAG_BYTES);
+
+    let (entity_tag, credential_tag) = serial[RANDOM_BYTES..].split_at_mut(ENTITY_TAG_BYTES);
     for (tag, id) in
-        [(of_entity, maker.entity_id.as_str()), (of_credential, maker.accessor().unwrap_or_default())]
+        [(entity_tag, maker.entity_id.as_str()), (credential_tag, maker.accessor().unwrap_or_default())]
     {
         if !id.is_empty() {
             let length = tag.len();
@@ -222,9 +230,11 @@ pub fn is_token_covered(
 fn has_revoked_tag(view: &dyn View, barrier: &Barrier, serial: &[u8]) -> Result<bool, Error> {
     let Ok(mut serial) = <[u8; SERIAL_BYTES]>::try_from(serial) else { return Ok(false) };
     toggle_mask(barrier, &mut serial);
-    let (of_entity, of_credential) = serial[RANDOM_BYTES..].split_at(ENTITY_TAG_BYTES);
-    for (tag, is_held) in [(of_entity, serial[RANDOM_BYTES - 1] & 1 == 1), (of_credential, false)] {
-        let found = below::<Revocation>(view, barrier, &[&plain_key(Kind::Revocation)[..], tag].concat(), 0)?;
+
+    let (entity_tag, credential_tag) = serial[RANDOM_BYTES..].split_at(ENTITY_TAG_BYTES);
+    for (tag, is_held) in [(entity_tag, serial[RANDOM_BYTES - 1] & 1 == 1), (credential_tag, false)] {
+        let found =
+            load_below::<Revocation>(view, barrier, &[&plain_key(Kind::Revocation)[..], tag].concat(), 0)?;
         if found.iter().any(|revocation| is_held || revocation.made_ms > 0) {
             return Ok(true);
         }

@@ -115,7 +115,7 @@ pub fn plan_login(
 
     let mut txn = mount.guarded_txn(ctx);
     let reports_groups = accepted.groups.is_some();
-    let (who, is_new) = entity_of(ctx, &mut txn, &entry, params, accepted.alias_meta, accepted.groups)?;
+    let (who, is_new) = plan_entity(ctx, &mut txn, &entry, params, accepted.alias_meta, accepted.groups)?;
     entry.entity_id = who.entity.id.clone();
 
     let own_from = txn.preconditions.len();
@@ -146,7 +146,7 @@ pub(crate) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) ->
     let ends_ms = ctx.now_ms.saturating_add(entry.ttl_ms);
     let token = mount_root::issue(ctx, &mut plan.txn, &mut entry, ends_ms)?;
 
-    let auth = AuthBlock::of(&entry, token.expose(), true, entry.ttl_ms, &who.policies);
+    let auth = AuthBlock::new(&entry, token.expose(), true, entry.ttl_ms, &who.policies);
     let no_default_policy = !entry.policies.iter().any(|policy| policy == name::DEFAULT);
     let details = AuditDetails { entity_created: is_new, no_default_policy, ..AuditDetails::default() };
     auth.hand_over(&mut plan.reply, &details);
@@ -155,7 +155,7 @@ pub(crate) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) ->
 }
 
 /// Returns the entity of the login's alias as it will be after the login, and whether the login creates it.
-fn entity_of(
+fn plan_entity(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     entry: &TokenEntry,
@@ -213,7 +213,7 @@ pub(crate) fn lifetimes(params: &TokenParams, mount: &Mount, warnings: &mut Vec<
     let mount_max_s = mount.effective_max_lease_s();
     let max_ttl_s = if params.max_ttl_s == 0 { mount_max_s } else { params.max_ttl_s.min(mount_max_s) };
     Lifetimes {
-        ttl_ms: lasts_s(params, mount, warnings) * MS_PER_S,
+        ttl_ms: initial_ttl_s(params, mount, warnings) * MS_PER_S,
         max_ttl_ms: max_ttl_s * MS_PER_S,
         period_ms: period_s(params, mount) * MS_PER_S,
     }
@@ -225,12 +225,12 @@ fn period_s(params: &TokenParams, mount: &Mount) -> u64 {
 }
 
 /// The initial lifetime of the token, in seconds.
-fn lasts_s(params: &TokenParams, mount: &Mount, warnings: &mut Vec<String>) -> u64 {
+fn initial_ttl_s(params: &TokenParams, mount: &Mount, warnings: &mut Vec<String>) -> u64 {
     let mount_max_s = mount.effective_max_lease_s();
     if params.period_s > 0 {
         let lasts_s = at_most(period_s(params, mount), params.explicit_max_ttl_s);
         if lasts_s < params.period_s {
-            warnings.push(capped("period", params.period_s, lasts_s));
+            warnings.push(capped_warning("period", params.period_s, lasts_s));
         }
         return lasts_s;
     }
@@ -241,7 +241,7 @@ fn lasts_s(params: &TokenParams, mount: &Mount, warnings: &mut Vec<String>) -> u
         seconds => seconds,
     };
     if asked_s > longest_s {
-        warnings.push(capped("TTL", asked_s, longest_s));
+        warnings.push(capped_warning("TTL", asked_s, longest_s));
     }
     asked_s.min(longest_s)
 }
@@ -251,16 +251,16 @@ fn at_most(seconds: u64, limit_s: u64) -> u64 {
     if limit_s == 0 { seconds } else { seconds.min(limit_s) }
 }
 
-fn capped(what: &str, asked_s: u64, longest_s: u64) -> String {
+fn capped_warning(what: &str, asked_s: u64, longest_s: u64) -> String {
     format!(
         "{what} of \"{}\" exceeded the effective max_ttl of \"{}\"; {what} value is capped accordingly",
-        short(asked_s),
-        short(longest_s)
+        format_duration(asked_s),
+        format_duration(longest_s)
     )
 }
 
 /// Formats a duration as OpenBao does here: without trailing units that are 0.
-fn short(seconds: u64) -> String {
+fn format_duration(seconds: u64) -> String {
     let text = duration::format_s(i64::try_from(seconds).unwrap_or(i64::MAX));
     let text = text.strip_suffix("m0s").map_or(text.clone(), |rest| format!("{rest}m"));
     text.strip_suffix("h0m").map_or(text.clone(), |rest| format!("{rest}h"))

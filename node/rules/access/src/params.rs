@@ -147,6 +147,7 @@ impl TokenParams {
         if let Some(cidrs) = given.token_bound_cidrs {
             self.bound_cidrs = nets(&cidrs, "token_bound_cidrs")?;
         }
+
         for (name, given, seconds) in [
             ("token_explicit_max_ttl", given.token_explicit_max_ttl, &mut self.explicit_max_ttl_s),
             ("token_max_ttl", given.token_max_ttl, &mut self.max_ttl_s),
@@ -157,6 +158,7 @@ impl TokenParams {
                 *seconds = lifetime_s(given, name)?;
             }
         }
+
         self.no_default_policy = given.token_no_default_policy.unwrap_or(self.no_default_policy);
         if let Some(uses) = given.token_num_uses {
             self.num_uses =
@@ -302,9 +304,8 @@ pub fn common(nets: &[IpNet], others: &[IpNet]) -> Vec<IpNet> {
 /// # Errors
 /// [`Error::Invalid`]: the lifetime is negative, or longer than a century.
 pub fn lifetime_s(seconds: i64, field: &str) -> Result<u64, Error> {
-    let fits = u64::try_from(seconds).ok().filter(|_| seconds <= DURATION_S_MAX);
-    fits.ok_or_else(|| {
-        let what = if seconds < 0 { "cannot be negative" } else { "is too long" };
-        Error::invalid(format!("'{field}' {what}"))
-    })
+    if seconds > DURATION_S_MAX {
+        return Err(Error::invalid(format!("'{field}' is too long")));
+    }
+    u64::try_from(seconds).map_err(|_| Error::invalid(format!("'{field}' cannot be negative")))
 }

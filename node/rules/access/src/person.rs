@@ -26,7 +26,7 @@ fn is_for_people(mount: &Mount) -> bool {
 }
 
 /// Loads the token settings of a userpass user; `None`: the mount has no such user.
-fn user(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<TokenParams>, Error> {
+fn user_params(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<TokenParams>, Error> {
     #[derive(Deserialize)]
     struct User {
         params: TokenParams,
@@ -55,7 +55,8 @@ pub fn matches<'a>(
         let has_users = Method::of(mount) == Some(Method::Userpass);
         if let Some(found) = identity::entity_by_alias(ctx, mount.accessor(), login)? {
             all.extend([known(found.value)]);
-        } else if (has_users && user(ctx, mount, login)?.is_some()) || (!has_users && below.is_some()) {
+        } else if (has_users && user_params(ctx, mount, login)?.is_some()) || (!has_users && below.is_some())
+        {
             let login = if has_users { login.to_ascii_lowercase() } else { login.to_owned() };
             all.insert(format!("{}{login}", mount.own_path()), Match::Login(mount, login));
         }
@@ -103,8 +104,9 @@ pub fn create(
     entity_name: Option<&str>,
 ) -> Result<Entity, Error> {
     let mut alias = Alias::new(name::new_id(ctx), mount.accessor(), login, ctx.now_ms);
-    alias.custom_metadata = user(ctx, mount, login)?.unwrap_or_default().alias_metadata;
+    alias.custom_metadata = user_params(ctx, mount, login)?.unwrap_or_default().alias_metadata;
     let entity = Entity { aliases: vec![alias], ..identity::fresh_entity(ctx, entity_name)? };
+
     txn.append(mount.guarded_txn(ctx));
     identity::offboard::require_no_entity(ctx, txn, mount.accessor(), login);
     identity::put_entity(ctx, txn, None, &entity)?;
@@ -128,9 +130,8 @@ pub fn handle(ctx: &mut Context<'_>, mounts: &MountTable, body: &Map<String, Val
 /// Returns the name to show for an entity. An entity that a login has created has a random name, so the name
 /// of its first alias is shown instead.
 pub fn display_name(entity: &Entity) -> &str {
-    entity
-        .aliases
-        .first()
-        .filter(|_| entity.name.starts_with("entity_"))
-        .map_or(&entity.name, |alias| &alias.name)
+    match entity.aliases.first() {
+        Some(alias) if entity.name.starts_with("entity_") => &alias.name,
+        _ => &entity.name,
+    }
 }

@@ -33,7 +33,7 @@ const FORMER_MAX: usize = 64;
 const WARNINGS_MAX: usize = 10;
 
 /// Names, each with the ID of its holder. The ID is empty for users and roles, which cannot be renamed.
-type Held = BTreeSet<(Name, String)>;
+type HeldNames = BTreeSet<(Name, String)>;
 
 fn subject_kind(method: Method) -> Kind {
     match method {
@@ -70,11 +70,13 @@ pub fn follow(
     // Compare the names that are held before and after the transaction.
     let Context { view, barrier, now_ms, agreed_ms, .. } = *ctx;
     let preview = Preview::new(view, &txn.writes, None);
-    let (before, regions_before) =
-        (held(ctx, &txn.writes)?, may_move_regions.then(|| regions(ctx)).transpose()?);
+    let before = held_names(ctx, &txn.writes)?;
+    let regions_before = if may_move_regions { Some(regions(ctx)?) } else { None };
     let later = Context { view: &preview, barrier, now_ms, agreed_ms, rng: &mut *ctx.rng };
-    let after = held(&later, &txn.writes)?;
-    let (mut released, mut is_renamed) = (Vec::new(), false);
+    let after = held_names(&later, &txn.writes)?;
+
+    let mut released = Vec::new();
+    let mut is_renamed = false;
     for (name, holder) in before.difference(&after) {
         let lives_on = !holder.is_empty() && holder_exists(&later, holder)?;
         is_renamed |= lives_on;
@@ -86,14 +88,16 @@ pub fn follow(
 
     // Warn about statements that match something now, but will not after the transaction.
     let mut warnings = Vec::new();
-    let regions_differ = may_move_regions.then(|| regions(&later)).transpose()? != regions_before;
+    let regions_differ = may_move_regions && Some(regions(&later)?) != regions_before;
     if is_renamed || regions_differ {
-        let (matched, mounts_after) = (matches(&later)?, MountTable::load(&preview, barrier)?);
+        let matched = statement_matches(&later)?;
+        let mounts_after = MountTable::load(&preview, barrier)?;
         // Nothing is left to protect in a mount that was disabled.
         let is_disabled =
             |uuid: &str| by_uuid(mounts, uuid).is_some() && by_uuid(&mounts_after, uuid).is_none();
-        let lost =
-            matches(ctx)?.into_iter().filter(|found| !matched.contains(found) && !is_disabled(&found.target));
+        let lost = statement_matches(ctx)?
+            .into_iter()
+            .filter(|found| !matched.contains(found) && !is_disabled(&found.target));
         warnings = unmatched_warnings(acl, mounts, lost);
     }
 
@@ -110,12 +114,14 @@ pub fn follow(
     }
     if view.format() < format::HISTORY {
         let warning = "Until all nodes are upgraded, resource policies go by names alone: check those that have this name";
-        warnings.extend((!released.is_empty()).then(|| warning.to_owned()));
+        if !released.is_empty() {
+            warnings.push(warning.to_owned());
+        }
         return Ok(warnings);
     }
 
     let taken = after.difference(&before).filter(|(_, holder)| !is_undo || !holder.is_empty());
-    warnings.extend(note(ctx, txn, &released, taken)?);
+    warnings.extend(put_generations(ctx, txn, &released, taken)?);
     Ok(warnings)
 }
 
@@ -142,19 +148,20 @@ pub fn detach_names(
 
 /// Writes the generations of the names that are released or taken. Returns a warning if a name has passed to
 /// somebody else.
-fn note<'n>(
+fn put_generations<'n>(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     released: &[(&Name, &String)],
     taken: impl Iterator<Item = &'n (Name, String)>,
 ) -> Result<Option<String>, Error> {
-    let (mut changed, mut warning) = (BTreeMap::new(), None);
+    let mut changed = BTreeMap::new();
+    let mut warning = None;
 
     for &(name, holder) in released {
         let mut generations = name.generations(ctx)?;
         if !holder.is_empty() {
-            let (mut former, range) =
-                (binding::former_names(ctx, holder)?, generations.since..=generations.releases);
+            let mut former = binding::former_names(ctx, holder)?;
+            let range = generations.since..=generations.releases;
             let append = |list: &mut FormerNames, text: &str| {
                 list.push((text.to_owned(), range.clone()));
                 list.drain(..list.len().saturating_sub(FORMER_MAX));
@@ -200,13 +207,14 @@ fn put(ctx: &mut Context<'_>, txn: &mut Txn, path: &str, value: &impl Serialize)
 }
 
 /// Returns the names that the records at the keys of `writes` hold in the view of `ctx`.
-fn held(ctx: &Context<'_>, writes: &[Write]) -> Result<Held, Error> {
-    let mut held = Held::new();
+fn held_names(ctx: &Context<'_>, writes: &[Write]) -> Result<HeldNames, Error> {
+    let mut held = HeldNames::new();
     for write in writes {
         let path = || -> Result<Option<String>, Error> {
             let Some(record) = ctx.view.get(&write.key)? else { return Ok(None) };
             Ok(Some(ctx.barrier.open(&write.key, &record.sealed)?.path))
         };
+
         if Kind::Mounts.matches(&write.key) {
             let mounts = MountTable::load(ctx.view, ctx.barrier)?;
             let logins = mounts.iter().filter(|mount| mount.is_auth());
@@ -242,8 +250,8 @@ fn holder_exists(ctx: &Context<'_>, holder: &str) -> Result<bool, Error> {
 
 /// Returns the cluster's account ID, and the region of each mount by the mount's UUID.
 fn regions(ctx: &Context<'_>) -> Result<(String, BTreeMap<String, String>), Error> {
-    let (settings, mounts) =
-        (CloudApis::load(ctx.view, ctx.barrier)?.value, MountTable::load(ctx.view, ctx.barrier)?);
+    let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+    let mounts = MountTable::load(ctx.view, ctx.barrier)?;
     let region =
         |mount: &Mount| Some((mount.uuid().to_owned(), settings.region_of(mount.path())?.to_owned()));
     Ok((settings.aws_account_id.clone(), mounts.iter().filter_map(region).collect()))
@@ -261,9 +269,9 @@ struct Match {
 }
 
 /// Returns the mounts and principals that each statement of the callers' policies matches.
-fn matches(ctx: &Context<'_>) -> Result<BTreeSet<Match>, Error> {
-    let (settings, mounts) =
-        (CloudApis::load(ctx.view, ctx.barrier)?.value, MountTable::load(ctx.view, ctx.barrier)?);
+fn statement_matches(ctx: &Context<'_>) -> Result<BTreeSet<Match>, Error> {
+    let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+    let mounts = MountTable::load(ctx.view, ctx.barrier)?;
     let mut all = BTreeSet::new();
     for policy in store::names(ctx.view, ctx.barrier, ctx.now_ms)? {
         let Some(named) = store::named(ctx.view, ctx.barrier, &policy)? else { continue };
@@ -271,9 +279,13 @@ fn matches(ctx: &Context<'_>) -> Result<BTreeSet<Match>, Error> {
             let reached = mounts.iter().filter(|mount| statement.reaches(&settings, mount));
             let mut targets: Vec<_> = reached.map(|mount| mount.uuid().to_owned()).collect();
             for principal in statement.principal_names() {
-                targets.extend(exists(ctx, &mounts, &principal, None)?.then_some(principal));
+                if exists(ctx, &mounts, &principal, None)? {
+                    targets.push(principal);
+                }
             }
-            let (allows, statement) = (statement.effect == Effect::Allow, statement.number);
+
+            let allows = statement.effect == Effect::Allow;
+            let statement = statement.number;
             all.extend(targets.into_iter().map(|target| Match {
                 allows,
                 policy: policy.clone(),
@@ -311,7 +323,7 @@ fn unmatched_warnings(acl: &Acl, mounts: &MountTable, mut lost: impl Iterator<It
 
 /// Splits a principal's name into the path of a login mount, without `auth/`, and the user or role that the
 /// principal may mean.
-fn login_of<'a>(settings: &'a CloudApis, kind: &str, name: &'a str) -> Option<(&'a str, &'a str)> {
+fn split_login<'a>(settings: &'a CloudApis, kind: &str, name: &'a str) -> Option<(&'a str, &'a str)> {
     match name.rfind('/') {
         Some(slash) => Some(name.split_at(slash + 1)),
         None => (kind == "role").then_some((settings.aws_web_identity_mount.as_str(), name)),
@@ -327,8 +339,8 @@ pub fn bind(
     document: &Document,
     bindings: &mut Bindings,
 ) -> Result<(), Error> {
-    let (settings, mounts) =
-        (CloudApis::load(ctx.view, ctx.barrier)?.value, MountTable::load(ctx.view, ctx.barrier)?);
+    let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+    let mounts = MountTable::load(ctx.view, ctx.barrier)?;
     let kept =
         Document::parse(earlier, Attachment::Secret).map(|earlier| names_in(&settings, &mounts, &earlier));
     let kept = kept.unwrap_or_default();
@@ -351,7 +363,7 @@ fn names_in(settings: &CloudApis, mounts: &MountTable, document: &Document) -> V
         } else {
             Name::Entity(name.to_owned())
         });
-        if let Some((path, subject)) = login_of(settings, kind, name) {
+        if let Some((path, subject)) = split_login(settings, kind, name) {
             names.push(Name::Mount(path.to_owned()));
             let mount = mounts.find(&format!("{AUTH_PREFIX}{path}"));
             names.extend(mount.map(|mount| Name::Subject(format!("{}/{subject}", mount.uuid()))));
@@ -395,12 +407,15 @@ fn exists(
 
     // Without a path, a name may be that of a user or role of any mount.
     let (path, subject) = text.split_at(text.rfind('/').map_or(0, |slash| slash + 1));
-    let (mount_name, subject) = (Name::Mount(path.to_owned()), subject.to_lowercase());
+    let mount_name = Name::Mount(path.to_owned());
+    let subject = subject.to_lowercase();
     let moved = former_holder(&mount_name)?;
     for mount in mounts.iter() {
-        let Some(method) = Method::of(mount).filter(|method| method.has_roles() == (kind == "role")) else {
+        let Some(method) = Method::of(mount) else { continue };
+        if method.has_roles() != (kind == "role") {
             continue;
-        };
+        }
+
         let is_its_mount = path.is_empty()
             || moved.as_deref() == Some(mount.uuid())
             || (mount.own_path() == path && is_meant(&mount_name)?);
@@ -446,7 +461,8 @@ fn references(
     document: &Document,
     secret: Option<(&Mount, &Bindings)>,
 ) -> Result<Vec<Reference>, Error> {
-    let (settings, mut found) = (CloudApis::load(ctx.view, ctx.barrier)?.value, Vec::new());
+    let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+    let mut found = Vec::new();
     for statement in &document.statements {
         let reaches = match secret {
             // A secret's own denial holds under any ARN.

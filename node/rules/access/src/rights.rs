@@ -227,8 +227,8 @@ fn explain(
         }
 
         // The response must not reveal whether the path exists, so both create and update must be allowed.
-        let further = first.allowed && asked == "write" && distinguishes_create;
-        if further { explain(Access { creates: true, ..access }) } else { Ok(first) }
+        let needs_create_too = first.allowed && asked == "write" && distinguishes_create;
+        if needs_create_too { explain(Access { creates: true, ..access }) } else { Ok(first) }
     };
 
     let mut explanation = match accessor.filter(|accessor| !accessor.is_empty()) {
@@ -277,7 +277,8 @@ fn note_former_name(
         return;
     }
 
-    let (given, present) = (path.given(), path.present());
+    let given = path.given();
+    let present = path.present();
     let consequence = match path.check_name_allowed(operation) {
         Ok(()) => "only rules for the present path count",
         Err(_) => "this request is refused unless it uses the present path",

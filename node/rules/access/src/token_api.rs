@@ -151,7 +151,7 @@ fn create(
     let entry = &created.entry;
     let token = created.token.expose();
     let auth =
-        AuthBlock::of(entry, token, entry.parent.is_none(), created.lasts_ms, &created.identity_policies);
+        AuthBlock::new(entry, token, entry.parent.is_none(), created.lasts_ms, &created.identity_policies);
     let mut reply = Reply { warnings, ..Reply::empty(200) };
     auth.hand_over(&mut reply, &AuditDetails::default());
     Ok(Plan { txn: created.txn, reply })
@@ -260,7 +260,7 @@ fn renew_found(
         policies = ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?.policies;
     }
 
-    let auth = AuthBlock::of(&renewed.entry, token, found.is_orphan(), renewed.lasts_ms, &policies);
+    let auth = AuthBlock::new(&renewed.entry, token, found.is_orphan(), renewed.lasts_ms, &policies);
     let mut reply = Reply { warnings: renewed.warnings, ..Reply::empty(200) };
     let token_issue_time = time_text(renewed.entry.created_ms / MS_PER_S * MS_PER_S);
     auth.hand_over(&mut reply, &AuditDetails { token_issue_time, ..AuditDetails::default() });

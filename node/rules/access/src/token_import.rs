@@ -32,7 +32,7 @@ const CREATE_PATH: &str = "auth/token/create";
 /// The fields of one token in an import. Fields without a comment mean the same as in [`TokenEntry`].
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Foreign {
+struct ForeignToken {
     /// The token without its envelope. The same holds for `parent`.
     token: Zeroizing<String>,
     parent: Zeroizing<String>,
@@ -84,7 +84,7 @@ impl TokenImport<'_> {
     /// [`Error::Invalid`]: the token cannot be imported. [`Error::Refused`]: the caller could not create such
     /// a token.
     pub fn plan(self, ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Outcome, Error> {
-        let mut given = Foreign::deserialize(item.fields).map_err(|_| foreign::malformed())?;
+        let mut given = ForeignToken::deserialize(item.fields).map_err(|_| foreign::malformed())?;
         foreign::to_cluster_time(
             ctx,
             &mut [&mut given.created_ms, &mut given.renewed_ms, &mut given.expires_ms],
@@ -161,10 +161,9 @@ impl TokenImport<'_> {
         if !entry.role.is_empty() {
             acl.require(&Right::new(Write, format!("{CREATE_PATH}/{}", entry.role)))?;
         }
-        if let Some((mount, _)) = self.mounts.resolve(&entry.path).filter(|_| is_login) {
-            acl.require(
-                &Right::new(Write, format!("sys/{}", mount.path().trim_end_matches('/'))).with_sudo(true),
-            )?;
+        if is_login && let Some((mount, _)) = self.mounts.resolve(&entry.path) {
+            let mount_settings = format!("sys/{}", mount.path().trim_end_matches('/'));
+            acl.require(&Right::new(Write, mount_settings).with_sudo(true))?;
         }
         Ok(())
     }
@@ -174,7 +173,7 @@ impl TokenImport<'_> {
         self,
         ctx: &Context<'_>,
         txn: &mut Txn,
-        given: &Foreign,
+        given: &ForeignToken,
         entry: &mut TokenEntry,
     ) -> Result<bool, Error> {
         if let Some(login) = &given.login {
@@ -185,6 +184,7 @@ impl TokenImport<'_> {
                         "its login mount is not here: import that, or have its holder log in again",
                     )
                 })?;
+
             let mut origin = LoginOrigin {
                 method: method.kind(),
                 mount_uuid: mount.uuid().to_owned(),
@@ -201,12 +201,10 @@ impl TokenImport<'_> {
             let hash = ctx.barrier.token_hash(given.parent.as_bytes());
             let parent = store::find(ctx.view, ctx.barrier, &hash, ctx.now_ms)?;
             let Some(parent) = parent.filter(|parent| parent.entry.imported.is_some()) else {
-                return match imported::is_revoked(ctx.view, ctx.barrier, &hash)? {
-                    true => Ok(false),
-                    false => {
-                        Err(Error::invalid("its parent is not here: import that, or create a new token"))
-                    }
-                };
+                if imported::is_revoked(ctx.view, ctx.barrier, &hash)? {
+                    return Ok(false);
+                }
+                return Err(Error::invalid("its parent is not here: import that, or create a new token"));
             };
 
             if parent.preconditions.len() > ANCESTORS_MAX {
@@ -223,7 +221,7 @@ impl TokenImport<'_> {
     }
 }
 
-impl Foreign {
+impl ForeignToken {
     /// Validates these fields, and builds the token's record as far as it follows from them alone.
     fn entry(&self, now_ms: u64) -> Result<TokenEntry, Error> {
         let is_usable =
@@ -245,6 +243,7 @@ impl Foreign {
             if is_wrapping { self.policies.clone() } else { create::policies(self.policies.clone())? };
         policies.sort_unstable();
         policies.dedup();
+
         let entry = TokenEntry {
             ttl_ms: self.ttl_ms,
             renewed_ms: self.renewed_ms.min(now_ms),
@@ -319,7 +318,7 @@ fn update(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     item: &Item<'_>,
-    given: &Foreign,
+    given: &ForeignToken,
     here: &StoredToken,
     policies: Vec<String>,
     contents: CubbyholeContents,
@@ -335,9 +334,11 @@ fn update(
 
     // The later renewal wins.
     if given.renewed_ms >= entry.renewed_ms {
-        (entry.renewed_ms, entry.renewed_for_ms) = (given.renewed_ms.min(ctx.now_ms), given.renewed_for_ms);
-        (entry.period_ms, entry.explicit_max_ttl_ms) = (given.period_ms, given.explicit_max_ttl_ms);
-        // If that time is past, the token expires as it is written. It is not revoked, since a later import
+        entry.renewed_ms = given.renewed_ms.min(ctx.now_ms);
+        entry.renewed_for_ms = given.renewed_for_ms;
+        entry.period_ms = given.period_ms;
+        entry.explicit_max_ttl_ms = given.explicit_max_ttl_ms;
+        // If the new expiry is past, the token expires as it is written. It is not revoked, since a later import
         // may show that it was renewed in time.
         expires_ms = given.expires_ms.max(1);
     }
@@ -352,7 +353,9 @@ fn update(
     }
 
     // The token may have become an orphan at the other server.
-    if let Some(parent) = here.entry.listed_below().filter(|_| given.parent.is_empty()) {
+    if given.parent.is_empty()
+        && let Some(parent) = here.entry.listed_below()
+    {
         txn.delete(store::child_key(ctx.barrier, parent, hash));
         entry.parent = None;
     }

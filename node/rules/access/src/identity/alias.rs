@@ -26,17 +26,17 @@ pub fn write(
     id: Option<&str>,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    let mut asked = EntityAliasRequest::parse(body)?;
-    asked.id = id.map(str::to_owned).or(asked.id);
-    asked.canonical_id = asked.canonical_id.or(asked.entity_id.take());
-    if let Some(metadata) = asked.custom_metadata {
-        asked.custom_metadata = Some(name::checked_metadata(metadata, "custom_metadata")?);
+    let mut request = EntityAliasRequest::parse(body)?;
+    request.id = id.map(str::to_owned).or(request.id);
+    request.canonical_id = request.canonical_id.or(request.entity_id.take());
+    if let Some(metadata) = request.custom_metadata {
+        request.custom_metadata = Some(name::checked_metadata(metadata, "custom_metadata")?);
     }
-    if let Some(given) = &asked.name {
+    if let Some(given) = &request.name {
         name::checked(given)?;
     }
 
-    let owner = match (&asked.id, &asked.mount_accessor, &asked.name) {
+    let owner = match (&request.id, &request.mount_accessor, &request.name) {
         (Some(id), ..) => {
             let owner = store::entity_by_alias_id(ctx, id)?;
             Some(owner.ok_or_else(|| Error::invalid("invalid alias ID provided"))?)
@@ -44,10 +44,11 @@ pub fn write(
         (None, Some(accessor), Some(name)) => store::entity_by_alias(ctx, accessor, name)?,
         _ => return Err(Error::invalid("'id' or 'mount_accessor' and 'name' must be provided")),
     };
-    if let Some(accessor) = &asked.mount_accessor {
+    if let Some(accessor) = &request.mount_accessor {
         check_mount(mounts, accessor)?;
     }
-    let is_meant = |alias: &&Alias| match (&asked.id, &asked.mount_accessor, &asked.name) {
+
+    let is_meant = |alias: &&Alias| match (&request.id, &request.mount_accessor, &request.name) {
         (Some(id), ..) => alias.id == *id,
         (None, Some(accessor), Some(name)) => {
             alias.mount_accessor == *accessor && name::normal(&alias.name) == name::normal(name)
@@ -55,13 +56,13 @@ pub fn write(
         _ => false,
     };
     let existing = owner.as_ref().and_then(|owner| owner.value.aliases.iter().find(is_meant)).cloned();
-    if let Some(given) = &asked.name {
+    if let Some(given) = &request.name {
         name::refuse_new_padding(given, existing.as_ref().map(|alias| alias.name.as_str()))?;
     }
 
     let mut plan = match (owner, existing) {
-        (Some(owner), Some(alias)) => change(ctx, &owner, &alias, &asked)?,
-        _ => create(ctx, &asked)?,
+        (Some(owner), Some(alias)) => change(ctx, &owner, &alias, &request)?,
+        _ => create(ctx, &request)?,
     };
     if plan.reply.status == 200 {
         plan.reply.warnings = fields::body_warnings(body, &[EntityAliasRequest::FIELDS]);
@@ -80,12 +81,12 @@ pub fn check_mount(mounts: &AuthMounts, accessor: &str) -> Result<(), Error> {
     }
 }
 
-fn create(ctx: &mut Context<'_>, asked: &EntityAliasRequest) -> Result<Plan, Error> {
-    let (Some(accessor), Some(given)) = (&asked.mount_accessor, &asked.name) else {
+fn create(ctx: &mut Context<'_>, request: &EntityAliasRequest) -> Result<Plan, Error> {
+    let (Some(accessor), Some(given)) = (&request.mount_accessor, &request.name) else {
         return Err(Error::invalid("'id' or 'mount_accessor' and 'name' must be provided"));
     };
 
-    let before = match &asked.canonical_id {
+    let before = match &request.canonical_id {
         Some(id) => Some(store::entity(ctx, id)?.ok_or_else(|| Error::invalid("invalid canonical ID"))?),
         None => None,
     };
@@ -98,7 +99,7 @@ fn create(ctx: &mut Context<'_>, asked: &EntityAliasRequest) -> Result<Plan, Err
     }
 
     let mut alias = Alias::new(name::new_id(ctx), accessor, given, ctx.now_ms);
-    alias.custom_metadata = asked.custom_metadata.clone().unwrap_or_default();
+    alias.custom_metadata = request.custom_metadata.clone().unwrap_or_default();
     let reply = ids_reply(&after.id, &alias.id);
     add(&mut after, alias)?;
 
@@ -111,20 +112,20 @@ fn change(
     ctx: &mut Context<'_>,
     owner: &Stored<Entity>,
     alias: &Alias,
-    asked: &EntityAliasRequest,
+    request: &EntityAliasRequest,
 ) -> Result<Plan, Error> {
     let mut changed = alias.clone();
-    if let Some(name) = &asked.name {
+    if let Some(name) = &request.name {
         changed.name.clone_from(name);
     }
-    if let Some(accessor) = &asked.mount_accessor {
+    if let Some(accessor) = &request.mount_accessor {
         changed.mount_accessor.clone_from(accessor);
     }
-    if let Some(metadata) = &asked.custom_metadata {
+    if let Some(metadata) = &request.custom_metadata {
         changed.custom_metadata.clone_from(metadata);
     }
 
-    let moves_to = asked.canonical_id.as_ref().filter(|id| **id != owner.value.id);
+    let moves_to = request.canonical_id.as_ref().filter(|id| **id != owner.value.id);
     if changed == *alias && moves_to.is_none() {
         return Ok(Reply::no_content().into());
     }
@@ -143,7 +144,7 @@ fn change(
 
     // Take the alias from its owner, and give the changed one to the same entity or to another.
     let mut before = owner.value.clone();
-    before.aliases.retain(|one| one.id != alias.id);
+    before.aliases.retain(|own| own.id != alias.id);
     let target = match moves_to {
         Some(id) => Some(store::entity(ctx, id)?.ok_or_else(|| Error::invalid("invalid canonical ID"))?),
         None => None,
@@ -154,6 +155,7 @@ fn change(
         let message = "Alias cannot be updated as the given entity already has an alias for this mount ";
         return Err(Error::invalid(message));
     }
+
     let reply = ids_reply(&after.id, &changed.id);
     match owner.value.aliases.iter().position(|own| own.id == alias.id) {
         // The alias keeps its position, because templates read the first alias at a mount.
@@ -210,7 +212,7 @@ pub fn list(ctx: &Context<'_>, mounts: &AuthMounts) -> Result<Plan, Error> {
             info.insert(alias.id.clone(), response::listed_alias(alias, &entity.id, mounts));
             keys.push(alias.id.clone());
         }
-        entity::bounded(keys.len())
+        entity::check_list_length(keys.len())
     })?;
     entity::listed(keys, info, false)
 }

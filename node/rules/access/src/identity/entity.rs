@@ -107,7 +107,7 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
 
 /// Builds a new entity, which is not stored yet. Without a given name it gets a random one.
 pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>) -> Result<Entity, Error> {
-    let name = given_name.map_or_else(|| name::generated(ctx, "entity"), str::to_owned);
+    let name = given_name.map_or_else(|| name::generate(ctx, "entity"), str::to_owned);
     Ok(Entity::new(name::new_id(ctx), name, ctx.now_ms))
 }
 
@@ -185,7 +185,7 @@ pub fn list(ctx: &Context<'_>, mounts: &AuthMounts, by_name: bool) -> Result<Pla
             info.insert(entity.id.clone(), response::listed_entity(&entity, mounts));
             keys.push(entity.id);
         }
-        bounded(keys.len())
+        check_list_length(keys.len())
     })?;
     listed(keys, info, by_name)
 }
@@ -202,7 +202,7 @@ pub fn each(ctx: &Context<'_>, mut visit: impl FnMut(Entity) -> Result<(), Error
 ///
 /// # Errors
 /// [`Error::TooLarge`]: one response cannot hold so many entries.
-pub fn bounded(listed: usize) -> Result<(), Error> {
+pub fn check_list_length(listed: usize) -> Result<(), Error> {
     if listed > store::LISTED_MAX {
         let message =
             format!("there are more than {} entries, which is too many for one list", store::LISTED_MAX);

@@ -32,7 +32,8 @@ pub(super) fn put(ctx: &mut Context<'_>, txn: &mut Txn, entity: &Entity) -> Resu
         alias.custom_metadata.clear();
     }
 
-    let (key, until_ms) = (key(ctx.barrier, &entity.id), ctx.now_ms + KEPT_MS);
+    let key = key(ctx.barrier, &entity.id);
+    let until_ms = ctx.now_ms + KEPT_MS;
     stored::put(ctx, txn, &key, &entity.id, &former, until_ms)
 }
 
@@ -53,7 +54,9 @@ pub fn is_offboarded(view: &dyn View, barrier: &Barrier, id: &str) -> Result<boo
 pub fn select(ctx: &Context<'_>, is_meant: &dyn Fn(&Entity) -> bool) -> Result<Vec<Entity>, Error> {
     let mut found = Vec::new();
     let mut visit = |entity: Entity| {
-        found.extend(Some(entity).filter(is_meant));
+        if is_meant(&entity) {
+            found.push(entity);
+        }
         if found.len() > FOUND_MAX {
             return Err(Error::TooLarge(format!("more than {FOUND_MAX} deleted entities had this name")));
         }

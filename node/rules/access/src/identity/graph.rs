@@ -19,7 +19,7 @@ pub fn check_members(ctx: &Context<'_>, group: &Group, wanted: &BTreeSet<String>
     if wanted.contains(&group.id) {
         return Err(Error::invalid("a group cannot be a member of itself"));
     }
-    for id in above(ctx, group)? {
+    for id in ancestor_ids(ctx, group)? {
         if wanted.contains(&id) {
             let message = format!("cyclic relationship detected for member group ID {id:?}");
             return Err(Error::invalid(message));
@@ -29,10 +29,10 @@ pub fn check_members(ctx: &Context<'_>, group: &Group, wanted: &BTreeSet<String>
 }
 
 /// Returns the IDs of all groups that `group` is in, directly or through other groups.
-fn above(ctx: &Context<'_>, group: &Group) -> Result<BTreeSet<String>, Error> {
+fn ancestor_ids(ctx: &Context<'_>, group: &Group) -> Result<BTreeSet<String>, Error> {
     let mut found = BTreeSet::new();
-    let mut open = group.parent_group_ids.clone();
-    while let Some(id) = open.pop() {
+    let mut pending = group.parent_group_ids.clone();
+    while let Some(id) = pending.pop() {
         if !found.insert(id.clone()) {
             continue;
         }
@@ -40,7 +40,7 @@ fn above(ctx: &Context<'_>, group: &Group) -> Result<BTreeSet<String>, Error> {
             return Err(Error::invalid(format!("a group can be a member of at most {GROUPS_MAX} groups")));
         }
         if let Some(parent) = store::group(ctx.view, ctx.barrier, &id)? {
-            open.extend(parent.value.parent_group_ids);
+            pending.extend(parent.value.parent_group_ids);
         }
     }
     Ok(found)

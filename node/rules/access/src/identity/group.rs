@@ -9,7 +9,7 @@ use conclave_proto::log::Txn;
 use conclave_schema::OneOf;
 use serde_json::{Map, Value};
 
-use super::entity::{Selector, bounded, listed};
+use super::entity::{Selector, check_list_length, listed};
 use super::mounts::AuthMounts;
 use super::record::{Group, GroupKind};
 use super::response::{self, IdAndName};
@@ -111,7 +111,7 @@ pub fn join_group_without_rights(
 
 /// Builds a new group, which is not stored yet. Without a given name it gets a random one.
 pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>, kind: GroupKind) -> Group {
-    let name = given_name.map_or_else(|| name::generated(ctx, "group"), str::to_owned);
+    let name = given_name.map_or_else(|| name::generate(ctx, "group"), str::to_owned);
     Group::new(name::new_id(ctx), name, kind, ctx.now_ms)
 }
 
@@ -250,7 +250,7 @@ pub fn list(ctx: &Context<'_>, mounts: &AuthMounts, by_name: bool) -> Result<Pla
             info.insert(group.id.clone(), response::listed_group(&group, members, mounts));
             keys.push(group.id);
         }
-        bounded(keys.len())
+        check_list_length(keys.len())
     })?;
     listed(keys, info, by_name)
 }

@@ -9,7 +9,7 @@ use conclave_schema::Request;
 use serde_json::{Map, Value};
 
 use super::alias::check_mount;
-use super::entity::{bounded, listed};
+use super::entity::{check_list_length, listed};
 use super::mounts::AuthMounts;
 use super::record::{Alias, Group, GroupKind};
 use super::response::{self, AliasIds};
@@ -140,7 +140,7 @@ pub fn list(ctx: &Context<'_>, mounts: &AuthMounts) -> Result<Plan, Error> {
             info.insert(alias.id.clone(), response::listed_alias(alias, &group.id, mounts));
             keys.push(alias.id.clone());
         }
-        bounded(keys.len())
+        check_list_length(keys.len())
     })?;
     listed(keys, info, false)
 }

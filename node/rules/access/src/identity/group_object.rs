@@ -23,7 +23,7 @@ pub const GROUP: ObjectType =
     ObjectType { patterns: &["identity/group/id/{id}", "identity/group/name/{path}"], read, put_back };
 
 #[derive(Serialize, Deserialize)]
-struct Kept {
+struct GroupVersion {
     group: Group,
     /// The IDs of the member entities; `None`: logins decide the members, or there are too many.
     members: Option<Vec<String>>,
@@ -58,7 +58,7 @@ fn read(ctx: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
 
     let path = id_path(&group.id);
     let alias = name_path(&group);
-    Ok(vec![Object::new("group", path, &Kept { group, members }, shown).also_at(alias)])
+    Ok(vec![Object::new("group", path, &GroupVersion { group, members }, shown).also_at(alias)])
 }
 
 pub fn references(
@@ -77,7 +77,7 @@ pub fn references(
 
 /// Writes an earlier version of a group, or a deleted group, with its alias and members.
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
-    let Kept { group: mut after, members } = earlier.parse()?;
+    let GroupVersion { group: mut after, members } = earlier.parse()?;
     if store::group_by_name(ctx, &after.name)?.is_some_and(|other| other.value.id != after.id) {
         return Err(Error::invalid(format!(
             "another group has the name {:?} now: rename or delete it first",
@@ -89,17 +89,20 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     let mut plan = PutBack::default();
     match before.as_ref().map(|before| &before.value) {
         Some(present) => {
-            (after.parent_group_ids, after.modify_index) =
-                (present.parent_group_ids.clone(), present.modify_index);
+            after.parent_group_ids.clone_from(&present.parent_group_ids);
+            after.modify_index = present.modify_index;
             // Only a write by ID can rename a group, so the caller needs the right to that path too.
-            plan.also_writes.extend((present.name != after.name).then(|| id_path(&after.id)));
+            if present.name != after.name {
+                plan.also_writes.push(id_path(&after.id));
+            }
         }
         None => {
             plan.also_writes.push(name_path(&after));
             rejoin_parents(ctx, &mut plan, &mut after)?;
         }
     }
-    (after.updated_ms, after.modify_index) = (ctx.now_ms, after.modify_index + 1);
+    after.updated_ms = ctx.now_ms;
+    after.modify_index += 1;
 
     choose_alias(
         ctx,
@@ -112,6 +115,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     let groups = existing(ctx, &mut plan, "member groups", &after.member_group_ids, store::is_group)?;
     let change = GroupRequest { member_group_ids: Some(Vec::from_iter(groups)), ..Default::default() };
     group::change_members(ctx, &mut plan.txn, before.as_ref(), &mut after, &change)?;
+
     match members {
         Some(mut members) => {
             if before
@@ -236,7 +240,9 @@ fn existing(
 ) -> Result<BTreeSet<String>, Error> {
     let mut found = BTreeSet::new();
     for id in ids {
-        found.extend(exists(ctx, id)?.then(|| id.clone()));
+        if exists(ctx, id)? {
+            found.insert(id.clone());
+        }
     }
     if found.len() < ids.len() {
         plan.warnings.push(format!(

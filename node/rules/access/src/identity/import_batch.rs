@@ -19,7 +19,7 @@ use super::offboarded::Offboarded;
 use super::record::{Entity, EntityRecord, Group};
 use super::{former, group, import, member, store};
 
-/// Apart from the entity's other fields, so that no fault in them hides `disabled`.
+/// These fields are parsed apart from the entity's others, so that no fault in those hides `disabled`.
 #[derive(Request)]
 struct EntityItem {
     disabled: bool,
@@ -54,18 +54,19 @@ impl<'a> Merge<'a> {
     /// change on the other server replaces one that was made here.
     fn field<T: Serialize + PartialEq>(&mut self, here: &mut T, there: T, wins: bool) {
         let digest = |value: &T| hex::encode(&Sha256::digest(json!(value).to_string())[..12]);
-        let last = self.last.next().unwrap_or_default();
-        let now = digest(&there);
+        let last_digest = self.last.next().unwrap_or_default();
+        let new_digest = digest(&there);
 
-        if last != now && *here != there {
-            if wins || self.overwrites || last == digest(here) {
+        if last_digest != new_digest && *here != there {
+            if wins || self.overwrites || last_digest == digest(here) {
                 *here = there;
             } else {
                 self.has_conflict = true;
-                return self.mark.push(last.to_owned());
+                self.mark.push(last_digest.to_owned());
+                return;
             }
         }
-        self.mark.push(now);
+        self.mark.push(new_digest);
     }
 
     fn outcome(self) -> Outcome {
@@ -287,8 +288,11 @@ fn set_member(
     } else if !store::is_group(ctx, &id)? {
         return Ok(false);
     } else if after.member_group_ids.contains(&id) != is_member {
-        let others = after.member_group_ids.iter().filter(|other| **other != id);
-        let wanted = others.chain(is_member.then_some(&id)).cloned().collect();
+        let mut wanted: Vec<String> =
+            after.member_group_ids.iter().filter(|other| **other != id).cloned().collect();
+        if is_member {
+            wanted.push(id);
+        }
         let change = GroupRequest { member_group_ids: Some(wanted), ..Default::default() };
         group::change_members(ctx, txn, Some(&before), &mut after, &change)?;
         update(ctx, txn, &before, after)?;

@@ -166,7 +166,10 @@ pub fn each_alias(
     visit: &mut dyn FnMut(&Alias) -> Result<(), Error>,
 ) -> Result<(), Error> {
     entity::each(ctx, |entity| {
-        entity.aliases_at(accessor).filter(|_| !offboard::is_blocking(&entity)).try_for_each(&mut *visit)
+        if offboard::is_blocking(&entity) {
+            return Ok(());
+        }
+        entity.aliases_at(accessor).try_for_each(&mut *visit)
     })
 }
 
@@ -201,22 +204,26 @@ fn follow_groups(
     txn: &mut Txn,
     entity: &mut Entity,
     accessor: &str,
-    told: &[String],
+    reported: &[String],
 ) -> Result<(), Error> {
-    if told.len() > LOGIN_GROUPS_MAX {
+    if reported.len() > LOGIN_GROUPS_MAX {
         return Err(Error::invalid(format!("a login can report at most {LOGIN_GROUPS_MAX} groups")));
     }
-    if !told.is_empty() || !entity.group_ids.is_empty() {
+    if !reported.is_empty() || !entity.group_ids.is_empty() {
         resolved_entity::require_epoch(ctx.view, &mut txn.preconditions)?;
     }
 
     let mut wanted = BTreeSet::new();
-    for told_name in told {
-        let group = store::group_by_alias(ctx, accessor, told_name)?.map(|found| found.value);
+    for reported_name in reported {
+        let group = store::group_by_alias(ctx, accessor, reported_name)?.map(|found| found.value);
         let is_named = |group: &Group| {
-            group.alias.as_ref().is_some_and(|alias| name::names_match(&alias.name, told_name))
+            group.alias.as_ref().is_some_and(|alias| name::names_match(&alias.name, reported_name))
         };
-        wanted.extend(group.filter(is_named).map(|group| group.id));
+        if let Some(group) = group
+            && is_named(&group)
+        {
+            wanted.insert(group.id);
+        }
     }
 
     let is_of_mount = |group: &Group| {

@@ -53,6 +53,7 @@ pub fn merge(ctx: &mut Context<'_>, on_delete: OnDelete, body: &Map<String, Valu
     if from.contains(&to) {
         return Err(Error::invalid("to_entity_id should not be present in from_entity_ids"));
     }
+
     let kept = request.conflicting_alias_ids_to_keep;
     if kept.len() > alias::ALIASES_MAX {
         return Err(Error::invalid(format!("at most {} aliases can be kept", alias::ALIASES_MAX)));
@@ -67,7 +68,7 @@ pub fn merge(ctx: &mut Context<'_>, on_delete: OnDelete, body: &Map<String, Valu
         let source =
             store::entity(ctx, id)?.ok_or_else(|| Error::invalid("entity id to merge from is invalid"))?;
         absorb(ctx, &mut txn, &mut after, &source, &kept)?;
-        warnings.extend(losses(ctx, on_delete, &source.value, &target.value)?);
+        warnings.extend(loss_warnings(ctx, on_delete, &source.value, &target.value)?);
     }
 
     if after.merged_ids.len() > MERGED_MAX {
@@ -78,7 +79,7 @@ pub fn merge(ctx: &mut Context<'_>, on_delete: OnDelete, body: &Map<String, Valu
 }
 
 /// Returns warnings about what `source` has and `target` does not get.
-fn losses(
+fn loss_warnings(
     ctx: &Context<'_>,
     on_delete: OnDelete,
     source: &Entity,

@@ -45,18 +45,21 @@ pub fn normal(name: &str) -> String {
     name.to_lowercase()
 }
 
-/// Whether the name `told`, which a login supplied, matches the stored name `known`. Names are looked up in
+/// Whether the name `reported`, which a login supplied, matches the stored name `known`. Names are looked up in
 /// lower case, in which some other characters become ASCII: so a name that was found may still be a different
 /// one.
-pub fn names_match(known: &str, told: &str) -> bool {
+pub fn names_match(known: &str, reported: &str) -> bool {
     // Nearly every login has the name in the spelling that is stored.
-    known == told
-        || (normal(known) == normal(told)
-            && known.chars().map(|sign| sign.is_ascii()).eq(told.chars().map(|sign| sign.is_ascii())))
+    known == reported
+        || (normal(known) == normal(reported)
+            && known
+                .chars()
+                .map(|character| character.is_ascii())
+                .eq(reported.chars().map(|character| character.is_ascii())))
 }
 
 /// Generates a name for an entity or a group without one.
-pub fn generated(ctx: &mut Context<'_>, what: &str) -> String {
+pub fn generate(ctx: &mut Context<'_>, what: &str) -> String {
     let mut bytes = [0; GENERATED_NAME_BYTES];
     ctx.rng.fill_bytes(&mut bytes);
     format!("{what}_{}", hex::encode(bytes))

@@ -57,7 +57,7 @@ pub(super) fn plan_block(
         return Ok(None);
     }
 
-    let name = name::generated(ctx, BLOCKING);
+    let name = name::generate(ctx, BLOCKING);
     let mut barred = Entity { disabled: true, ..entity::fresh(ctx, Some(&name))? };
     for alias in blocked {
         barred.aliases.push(Alias::new(name::new_id(ctx), &alias.mount_accessor, &alias.name, ctx.now_ms));

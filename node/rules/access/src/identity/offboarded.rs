@@ -122,7 +122,11 @@ fn login_prefix(accessor: &str, name: &str) -> String {
 
 /// The rule at the gate: refuses an import that would let an offboarded person log in. The whole transaction
 /// is refused, since each is about one person; a client splits a refused batch.
-pub(super) fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
+pub(super) fn gate_rule(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    replay: &Replay<'_>,
+) -> Result<Vec<Kept>, Error> {
     let is_person = |key: &[u8]| Kind::Entity.matches(key) || Kind::UserpassUser.matches(key);
     if !replay.is_import || !txn.writes.iter().any(|write| is_person(&write.key)) {
         return Ok(Vec::new());

@@ -20,7 +20,7 @@ const INDEX: Class = Class::Derived(Merge::Backup);
 pub const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(Kind::Entity, "entities", Class::Credential(None, Merge::With(merge)))
         .with_references(references)
-        .with_gate_rule(offboarded::rule),
+        .with_gate_rule(offboarded::gate_rule),
     RecordType::new(Kind::FormerEntity, "names of deleted entities", Class::Derived(Merge::Union)),
     RecordType::new(Kind::EntityName, "names of entities", INDEX),
     RecordType::new(Kind::EntityAlias, "aliases of entities", INDEX),
@@ -54,13 +54,15 @@ fn references(
 /// since stays so, and tokens that have ended stay invalid.
 fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let id = difference.path(ctx)?;
-    let (restored, now) = (store::entity(ctx, &id)?, difference.present_view);
-    if difference.present.is_none() && former::is_offboarded(now, ctx.barrier, &id)? {
+    let restored = store::entity(ctx, &id)?;
+    let present_view = difference.present_view;
+    if difference.present.is_none() && former::is_offboarded(present_view, ctx.barrier, &id)? {
         return restored.map_or(Ok(()), |restored| keep_offboarded(ctx, txn, difference, &restored));
     }
 
-    let record =
-        |id: &str| Ok::<_, Error>(store::entity_record(now, ctx.barrier, id)?.map(|(_, found)| found.value));
+    let record = |id: &str| {
+        Ok::<_, Error>(store::entity_record(present_view, ctx.barrier, id)?.map(|(_, found)| found.value))
+    };
     let present = match record(&id)? {
         Some(EntityRecord::Merged { into }) => record(&into)?,
         own => own,
@@ -73,13 +75,16 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
             return keep_disabled(ctx, txn, difference, restored.as_ref(), &present);
         }
         Some(EntityRecord::Known(present)) => (present.disabled, present.not_before_ms),
-        _ => (former::load(now, ctx.barrier, &id)?.is_some_and(|last| last.disabled), Some(ctx.now_ms)),
+        _ => (
+            former::load(present_view, ctx.barrier, &id)?.is_some_and(|last| last.disabled),
+            Some(ctx.now_ms),
+        ),
     };
 
     let Some(restored) = restored else { return Ok(()) };
     let mut merged = restored.value.clone();
-    (merged.disabled, merged.not_before_ms) =
-        (merged.disabled || disabled, merged.not_before_ms.max(not_before_ms));
+    merged.disabled |= disabled;
+    merged.not_before_ms = merged.not_before_ms.max(not_before_ms);
     if merged.not_before_ms != restored.value.not_before_ms {
         merged.timed_ids.clear();
     }
@@ -124,11 +129,12 @@ fn keep_disabled(
         Some(restored) => restored.value.clone(),
         None => {
             let is_taken = store::entity_by_name(ctx, &present.name)?.is_some();
-            let name = if is_taken { name::generated(ctx, "entity") } else { present.name.clone() };
+            let name = if is_taken { name::generate(ctx, "entity") } else { present.name.clone() };
             Entity::new(present.id.clone(), name, present.created_ms)
         }
     };
-    (merged.disabled, merged.not_before_ms) = (true, merged.not_before_ms.max(present.not_before_ms));
+    merged.disabled = true;
+    merged.not_before_ms = merged.not_before_ms.max(present.not_before_ms);
 
     // The restored state may give these aliases to other entities, which then lose them.
     let mut others = BTreeMap::new();

@@ -103,7 +103,7 @@ impl EntityCache {
         id: &str,
     ) -> Result<Option<Arc<ResolvedEntity>>, Error> {
         if let Some(cached) = self.entities.get(id)
-            && cached.still_stands(view, barrier)?
+            && cached.is_current(view, barrier)?
         {
             return Ok(Some(cached));
         }
@@ -154,9 +154,9 @@ impl<'a> Resolver<'a> {
     pub fn after_login(&self, entity: Entity) -> Result<ResolvedEntity, Error> {
         let mut preconditions = Vec::new();
         require_groups(self.view, &entity, &mut preconditions)?;
-        let groups = groups_of(&entity.group_ids, &|id| self.group(id))?;
+        let groups = load_with_ancestors(&entity.group_ids, &|id| self.group(id))?;
         let timed = timed::load(self.view, self.barrier, &entity)?;
-        Ok(ResolvedEntity::of(entity, &groups, timed, preconditions))
+        Ok(ResolvedEntity::new(entity, &groups, timed, preconditions))
     }
 
     fn group(&self, id: &str) -> Result<Option<Arc<LoadedGroup>>, Error> {
@@ -199,12 +199,12 @@ impl ResolvedEntity {
         let EntityRecord::Known(entity) = found.value else { return Ok(None) };
 
         require_groups(view, &entity, &mut preconditions)?;
-        let groups = groups_of(&entity.group_ids, load_group)?;
+        let groups = load_with_ancestors(&entity.group_ids, load_group)?;
         for alias in entity.aliases.iter().filter(|alias| alias.metadata_varies) {
             preconditions.push(store::require_login_metadata(view, barrier, alias)?);
         }
         let timed = timed::load(view, barrier, &entity)?;
-        Ok(Some(Self::of(entity, &groups, timed, preconditions)))
+        Ok(Some(Self::new(entity, &groups, timed, preconditions)))
     }
 
     /// Resolves an entity as a login is about to change it. The result does not require the entity's record,
@@ -213,7 +213,7 @@ impl ResolvedEntity {
         Resolver::new(view, barrier).after_login(entity)
     }
 
-    fn of(
+    fn new(
         entity: Entity,
         groups: &[Arc<LoadedGroup>],
         mut timed: Vec<TimedAccess>,
@@ -224,13 +224,13 @@ impl ResolvedEntity {
         let (direct_group_ids, inherited_group_ids): (Vec<String>, Vec<String>) =
             ids().cloned().partition(|id| entity.group_ids.contains(id));
 
-        let of_groups: BTreeSet<&String> = groups.iter().flat_map(|group| &group.policies).collect();
-        let further = of_groups.into_iter().filter(|policy| !entity.policies.contains(policy));
+        let group_policies: BTreeSet<&String> = groups.iter().flat_map(|group| &group.policies).collect();
+        let further = group_policies.into_iter().filter(|policy| !entity.policies.contains(policy));
         let policies = entity.policies.iter().chain(further).filter(|policy| *policy != name::ROOT).cloned();
         Self {
             policies: policies.collect(),
             timed,
-            subject: subject_of(&entity, groups),
+            subject: template_subject(&entity, groups),
             direct_group_ids,
             inherited_group_ids,
             entity,
@@ -258,7 +258,7 @@ impl ResolvedEntity {
     }
 
     /// Whether a cached entity is still current in `view`.
-    fn still_stands(&self, view: &dyn View, barrier: &Barrier) -> Result<bool, Error> {
+    fn is_current(&self, view: &dyn View, barrier: &Barrier) -> Result<bool, Error> {
         // Records of timed access expire, so they cannot be preconditions: an expired one would fail every
         // write until storage has dropped it.
         for access in &self.timed {
@@ -299,16 +299,16 @@ pub fn require_epoch(view: &dyn View, preconditions: &mut Vec<Precondition>) -> 
 ///
 /// # Errors
 /// [`Error::Invalid`]: there are more than one entity can have.
-fn groups_of(direct: &[String], load_group: LoadGroup<'_>) -> Result<Vec<Arc<LoadedGroup>>, Error> {
+fn load_with_ancestors(direct: &[String], load_group: LoadGroup<'_>) -> Result<Vec<Arc<LoadedGroup>>, Error> {
     let mut groups: Vec<Arc<LoadedGroup>> = Vec::new();
     let mut seen = HashSet::new();
-    let mut open: Vec<String> = direct.to_vec();
-    while let Some(id) = open.pop() {
+    let mut pending: Vec<String> = direct.to_vec();
+    while let Some(id) = pending.pop() {
         if seen.contains(&id) {
             continue;
         }
         let Some(group) = load_group(&id)? else { continue };
-        open.extend(group.parent_group_ids.iter().cloned());
+        pending.extend(group.parent_group_ids.iter().cloned());
         seen.insert(id);
         groups.push(group);
         if groups.len() > GROUPS_MAX {
@@ -319,7 +319,7 @@ fn groups_of(direct: &[String], load_group: LoadGroup<'_>) -> Result<Vec<Arc<Loa
     Ok(groups)
 }
 
-fn subject_of(entity: &Entity, groups: &[Arc<LoadedGroup>]) -> Subject {
+fn template_subject(entity: &Entity, groups: &[Arc<LoadedGroup>]) -> Subject {
     let alias = |alias: &Alias| template::Alias {
         mount_accessor: alias.mount_accessor.clone(),
         id: alias.id.clone(),

@@ -69,7 +69,8 @@ pub fn entity_record(
         for alias in entity.aliases.iter_mut().filter(|alias| alias.metadata_varies) {
             let entry = stored::load::<IndexEntry>(view, barrier, &login_metadata_key(barrier, alias), 0)?;
             if let Some(login) = entry.and_then(|entry| entry.value.login) {
-                (alias.metadata, alias.updated_ms) = (login.metadata, login.updated_ms);
+                alias.metadata = login.metadata;
+                alias.updated_ms = login.updated_ms;
             }
         }
     }
@@ -119,7 +120,7 @@ pub fn entity(ctx: &Context<'_>, id: &str) -> Result<Option<Stored<Entity>>, Err
 
 pub fn entity_by_name(ctx: &Context<'_>, name: &str) -> Result<Option<Stored<Entity>>, Error> {
     let key = name_key(ctx.barrier, Kind::EntityName, name);
-    by_way(ctx, &key)?.map_or(Ok(None), |id| entity(ctx, &id))
+    indexed_id(ctx, &key)?.map_or(Ok(None), |id| entity(ctx, &id))
 }
 
 pub fn entity_by_alias(
@@ -128,12 +129,12 @@ pub fn entity_by_alias(
     name: &str,
 ) -> Result<Option<Stored<Entity>>, Error> {
     let key = alias_key(ctx.barrier, Kind::EntityAlias, accessor, name);
-    by_way(ctx, &key)?.map_or(Ok(None), |id| entity(ctx, &id))
+    indexed_id(ctx, &key)?.map_or(Ok(None), |id| entity(ctx, &id))
 }
 
 pub fn entity_by_alias_id(ctx: &Context<'_>, alias_id: &str) -> Result<Option<Stored<Entity>>, Error> {
     let key = ctx.barrier.key(Kind::EntityAliasId, [alias_id]);
-    by_way(ctx, &key)?.map_or(Ok(None), |id| entity(ctx, &id))
+    indexed_id(ctx, &key)?.map_or(Ok(None), |id| entity(ctx, &id))
 }
 
 pub fn group(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Stored<Group>>, Error> {
@@ -146,17 +147,17 @@ pub fn group(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Stor
 
 pub fn group_by_name(ctx: &Context<'_>, name: &str) -> Result<Option<Stored<Group>>, Error> {
     let key = name_key(ctx.barrier, Kind::GroupName, name);
-    by_way(ctx, &key)?.map_or(Ok(None), |id| group(ctx.view, ctx.barrier, &id))
+    indexed_id(ctx, &key)?.map_or(Ok(None), |id| group(ctx.view, ctx.barrier, &id))
 }
 
 pub fn group_by_alias(ctx: &Context<'_>, accessor: &str, name: &str) -> Result<Option<Stored<Group>>, Error> {
     let key = alias_key(ctx.barrier, Kind::GroupAlias, accessor, name);
-    by_way(ctx, &key)?.map_or(Ok(None), |id| group(ctx.view, ctx.barrier, &id))
+    indexed_id(ctx, &key)?.map_or(Ok(None), |id| group(ctx.view, ctx.barrier, &id))
 }
 
 pub fn group_by_alias_id(ctx: &Context<'_>, alias_id: &str) -> Result<Option<Stored<Group>>, Error> {
     let key = ctx.barrier.key(Kind::GroupAliasId, [alias_id]);
-    by_way(ctx, &key)?.map_or(Ok(None), |id| group(ctx.view, ctx.barrier, &id))
+    indexed_id(ctx, &key)?.map_or(Ok(None), |id| group(ctx.view, ctx.barrier, &id))
 }
 
 pub fn is_entity(ctx: &Context<'_>, id: &str) -> Result<bool, Error> {
@@ -184,11 +185,15 @@ pub fn put_entity(
     move_name(ctx, txn, Kind::EntityName, old_name, Some(&after.name), &after.id)?;
 
     let old_aliases = old.map_or(&[][..], |old| &old.aliases);
-    for gone in old_aliases.iter().filter(|gone| !after.aliases.iter().any(|alias| is_same_way(alias, gone)))
+    for gone in old_aliases
+        .iter()
+        .filter(|gone| !after.aliases.iter().any(|alias| has_same_index_entries(alias, gone)))
     {
         delete_alias_indexes(ctx, txn, Kind::EntityAlias, Kind::EntityAliasId, gone);
     }
-    for new in after.aliases.iter().filter(|new| !old_aliases.iter().any(|alias| is_same_way(alias, new))) {
+    for new in
+        after.aliases.iter().filter(|new| !old_aliases.iter().any(|alias| has_same_index_entries(alias, new)))
+    {
         put_alias_indexes(ctx, txn, Kind::EntityAlias, Kind::EntityAliasId, new, &after.id)?;
     }
     Ok(())
@@ -245,7 +250,7 @@ pub fn put_group(
 
     let old_alias = old.and_then(|old| old.alias.as_ref());
     let is_same = match (old_alias, &after.alias) {
-        (Some(old), Some(new)) => is_same_way(old, new),
+        (Some(old), Some(new)) => has_same_index_entries(old, new),
         (None, None) => true,
         _ => false,
     };
@@ -281,7 +286,7 @@ pub fn begin_group_epoch(ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Err
 }
 
 /// Whether both aliases have the same index entries.
-fn is_same_way(one: &Alias, other: &Alias) -> bool {
+fn has_same_index_entries(one: &Alias, other: &Alias) -> bool {
     one.id == other.id && one.is_same_login(other)
 }
 
@@ -302,7 +307,7 @@ fn move_name(
     match to {
         Some(to) => {
             let key = name_key(ctx.barrier, kind, to);
-            put_way(ctx, txn, &key, id)
+            put_index_entry(ctx, txn, &key, id)
         }
         None => Ok(()),
     }
@@ -317,9 +322,9 @@ fn put_alias_indexes(
     owner: &str,
 ) -> Result<(), Error> {
     let key = alias_key(ctx.barrier, by_name, &alias.mount_accessor, &alias.name);
-    put_way(ctx, txn, &key, owner)?;
+    put_index_entry(ctx, txn, &key, owner)?;
     let key = ctx.barrier.key(by_id, [alias.id.as_str()]);
-    put_way(ctx, txn, &key, owner)
+    put_index_entry(ctx, txn, &key, owner)
 }
 
 fn delete_alias_indexes(ctx: &Context<'_>, txn: &mut Txn, by_name: Kind, by_id: Kind, alias: &Alias) {
@@ -329,14 +334,14 @@ fn delete_alias_indexes(ctx: &Context<'_>, txn: &mut Txn, by_name: Kind, by_id: 
 
 /// Points an index at `id`. The transaction requires the target that the index had when this was
 /// decided, or that it had none.
-fn put_way(ctx: &mut Context<'_>, txn: &mut Txn, key: &[u8], id: &str) -> Result<(), Error> {
+fn put_index_entry(ctx: &mut Context<'_>, txn: &mut Txn, key: &[u8], id: &str) -> Result<(), Error> {
     txn.require(key.to_vec(), ctx.view.stamp(key)?.map_or(0, |stamp| stamp.revision));
     // An entry that is moved within this transaction is deleted and written: the later write counts.
     stored::put(ctx, txn, key, id, &IndexEntry { id: id.to_owned(), login: None }, 0)
 }
 
 /// Returns the ID that an index entry points to.
-fn by_way(ctx: &Context<'_>, key: &[u8]) -> Result<Option<String>, Error> {
+fn indexed_id(ctx: &Context<'_>, key: &[u8]) -> Result<Option<String>, Error> {
     Ok(stored::load_cached::<IndexEntry>(ctx.view, ctx.barrier, key, 0)?.map(|entry| entry.value.id))
 }
 

@@ -31,7 +31,7 @@ impl TimedAccess {
     /// Adjusts the end for a pending clock jump, during which policies expire by the jumped clocks. Access
     /// that was granted since the jump has its end in the cluster's time, so that end is moved ahead by the
     /// jump.
-    pub(crate) fn by_the_clocks(&self, view: &dyn View, barrier: &Barrier) -> Result<Self, Error> {
+    pub(crate) fn adjust_for_clock_jump(&self, view: &dyn View, barrier: &Barrier) -> Result<Self, Error> {
         let jump = view.clock_jump();
         let is_newer = jump.is_pending()
             && view.stamp(&key(barrier, &self.id))?.is_some_and(|stamp| stamp.revision > jump.revision);

@@ -22,7 +22,7 @@ struct BasisRecord {
 impl Basis {
     /// Collects the records that `txn` requires, from the precondition at index `from` on, except those that
     /// it deletes.
-    pub fn of(txn: &Txn, from: usize) -> Self {
+    pub fn from_txn(txn: &Txn, from: usize) -> Self {
         let record = |precondition: &conclave_proto::log::Precondition| {
             let key = precondition.key.to_vec();
             match txn.writes.iter().rev().find(|write| write.key == precondition.key) {
@@ -41,11 +41,15 @@ impl Basis {
         for BasisRecord { key, revision } in &self.0 {
             let stamp = ctx.view.stamp(key)?;
             let stamp = stamp.filter(|stamp| !stored::has_expired(stamp.expires_at_ms, ctx.now_ms));
-            let now = stamp.map_or(0, |stamp| stamp.revision);
-            if revision.is_some_and(|then| then != now) || (revision.is_none() && now == 0) {
+            let current_revision = stamp.map_or(0, |stamp| stamp.revision);
+            let is_unchanged = match revision {
+                Some(revision) => *revision == current_revision,
+                None => current_revision != 0,
+            };
+            if !is_unchanged {
                 return Err(Error::invalid("the login is no longer valid: log in again"));
             }
-            txn.require(key.clone(), now);
+            txn.require(key.clone(), current_revision);
         }
         Ok(())
     }

@@ -49,7 +49,7 @@ pub fn codes(
         let Some(method) = table.methods.get(id) else { continue };
         let Some(sent) = codes.of_method(id, &method.name) else { continue };
         let verdict = match passcode(sent) {
-            Ok(code) => one(ctx, txn, method, entity, code)?,
+            Ok(code) => check_code(ctx, txn, method, entity, code)?,
             Err(message) => Err(message.to_owned()),
         };
         verdicts.insert(id, verdict);
@@ -76,7 +76,7 @@ pub fn codes(
 }
 
 /// Checks one code of one method.
-fn one(
+fn check_code(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     method: &Method,

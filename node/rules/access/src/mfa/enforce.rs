@@ -33,7 +33,7 @@ pub fn complete_login(
     let spent = std::mem::take(&mut terms.spent);
 
     let table = Table::load(ctx)?;
-    let basis = Basis::of(&plan.txn, terms.own_from);
+    let basis = Basis::from_txn(&plan.txn, terms.own_from);
     table.require(&mut plan.txn);
     if !table.enforcements.is_empty() {
         // The transaction conflicts if the entity's groups have changed meanwhile: another

@@ -66,12 +66,8 @@ pub fn write(
     let before = table.enforcements.get(name).cloned().unwrap_or_default();
     let mut plan = put(ctx, &mut table, name, &request)?;
 
-    if request
-        .auth_method_accessors
-        .unwrap_or_default()
-        .iter()
-        .any(|accessor| mounts.find(accessor).is_none())
-    {
+    let accessors = request.auth_method_accessors.unwrap_or_default();
+    if accessors.iter().any(|accessor| mounts.find(accessor).is_none()) {
         return Err(Error::invalid("one of the auth method accessors provided is invalid"));
     }
     if request.auth_method_types.unwrap_or_default().iter().any(|kind| !mounts.has_kind(kind)) {
@@ -182,7 +178,7 @@ fn put(
     };
 
     let method_ids = request.mfa_method_ids.as_ref().ok_or_else(|| Error::invalid("missing method ids"))?;
-    after.method_ids = bounded("mfa_method_ids", method_ids)?;
+    after.method_ids = check_ids("mfa_method_ids", method_ids)?;
     if after.method_ids.iter().any(|id| !table.methods.contains_key(id)) {
         return Err(Error::invalid("one of the provided method ids doesn't exist"));
     }
@@ -204,7 +200,7 @@ fn put(
     }
     for (field, given, list) in selectors {
         if let Some(given) = given {
-            *list = bounded(field, given)?;
+            *list = check_ids(field, given)?;
         }
     }
 
@@ -214,7 +210,7 @@ fn put(
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-fn bounded(field: &str, given: &[String]) -> Result<Vec<String>, Error> {
+fn check_ids(field: &str, given: &[String]) -> Result<Vec<String>, Error> {
     if given.len() > IDS_MAX {
         return Err(Error::invalid(format!("{field} has at most {IDS_MAX} entries")));
     }

@@ -35,7 +35,9 @@ impl Enrolment {
         let table = Table::load(ctx)?;
         let demanded: Vec<Enforcement> = table.matching(mount, &who).into_iter().cloned().collect();
 
-        let rules = demanded.iter().chain(table.enforcements.get(NAME).filter(|_| demanded.is_empty()));
+        // If no enforcement applies yet, the one that enrolment creates is the one that will.
+        let standard = if demanded.is_empty() { table.enforcements.get(NAME) } else { None };
+        let rules = demanded.iter().chain(standard);
         let mut methods: Vec<Method> =
             rules.filter_map(|rule| table.methods.get(rule.method_ids.first()?).cloned()).collect();
         methods.sort_by(|one, other| one.id.cmp(&other.id));
@@ -46,7 +48,7 @@ impl Enrolment {
             let settings = TotpMethodRequest { issuer: "Conclave".to_owned(), ..Default::default() };
             methods.push(match table.methods.values().find(|method| method.name == NAME) {
                 Some(method) => method.clone(),
-                None => Method::of(new_id(ctx), NAME.to_owned(), settings)?,
+                None => Method::from_request(new_id(ctx), NAME.to_owned(), settings)?,
             });
         }
         Ok(Self { table, who, demanded, methods })

@@ -36,7 +36,7 @@ const NAME_IN_USE: &str = "a login MFA method configuration with this method nam
 impl Method {
     /// Reads a method from a request. Missing fields get their defaults, also in an update, as in
     /// Vault.
-    pub(super) fn of(id: String, name: String, request: TotpMethodRequest) -> Result<Self, Error> {
+    pub(super) fn from_request(id: String, name: String, request: TotpMethodRequest) -> Result<Self, Error> {
         let scheme = checked_scheme(&request.scheme)?;
         let key_bytes = request.key_size.unwrap_or(KEY_BYTES_DEFAULT);
         let key_bytes = between(key_bytes, 1, KEY_BYTES_MAX, "key_size must be greater than zero")?;
@@ -141,8 +141,11 @@ pub fn write(ctx: &mut Context<'_>, id: Option<&str>, body: &Map<String, Value>)
     let kept_name =
         if name.is_empty() { present.as_ref().map(|method| method.name.clone()) } else { Some(name) };
     let method_id = present.map_or_else(|| new_id(ctx), |present| present.id);
-    let method =
-        Method::of(method_id.clone(), kept_name.unwrap_or_default(), TotpMethodRequest::parse(body)?)?;
+    let method = Method::from_request(
+        method_id.clone(),
+        kept_name.unwrap_or_default(),
+        TotpMethodRequest::parse(body)?,
+    )?;
     table.methods.insert(method_id.clone(), method);
 
     let mut txn = Txn::default();
@@ -176,7 +179,7 @@ pub fn import(ctx: &mut Context<'_>, id: &str, body: &Map<String, Value>) -> Res
         return Err(Error::invalid(NAME_IN_USE));
     }
 
-    let method = Method::of(id.to_owned(), name, TotpMethodRequest::parse(body)?)?;
+    let method = Method::from_request(id.to_owned(), name, TotpMethodRequest::parse(body)?)?;
     let mut txn = Txn::default();
     if table.methods.insert(id.to_owned(), method).is_none() {
         clear::cancel(ctx, &mut txn, id);

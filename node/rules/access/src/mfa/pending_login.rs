@@ -62,7 +62,7 @@ pub fn validate(
     body: &Map<String, Value>,
     from: Option<std::net::IpAddr>,
 ) -> Result<PlanOutcome, Error> {
-    let no_such = || Error::invalid("invalid request ID");
+    let unknown_request = || Error::invalid("invalid request ID");
     let id = MfaValidateRequest::parse(body)?.mfa_request_id;
     if id.is_empty() {
         return Err(Error::invalid("missing request ID"));
@@ -72,23 +72,23 @@ pub fn validate(
     let key = key(ctx.barrier, &id);
     let found = stored::load::<PendingLogin>(ctx.view, ctx.barrier, &key, ctx.now_ms)?
         .filter(|found| !ctx.is_overdue(found.revision, found.expires_at_ms))
-        .ok_or_else(no_such)?;
+        .ok_or_else(unknown_request)?;
     let PendingLogin { version, entry, warnings, basis } = found.value;
     if version != VERSION {
         return Err(stored::unknown());
     }
 
-    let mount = mount_of(mounts, &entry).ok_or_else(no_such)?;
+    let mount = login_mount(mounts, &entry).ok_or_else(unknown_request)?;
     if entry.parent != Some(mount_root::hash(ctx.barrier, mount.token_root_id())) {
         // The mount was moved, which has revoked all tokens and pending logins of the old path.
-        return Err(no_such());
+        return Err(unknown_request());
     }
     // Do not issue a token to an address that it cannot be used from.
     if !entry.bound_cidrs.is_empty() && !is_within(&entry.bound_cidrs, from) {
         return Err(Error::Denied);
     }
 
-    let who = ResolvedEntity::load(ctx.view, ctx.barrier, &entry.entity_id)?.ok_or_else(no_such)?;
+    let who = ResolvedEntity::load(ctx.view, ctx.barrier, &entry.entity_id)?.ok_or_else(unknown_request)?;
     if who.entity.disabled {
         return Err(Error::Denied);
     }
@@ -124,7 +124,7 @@ pub fn validate(
     login::issue(ctx, plan, terms)
 }
 
-fn mount_of<'m>(mounts: &'m MountTable, entry: &TokenEntry) -> Option<&'m Mount> {
+fn login_mount<'m>(mounts: &'m MountTable, entry: &TokenEntry) -> Option<&'m Mount> {
     let uuid = &entry.login.as_ref()?.mount_uuid;
     mounts.iter().find(|mount| mount.uuid() == uuid)
 }

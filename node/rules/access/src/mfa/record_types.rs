@@ -23,7 +23,7 @@ pub const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(Kind::LoginMfa, "settings of login MFA", Class::Configuration(&SETTINGS, Merge::Backup))
         .with_references(references),
     RecordType::new(Kind::TotpSecret, SECRETS, Class::Credential(None, Merge::With(merge_secret)))
-        .with_restore_warnings(lifted),
+        .with_restore_warnings(lifted_requirement_warnings),
     RecordType::new(Kind::TotpClearing, "jobs to delete second factors", Class::Derived(Merge::Backup)),
 ];
 
@@ -146,7 +146,7 @@ fn keep_required(
 
 /// Returns a warning that names the people whose second factor cannot stay required, because the backup lacks
 /// their entity, the method or the group.
-fn lifted(ctx: &mut Context<'_>, present: &dyn View) -> Result<Vec<String>, Error> {
+fn lifted_requirement_warnings(ctx: &mut Context<'_>, present: &dyn View) -> Result<Vec<String>, Error> {
     let members = |ctx: &Context<'_>| match identity::group_by_name(ctx, SECOND_FACTOR_GROUP)? {
         Some(group) => identity::member_ids(ctx, &group.value.id, MEMBERS_SHOWN_MAX),
         None => Ok(Vec::new()),
@@ -156,14 +156,16 @@ fn lifted(ctx: &mut Context<'_>, present: &dyn View) -> Result<Vec<String>, Erro
     let mut names = Vec::new();
     let present = Context { view: present, rng: &mut *ctx.rng, ..*ctx };
     for id in members(&present)?.iter().filter(|id| restored.binary_search(id).is_err()) {
-        names
-            .extend(identity::entity(&present, id)?.map(|found| format!("{:?}", display_name(&found.value))));
+        if let Some(found) = identity::entity(&present, id)? {
+            names.push(format!("{:?}", display_name(&found.value)));
+        }
     }
 
-    Ok(Vec::from_iter((!names.is_empty()).then(|| {
-        format!(
-            "The group {SECOND_FACTOR_GROUP} no longer demands a second factor of: {}. Those who still have a login after the restore must set theirs up again",
-            listed(names)
-        )
-    })))
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(vec![format!(
+        "The group {SECOND_FACTOR_GROUP} no longer demands a second factor of: {}. Those who still have a login after the restore must set theirs up again",
+        listed(names)
+    )])
 }

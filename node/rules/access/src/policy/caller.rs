@@ -21,7 +21,7 @@ pub struct Caller {
     profile: Profile,
     /// The settings of the cloud APIs, and the time of the request. `None`: nothing was looked up for
     /// statements, since none was expected to apply.
-    setting: Option<(Arc<CloudApis>, u64)>,
+    statement_context: Option<(Arc<CloudApis>, u64)>,
 }
 
 impl From<Acl> for Caller {
@@ -34,11 +34,11 @@ impl Caller {
     /// Creates a caller from an ACL alone, without any lookup. Such a caller is denied whatever a statement
     /// would have to decide.
     pub fn of_acl(acl: Arc<Acl>) -> Self {
-        Self { acl, profile: Profile::default(), setting: None }
+        Self { acl, profile: Profile::default(), statement_context: None }
     }
 
     pub fn new(acl: Arc<Acl>, profile: Profile, settings: Arc<CloudApis>, now_ms: u64) -> Self {
-        Self { acl, profile, setting: Some((settings, now_ms)) }
+        Self { acl, profile, statement_context: Some((settings, now_ms)) }
     }
 
     pub fn acl(&self) -> &Acl {
@@ -56,11 +56,11 @@ impl Caller {
     }
 
     pub fn settings(&self) -> Option<&CloudApis> {
-        self.setting.as_ref().map(|(settings, _)| &**settings)
+        self.statement_context.as_ref().map(|(settings, _)| &**settings)
     }
 
     pub(super) fn asker(&self) -> Option<Asker<'_>> {
-        self.setting.as_ref().map(|(_, now_ms)| (&self.profile, *now_ms))
+        self.statement_context.as_ref().map(|(_, now_ms)| (&self.profile, *now_ms))
     }
 
     /// Decides whether the caller is allowed `access`. `scope` must be the scope of the access's path.
@@ -97,8 +97,8 @@ impl Caller {
             let scope = scope(&access)?;
             let verdict = self.decide(&access, &scope);
 
-            let restriction =
-                self.acl.find(access.path, operation).and_then(|grant| self.acl.restriction(&access, grant));
+            let grant = self.acl.find(access.path, operation);
+            let restriction = grant.and_then(|grant| self.acl.restriction(&access, grant));
             if restriction.is_some_and(|rule| rule.capabilities.denies()) {
                 return Ok(vec![Capability::Deny.name()]);
             }

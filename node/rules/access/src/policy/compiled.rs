@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::acl::Named;
 use super::capability::Capabilities;
 use super::constraint::Constraints;
-use super::grant::{Grant, Source, key_of};
+use super::grant::{Grant, Source, head_key};
 use super::name;
 use super::parse::{Policy, Rule};
 use super::pattern::Pattern;
@@ -38,7 +38,7 @@ pub(crate) struct CompiledPolicy {
 /// which takes a sixth of the memory of a [`Grant`].
 #[derive(Debug)]
 pub(super) struct FixedGrant {
-    /// The [`key_of`] the pattern's head.
+    /// The [`head_key`] of the pattern's head.
     pub key: u32,
     head_bytes: u16,
     pub capabilities: Capabilities,
@@ -72,7 +72,7 @@ impl CompiledPolicy {
             }
 
             // Only a template can make a rule void.
-            let grants = Grant::of_rule(&named.name, only_paths.as_ref(), rule, &Subject::default());
+            let grants = Grant::from_rule(&named.name, only_paths.as_ref(), rule, &Subject::default());
             for grant in grants.unwrap_or_default() {
                 if !grant.pattern.is_exact() {
                     head_lengths.insert(grant.pattern.head().len());
@@ -116,7 +116,7 @@ impl CompiledPolicy {
             comment: None,
         };
         Grant {
-            pattern: Pattern::of_plain_text(path),
+            pattern: Pattern::from_plain_text(path),
             capabilities: *capabilities,
             constraints: Constraints::default(),
             sources: vec![source],
@@ -135,7 +135,7 @@ impl FixedGrant {
             && grant.only_paths.is_none()
             && grant.constraints == Constraints::default();
         Self {
-            key: key_of(&head),
+            key: head_key(&head),
             head_bytes: u16::try_from(head.len()).expect("the length of a rule's path is bounded"),
             capabilities: grant.capabilities,
             line: source.line,

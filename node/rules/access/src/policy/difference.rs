@@ -29,25 +29,24 @@ impl<'a> Difference<'a> {
         let fixed = self.policies.iter().flat_map(|policy| &policy.fixed).map(|grant| grant.key);
         let own = self.acls.iter().flat_map(|acl| acl.own.keys().copied());
         let keys: BTreeSet<u32> = fixed.chain(own).collect();
-        keys.into_iter().map(|key| self.at(key)).collect()
+        keys.into_iter().map(|key| self.grants_at(key)).collect()
     }
 
-    fn at(&self, key: u32) -> [Vec<&'a Grant>; 2] {
-        self.acls.map(|acl| acl.united(key).iter().map(|one| &one.grant).collect())
+    fn grants_at(&self, key: u32) -> [Vec<&'a Grant>; 2] {
+        self.acls.map(|acl| acl.grants_at(key).iter().map(|one| &one.grant).collect())
     }
 
     /// Returns a text that is equal for all callers whose rules differ in the same way. Returns `None` if the
     /// caller's own grants, such as those from templates, have a part in the difference.
     pub fn fingerprint(&self) -> Option<String> {
         for (key, own) in self.acls.iter().flat_map(|acl| &acl.own) {
-            let [before, after] = self.at(*key);
+            let [before, after] = self.grants_at(*key);
             let is_same =
                 before.len() == after.len() && before.iter().zip(&after).all(|(old, new)| old.is_like(new));
             let is_near =
                 |head: &str| own.iter().any(|one| one.head.starts_with(head) || head.starts_with(&*one.head));
-            if !is_same
-                || self.policies.iter().flat_map(|policy| &policy.fixed).any(|one| is_near(one.head()))
-            {
+            let mut changed_grants = self.policies.iter().flat_map(|policy| &policy.fixed);
+            if !is_same || changed_grants.any(|grant| is_near(grant.head())) {
                 return None;
             }
         }

@@ -59,9 +59,14 @@ impl From<&Cited<'_>> for ExplainedRule {
     /// Describes a statement. Reading a secret's policy takes a right of its own, so only the number and
     /// effect of its statements are shown.
     fn from(&Cited { policy, statement, .. }: &Cited<'_>) -> Self {
-        let mut capabilities =
-            Vec::from_iter((statement.effect == Effect::Deny).then_some(Capability::Deny.name()));
-        capabilities.extend(policy.into_iter().flat_map(|_| statement.actions.names()));
+        let mut capabilities = Vec::new();
+        if statement.effect == Effect::Deny {
+            capabilities.push(Capability::Deny.name());
+        }
+        if policy.is_some() {
+            capabilities.extend(statement.actions.names());
+        }
+
         Self {
             policy: policy.map_or(RESOURCE_POLICY, |name| name).to_owned(),
             path: policy.map_or_else(|| "*".to_owned(), |_| statement.resources_text()),
@@ -80,7 +85,9 @@ impl Caller {
         let verdict = self.decide(access, scope);
         let access = &Access { root_protected: verdict.needs_sudo, ..*access };
         let mut needed = vec![verdict.needed.name()];
-        needed.extend(verdict.needs_sudo.then_some(Capability::Sudo.name()));
+        if verdict.needs_sudo {
+            needed.push(Capability::Sudo.name());
+        }
 
         // Choose the statements to show: the denials if they are the reason, and otherwise those that allow.
         let allows = |cited: &Cited<'_>| cited.statement.effect == Effect::Allow;
@@ -94,8 +101,10 @@ impl Caller {
         let question = scope.question().filter(|question| has_statements && question.needs != Actions::NONE);
         cited.retain(|cited| allows(cited) != shows_denial);
 
+        // Other rules are suggested only if no statement denies, because no rule overrides such a denial.
         let is_up_to_rules = !verdict.is_allowed() && !shows_denial;
-        let missing = verdict.rule.err().filter(|_| is_up_to_rules && !verdict.fails_by_conditions());
+        let missing =
+            if is_up_to_rules && !verdict.fails_by_conditions() { verdict.rule.err() } else { None };
         Explanation {
             path: None,
             allowed: verdict.is_allowed(),
@@ -112,7 +121,7 @@ impl Caller {
             },
             decided_by: verdict.grant.map(ExplainedGrant::from),
             would_allow: missing.and_then(|reason| remedy(access, &reason, verdict.grant, &needed)),
-            outranked: if is_up_to_rules { acl.outranked(access, verdict.grant) } else { Vec::new() },
+            outranked: if is_up_to_rules { acl.outranked_grants(access, verdict.grant) } else { Vec::new() },
             without_value: acl.void().iter().take(FURTHER_RULES_MAX).map(ExplainedRule::from).collect(),
             needed: owned(needed),
         }
@@ -121,7 +130,9 @@ impl Caller {
     /// Returns the reason for a verdict in which no statement denies.
     fn reason(&self, verdict: &Verdict<'_>, question: Option<&Question>) -> String {
         let hint = |effect| iam::suffix_hint(self.acl().attached(), self.asker()?, question?, effect);
-        if let (Err(unmet), true) = (verdict.conditions, verdict.fails_by_conditions()) {
+        if verdict.fails_by_conditions()
+            && let Err(unmet) = verdict.conditions
+        {
             return message(&unmet);
         }
 
@@ -150,7 +161,7 @@ impl Caller {
 
 impl Acl {
     /// Returns the rules that would grant `access`, but are outranked by the deciding rule.
-    fn outranked(&self, access: &Access<'_>, deciding: Option<&Grant>) -> Vec<ExplainedGrant> {
+    fn outranked_grants(&self, access: &Access<'_>, deciding: Option<&Grant>) -> Vec<ExplainedGrant> {
         let grants = |grant: &&Grant| {
             let has = |capability| grant.capabilities.has(capability);
             has(access.needed())

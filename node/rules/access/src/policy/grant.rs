@@ -70,7 +70,7 @@ impl Grant {
     ///
     /// # Errors
     /// The rule, if it has no effect because a template has no value.
-    pub(super) fn of_rule(
+    pub(super) fn from_rule(
         policy: &Arc<str>,
         only_paths: Option<&Arc<[Pattern]>>,
         rule: &Rule,
@@ -79,7 +79,7 @@ impl Grant {
         // `only_paths` confines what a policy grants, but not what it denies. A confined policy grants no
         // `sudo`.
         let denies = rule.capabilities.denies();
-        let only_paths = only_paths.filter(|_| !denies);
+        let only_paths = if denies { None } else { only_paths };
         let is_granted = |capability: &Capability| only_paths.is_none() || *capability != Capability::Sudo;
         let source = Source {
             policy: Arc::clone(policy),
@@ -104,6 +104,7 @@ impl Grant {
             grants.push(grant(canonical, None));
         }
 
+        // A pattern with wildcards is confined at each lookup. An exact path is inside `only_paths` or not.
         if !pattern.is_exact() {
             grants.push(grant(pattern, only_paths.cloned()));
         } else if only_paths.is_none_or(|all| all.iter().any(|only| only.matches(&pattern.stem()))) {
@@ -132,6 +133,7 @@ impl Grant {
             && self.constraints == other.constraints
     }
 
+    /// Adds the rights of another grant for the same pattern.
     fn add(&mut self, other: &Self) {
         self.capabilities = self.capabilities.united(other.capabilities);
         if self.capabilities.denies() {
@@ -163,7 +165,7 @@ impl UnitedGrant {
 
 /// Returns the key under which the grants for the patterns with this head are found. Other heads may have the
 /// same key.
-pub(super) fn key_of(head: &str) -> u32 {
+pub(super) fn head_key(head: &str) -> u32 {
     crc32fast::hash(head.as_bytes())
 }
 
@@ -194,8 +196,8 @@ pub(super) fn unite(mut grants: Vec<(Position, Grant)>) -> Vec<UnitedGrant> {
         }
     }
 
-    united.sort_by_cached_key(|one| {
-        Reverse((priority(&one.grant.pattern), one.grant.only_paths.is_some(), one.position))
+    united.sort_by_cached_key(|entry| {
+        Reverse((priority(&entry.grant.pattern), entry.grant.only_paths.is_some(), entry.position))
     });
     united.shrink_to_fit();
     united

@@ -17,19 +17,19 @@ const WARNINGS_MAX: usize = 20;
 /// Returns warnings about `policy`, in the order of its rules. `below_mount` returns the warnings of the
 /// engine that serves a rule's path. `now_ms` is the cluster's time.
 pub fn lint(policy: &Policy, below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>, now_ms: u64) -> Vec<String> {
-    let known = StaticPaths::of(policy);
+    let known = StaticPaths::new(policy);
     let mut warnings = Vec::new();
     let mut left_out = 0_usize;
     for (number, rule) in policy.rules.iter().enumerate() {
-        let mut about_rule = Vec::new();
-        about_path(rule, &mut about_rule);
-        about_grants(rule, now_ms, &mut about_rule);
-        about_mount(rule, below_mount, &mut about_rule);
-        known.about(number, policy, &mut about_rule);
+        let mut rule_warnings = Vec::new();
+        lint_path(rule, &mut rule_warnings);
+        lint_grants(rule, now_ms, &mut rule_warnings);
+        lint_by_engine(rule, below_mount, &mut rule_warnings);
+        known.lint_shadowing(number, policy, &mut rule_warnings);
 
         let place =
             if rule.line > 0 { format!("line {}", rule.line) } else { format!("rule {}", number + 1) };
-        for warning in about_rule {
+        for warning in rule_warnings {
             if warnings.len() < WARNINGS_MAX {
                 warnings.push(format!("{place}: {warning}"));
             } else {
@@ -44,7 +44,7 @@ pub fn lint(policy: &Policy, below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>,
     warnings
 }
 
-fn about_path(rule: &Rule, warnings: &mut Vec<String>) {
+fn lint_path(rule: &Rule, warnings: &mut Vec<String>) {
     let mut warn = |message: &str| warnings.push(message.to_owned());
     let text = rule.path.text();
     let stem = text.strip_suffix('*').unwrap_or(text);
@@ -77,7 +77,7 @@ fn about_path(rule: &Rule, warnings: &mut Vec<String>) {
     }
 }
 
-fn about_grants(rule: &Rule, now_ms: u64, warnings: &mut Vec<String>) {
+fn lint_grants(rule: &Rule, now_ms: u64, warnings: &mut Vec<String>) {
     let mut warn = |message: &str| warnings.push(message.to_owned());
     if rule.capabilities.is_empty() {
         warn("the rule grants nothing, and overrides less specific rules: write deny if this is intended");
@@ -100,7 +100,11 @@ fn about_grants(rule: &Rule, now_ms: u64, warnings: &mut Vec<String>) {
     }
 }
 
-fn about_mount(rule: &Rule, below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>, warnings: &mut Vec<String>) {
+fn lint_by_engine(
+    rule: &Rule,
+    below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>,
+    warnings: &mut Vec<String>,
+) {
     let granted = &rule.capabilities;
     let lists = |capability| matches!(capability, Capability::List | Capability::Scan);
     let constraints = &rule.constraints;
@@ -125,11 +129,10 @@ struct StaticPaths {
 }
 
 impl StaticPaths {
-    fn of(policy: &Policy) -> Self {
+    fn new(policy: &Policy) -> Self {
         let nobody = Subject::default();
         let fixed = |rule: &Rule| {
-            let is_fixed = !rule.path.is_templated();
-            is_fixed.then(|| rule.path.resolve(&nobody, false).ok()).flatten()
+            if rule.path.is_templated() { None } else { rule.path.resolve(&nobody, false).ok() }
         };
         let patterns: Vec<Option<Pattern>> = policy.rules.iter().map(fixed).collect();
 
@@ -161,10 +164,12 @@ impl StaticPaths {
     }
 
     /// Warns if another rule of the policy leaves the rule at index `number` without effect.
-    fn about(&self, number: usize, policy: &Policy, warnings: &mut Vec<String>) {
+    fn lint_shadowing(&self, number: usize, policy: &Policy, warnings: &mut Vec<String>) {
         let Some(pattern) = &self.patterns[number] else { return };
         let rule = &policy.rules[number];
-        if let Some(place) = self.denied.get(pattern).filter(|_| !rule.capabilities.denies()) {
+        if !rule.capabilities.denies()
+            && let Some(place) = self.denied.get(pattern)
+        {
             warnings.push(format!("the rule has no effect: the same path is denied at {place}"));
         }
 
@@ -184,23 +189,24 @@ impl StaticPaths {
 
 /// Whether `wide` matches every path that `narrow` matches.
 fn covers(wide: &Pattern, narrow: &Pattern) -> bool {
-    let (wides, narrows) = (wide.segments(), narrow.segments());
+    let wide_segments = wide.segments();
+    let narrow_segments = narrow.segments();
     let fits = |wide: &Segment, narrow: &Segment| *wide == Segment::Any || wide == narrow;
     if !wide.is_glob() {
         return !narrow.is_glob()
-            && wides.len() == narrows.len()
-            && wides.iter().zip(narrows).all(|(wide, narrow)| fits(wide, narrow));
+            && wide_segments.len() == narrow_segments.len()
+            && wide_segments.iter().zip(narrow_segments).all(|(wide, narrow)| fits(wide, narrow));
     }
 
-    let Some((last, whole)) = wides.split_last() else { return false };
-    let Some(at_last) = narrows.get(whole.len()) else { return false };
+    let Some((last, whole)) = wide_segments.split_last() else { return false };
+    let Some(at_last) = narrow_segments.get(whole.len()) else { return false };
     let begins = match (last, at_last) {
         (Segment::Literal(start), Segment::Literal(text)) => text.starts_with(&**start),
         (Segment::Literal(start), Segment::Any) => start.is_empty(),
         (Segment::Any, _) => false,
     };
     // A narrow glob may end in the middle of the segment that `wide` asks for as a whole.
-    begins && whole.iter().zip(narrows).all(|(wide, narrow)| fits(wide, narrow))
+    begins && whole.iter().zip(narrow_segments).all(|(wide, narrow)| fits(wide, narrow))
 }
 
 #[cfg(test)]

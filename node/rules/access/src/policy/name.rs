@@ -79,7 +79,7 @@ pub fn is_fixed(name: &str) -> bool {
 }
 
 /// Whether the policy cannot be deleted.
-pub fn is_kept(name: &str) -> bool {
+pub fn is_undeletable(name: &str) -> bool {
     is_fixed(name) || name == DEFAULT
 }
 
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn who_may_touch_what() {
         assert!(is_fixed(ROOT) && is_fixed(RESPONSE_WRAPPING) && !is_fixed(DEFAULT));
-        assert!(is_kept(DEFAULT) && !is_kept("mine"));
+        assert!(is_undeletable(DEFAULT) && !is_undeletable("mine"));
         assert!(!is_assignable(RESPONSE_WRAPPING) && is_assignable(DEFAULT));
     }
 }

@@ -12,10 +12,12 @@ use super::{builtin, name, password_api, store};
 pub const POLICY: ObjectType = ObjectType {
     patterns: &["sys/policies/acl/{path}", "sys/policy/{path}"],
     read: |_, source| {
-        let policy = Kept { expires_at_ms: source.expires_at_ms, ..source.parse()? };
+        let policy = PolicyVersion { expires_at_ms: source.expires_at_ms, ..source.parse()? };
         let built_in = (policy.name == name::DEFAULT).then(|| {
             let text = builtin::DEFAULT_TEXT.to_owned();
-            Box::new(Kept { name: policy.name.clone(), text, ..Kept::default() }.to_object())
+            Box::new(
+                PolicyVersion { name: policy.name.clone(), text, ..PolicyVersion::default() }.to_object(),
+            )
         });
         Ok(vec![Object { built_in, ..policy.to_object() }])
     },
@@ -25,12 +27,12 @@ pub const POLICY: ObjectType = ObjectType {
 pub const PASSWORD_POLICY: ObjectType = ObjectType {
     patterns: &["sys/policies/password/{path}"],
     read: |_, source| {
-        let policy: Kept = source.parse()?;
+        let policy: PolicyVersion = source.parse()?;
         let path = format!("sys/policies/password/{}", policy.name);
         Ok(vec![Object::new("password policy", path, &policy, json!({ "policy": policy.text }))])
     },
     put_back: |ctx, earlier| {
-        let Kept { name, text, .. } = earlier.parse()?;
+        let PolicyVersion { name, text, .. } = earlier.parse()?;
         Ok(password_api::plan_write(ctx, &name, text)?.into())
     },
 };
@@ -38,7 +40,7 @@ pub const PASSWORD_POLICY: ObjectType = ObjectType {
 /// The fields of a policy's or a password policy's record, and the record's expiry.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Kept {
+struct PolicyVersion {
     name: String,
     text: String,
     version: u64,
@@ -46,7 +48,7 @@ struct Kept {
     expires_at_ms: u64,
 }
 
-impl Kept {
+impl PolicyVersion {
     fn to_object(&self) -> Object {
         let expiration = (self.expires_at_ms > 0).then(|| time_text(self.expires_at_ms));
         let shown =
@@ -57,7 +59,7 @@ impl Kept {
 }
 
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
-    let Kept { name, text, version, cas_required, expires_at_ms } = earlier.parse()?;
+    let PolicyVersion { name, text, version, cas_required, expires_at_ms } = earlier.parse()?;
     if conclave_kernel::stored::has_expired(expires_at_ms, ctx.now_ms) {
         let end = time_text(expires_at_ms);
         return Err(Error::invalid(format!(
@@ -65,7 +67,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         )));
     }
 
-    let present = earlier.present::<Kept>(ctx)?.map(|present| present.version);
+    let present = earlier.present::<PolicyVersion>(ctx)?.map(|present| present.version);
     let terms = Terms { cas: Some(present.map_or(-1, u64::cast_signed)), cas_required, expires_at_ms };
     // A deleted policy continues its version numbers, since its history comes back with it.
     Ok(store::plan_write_after(ctx, &name, &text, &terms, present.unwrap_or(version))?.1.into())

@@ -93,7 +93,8 @@ pub(super) const BUILT_IN: &[Row] = &[
     ("sys/trash", "/restore/{path}", &[]),
 ];
 
-pub(super) fn of_mount(mount: &Mount) -> &'static [Row] {
+/// Returns the own routes of a mount's engine, with paths relative to the mount.
+pub(super) fn rows_for_mount(mount: &Mount) -> &'static [Row] {
     match mount.engine_type() {
         _ if mount.is_versioned() => &[
             ("confirm-rotation", BELOW, &["data/{}"]),
@@ -148,13 +149,13 @@ impl OwnRoute {
     /// known.
     pub fn below_mount(table: &MountTable, path: &str, user: Option<&str>) -> Option<Self> {
         let (mount, rest) = table.resolve(path)?;
-        Self::find(of_mount(mount), mount.path(), rest, user)
+        Self::find(rows_for_mount(mount), mount.path(), rest, user)
     }
 
     pub(super) fn built_in(path: &str) -> Option<Self> {
         let is_built_in =
             path.starts_with("sys/") || path.starts_with("identity/") || path.starts_with("auth/token/");
-        is_built_in.then(|| Self::find(BUILT_IN, "", path, None))?
+        if is_built_in { Self::find(BUILT_IN, "", path, None) } else { None }
     }
 
     pub(super) fn find(rows: &[Row], mount: &str, path: &str, user: Option<&str>) -> Option<Self> {
@@ -174,8 +175,9 @@ impl OwnRoute {
     pub(super) fn is_named_by(&self, pattern: &Pattern) -> bool {
         let stem = pattern.stem();
         // `issuer*` names `issuers` too.
-        let [spelled, own] = [stem.split('/').nth(self.position), self.name.rsplit('/').next()]
-            .map(|word| word.map(|word| word.trim_end_matches('s')));
+        let spelled = stem.split('/').nth(self.position).map(|word| word.trim_end_matches('s'));
+        let own = self.name.rsplit('/').next().map(|word| word.trim_end_matches('s'));
+
         // A wildcard rule for `change-password` does not count: it is the default policy's rule for all
         // mounts, which no operator has written.
         pattern.is_exact() || (spelled == own && self.name != PASSWORD)

@@ -162,6 +162,7 @@ fn pieces(text: &str) -> Result<Vec<Piece>, &'static str> {
 struct Segments {
     done: Vec<Segment>,
     current: String,
+    /// The current segment contains a template's value, so it is no wildcard even if it reads `+`.
     has_value: bool,
 }
 
@@ -178,7 +179,7 @@ impl Segments {
 
     fn end_segment(&mut self) {
         let text = std::mem::take(&mut self.current);
-        let is_any = text == "+" && !std::mem::take(&mut self.has_value);
+        let is_any = text == "+" && !self.has_value;
         self.has_value = false;
         self.done.push(if is_any { Segment::Any } else { Segment::Literal(text.into()) });
     }
@@ -191,7 +192,7 @@ impl Segments {
 
 impl Pattern {
     /// Returns the pattern of a path without templates, from its [`PathTemplate::text`].
-    pub(super) fn of_plain_text(text: &str) -> Self {
+    pub(super) fn from_plain_text(text: &str) -> Self {
         let stem = text.strip_suffix('*');
         let mut segments = Segments::default();
         segments.push(stem.unwrap_or(text), true);
@@ -268,7 +269,7 @@ impl Pattern {
 
     /// Returns the pattern's text without a trailing `*`.
     pub fn stem(&self) -> String {
-        self.joined(&self.segments)
+        self.join_segments(&self.segments)
     }
 
     /// Returns the prefix that all matching paths have: the text up to the first wildcard.
@@ -276,7 +277,7 @@ impl Pattern {
         match self.segments.iter().position(|segment| *segment == Segment::Any) {
             None => self.stem(),
             Some(0) => String::new(),
-            Some(at) => self.joined(&self.segments[..at]) + "/",
+            Some(at) => self.join_segments(&self.segments[..at]) + "/",
         }
     }
 
@@ -286,7 +287,7 @@ impl Pattern {
         at.map_or(&[], |at| &self.segments[at..])
     }
 
-    fn joined(&self, segments: &[Segment]) -> String {
+    fn join_segments(&self, segments: &[Segment]) -> String {
         let texts: Vec<&str> = segments
             .iter()
             .map(|segment| match segment {

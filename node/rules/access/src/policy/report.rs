@@ -48,7 +48,7 @@ impl Acl {
         let reached = mounts.filter(|mount| self.reaches_below(mount.path()));
         let mut gained = Vec::new();
         for (mount, rows) in
-            reached.map(|mount| (mount.path(), own_routes::of_mount(mount))).chain([("", BUILT_IN)])
+            reached.map(|mount| (mount.path(), own_routes::rows_for_mount(mount))).chain([("", BUILT_IN)])
         {
             for (name, rest, _) in rows {
                 let name = name.replace("{name}", ANY);
@@ -59,14 +59,14 @@ impl Acl {
                 let is_gained = |operation| {
                     let is_granted = |other: &String| self.could(&Right::new(operation, other));
                     let right = Right { own_route: Some(route.clone()), ..Right::new(operation, &path) };
-                    self.find(&path, operation).is_some_and(|grant| !route.is_named_by(&grant.pattern))
+                    let is_by_wildcard =
+                        self.find(&path, operation).is_some_and(|grant| !route.is_named_by(&grant.pattern));
+                    is_by_wildcard
                         && (route.counterparts.is_empty() || !route.counterparts.iter().all(is_granted))
                         && needs_sudo(operation, &path).is_some_and(|sudo| self.could(&right.with_sudo(sudo)))
                 };
-                if [Operation::Read, Operation::List, Operation::Write, Operation::Delete]
-                    .into_iter()
-                    .any(is_gained)
-                {
+                let operations = [Operation::Read, Operation::List, Operation::Write, Operation::Delete];
+                if operations.into_iter().any(is_gained) {
                     gained.push(format!("{mount}{name}"));
                 }
             }
@@ -91,7 +91,7 @@ impl Acl {
         let relative = path.trim_start_matches('/');
         // A path without a trailing slash names a secret, so it is looked up as for a read.
         let operation = if relative.ends_with('/') { Operation::List } else { Operation::Read };
-        self.find(relative, operation).map_or_else(|| vec![Capability::Deny.name()], granted)
+        self.find(relative, operation).map_or_else(|| vec![Capability::Deny.name()], capability_names)
     }
 
     /// Returns all rules for `sys/internal/ui/resultant-acl`, split into exact paths and globs. Rules with
@@ -113,7 +113,7 @@ impl Acl {
     }
 }
 
-fn granted(grant: &Grant) -> Vec<&'static str> {
+fn capability_names(grant: &Grant) -> Vec<&'static str> {
     let names = grant.capabilities.names();
     if names.is_empty() { vec![Capability::Deny.name()] } else { names }
 }
@@ -121,7 +121,7 @@ fn granted(grant: &Grant) -> Vec<&'static str> {
 fn rule(grant: &Grant) -> ResultantRule {
     let constraints = &grant.constraints;
     ResultantRule {
-        capabilities: owned(granted(grant)),
+        capabilities: owned(capability_names(grant)),
         min_wrapping_ttl: constraints.wrap.min_s,
         max_wrapping_ttl: constraints.wrap.max_s,
         allowed_parameters: parameters(constraints.allowed.as_ref()),

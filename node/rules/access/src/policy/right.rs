@@ -60,7 +60,8 @@ impl Right {
             return Ok(());
         }
 
-        let (capability, path) = (verdict.needed.name(), &self.path);
+        let capability = verdict.needed.name();
+        let path = &self.path;
         let sudo = if verdict.needs_sudo { " and sudo" } else { "" };
         let needs = match scope.question() {
             _ if verdict.fails_by_conditions() => {
@@ -110,17 +111,17 @@ impl Acl {
         loop {
             let right = Right::new(Operation::List, folder);
             let verdict = self.by_rules(&right);
-            match (verdict.is_possible(), verdict.grant) {
-                (false, _) => return false,
-                (true, None) => return true,
-                (true, Some(grant)) => {
-                    let bare = folder.trim_end_matches('/');
-                    if folder.len() <= top.len() || grant.pattern.head().starts_with(bare) {
-                        return true;
-                    }
-                    folder = &folder[..bare.rfind('/').map_or(0, |slash| slash + 1)];
-                }
+            if !verdict.is_possible() {
+                return false;
             }
+            // Only root is allowed without a rule.
+            let Some(grant) = verdict.grant else { return true };
+
+            let bare = folder.trim_end_matches('/');
+            if folder.len() <= top.len() || grant.pattern.head().starts_with(bare) {
+                return true;
+            }
+            folder = &folder[..bare.rfind('/').map_or(0, |slash| slash + 1)];
         }
     }
 }

@@ -62,7 +62,7 @@ impl RuleIndex {
     }
 
     /// Returns the united grants with this key, by descending priority.
-    pub(super) fn united(&self, key: u32) -> &[UnitedGrant] {
+    pub(super) fn united_grants(&self, key: u32) -> &[UnitedGrant] {
         let first = self.positions.partition_point(|(other, _)| *other < key);
         if self.positions.get(first).is_none_or(|(other, _)| *other != key) {
             return &[];
@@ -73,14 +73,14 @@ impl RuleIndex {
             Box::default()
         });
         page[first % PAGE_POSITIONS].get_or_init(|| {
-            let united = unite(self.separate(key));
+            let united = unite(self.separate_grants(key));
             self.charge.add(united.iter().map(UnitedGrant::bytes).sum());
             united
         })
     }
 
     /// Returns the grants with this key as their rules give them, in arbitrary order.
-    pub(super) fn separate(&self, key: u32) -> Vec<(Position, Grant)> {
+    pub(super) fn separate_grants(&self, key: u32) -> Vec<(Position, Grant)> {
         let first = self.positions.partition_point(|(other, _)| *other < key);
         let run = self.positions[first..].iter().take_while(|(other, _)| *other == key);
         let grant = |at: Position| self.policies[usize::from(at.policy)].grant(usize::from(at.grant));

@@ -77,6 +77,6 @@ impl<'a> Verdict<'a> {
     /// Like [`Acl::key_share`], but also `None` if a statement denies the secret. `self` must be the verdict
     /// on a read of `api_path`.
     pub fn key_share(&self, api_path: &str, key: &str) -> Option<&'a Grant> {
-        self.acl.key_share(api_path, key).filter(|_| !self.is_denied())
+        if self.is_denied() { None } else { self.acl.key_share(api_path, key) }
     }
 }

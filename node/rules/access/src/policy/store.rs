@@ -219,7 +219,7 @@ pub fn plan_delete(ctx: &mut Context<'_>, name: &str) -> Result<Txn, Error> {
     if name::is_fixed(name) {
         return Err(Error::invalid(format!("cannot delete {name:?} policy")));
     }
-    if name::is_kept(name) {
+    if name::is_undeletable(name) {
         return Err(Error::invalid(format!("cannot delete {name} policy")));
     }
 

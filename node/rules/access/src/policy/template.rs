@@ -89,10 +89,10 @@ impl Variable {
         if name.len() > NAME_BYTES_MAX {
             return None;
         }
-        Some(Self::known(name).unwrap_or(Self::Unknown))
+        Some(Self::parse_known(name).unwrap_or(Self::Unknown))
     }
 
-    fn known(name: &str) -> Option<Self> {
+    fn parse_known(name: &str) -> Option<Self> {
         if let Some(rest) = name.strip_prefix("identity.entity.") {
             return match rest {
                 "id" => Some(Self::EntityId),
@@ -141,9 +141,11 @@ impl Variable {
                     Field::CustomMetadata(key) => alias.custom_metadata.get(key),
                 })
                 .map(String::as_str),
-            Self::GroupById { id, field } => field.of(subject.groups.iter().find(|group| group.id == *id)),
+            Self::GroupById { id, field } => {
+                field.in_group(subject.groups.iter().find(|group| group.id == *id))
+            }
             Self::GroupByName { name, field } => {
-                field.of(subject.groups.iter().find(|group| group.name == *name))
+                field.in_group(subject.groups.iter().find(|group| group.name == *name))
             }
             Self::Unknown => None,
         };
@@ -154,7 +156,8 @@ impl Variable {
 /// Replaces the variables in `text` with the subject's values. Returns `None` if a value is absent, empty or
 /// not accepted.
 pub fn fill(text: &str, subject: &Subject, accepts: impl Fn(&str) -> bool) -> Option<String> {
-    let (mut filled, mut rest) = (String::new(), text);
+    let mut filled = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once("{{") {
         let (name, after) = after.split_once("}}")?;
         let value = Variable::parse(name)?.value(subject).ok()?;
@@ -186,7 +189,7 @@ impl Field {
         }
     }
 
-    fn of<'a>(&self, group: Option<&'a Arc<Group>>) -> Option<&'a str> {
+    fn in_group<'a>(&self, group: Option<&'a Arc<Group>>) -> Option<&'a str> {
         let group = group?;
         match self {
             Self::Id => Some(&group.id),

@@ -6,7 +6,8 @@ use serde_json::{Map, Value};
 
 /// The options with which OpenBao allows special characters in the values of templates. Conclave never does:
 /// see `node/docs/guides/policies.md`.
-const LEAVES: [&str; 2] = ["allow_slashes_in_identity_templates", "allow_wildcards_in_identity_templates"];
+const UNSUPPORTED_OPTIONS: [&str; 2] =
+    ["allow_slashes_in_identity_templates", "allow_wildcards_in_identity_templates"];
 
 #[derive(Request)]
 #[api(ignored = "name")]
@@ -47,10 +48,10 @@ impl Terms {
         let request = TermsRequest::parse(body)?;
         let asked =
             [request.allow_slashes_in_identity_templates, request.allow_wildcards_in_identity_templates];
-        for (leave, is_asked) in LEAVES.into_iter().zip(asked) {
+        for (option, is_asked) in UNSUPPORTED_OPTIONS.into_iter().zip(asked) {
             if is_asked {
                 return Err(Error::invalid(format!(
-                    "{leave} is not supported: the value of a template is always one literal part of a path"
+                    "{option} is not supported: the value of a template is always one literal part of a path"
                 )));
             }
         }
@@ -132,9 +133,9 @@ mod tests {
 
     #[test]
     fn a_template_stays_data_whoever_asks_otherwise() {
-        for leave in LEAVES {
-            assert!(matches!(of(json!({ leave: true })), Err(Error::Invalid(_))), "{leave}");
-            assert_eq!(of(json!({ leave: false })).unwrap(), Terms::default());
+        for option in UNSUPPORTED_OPTIONS {
+            assert!(matches!(of(json!({ option: true })), Err(Error::Invalid(_))), "{option}");
+            assert_eq!(of(json!({ option: false })).unwrap(), Terms::default());
         }
     }
 

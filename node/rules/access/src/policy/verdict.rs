@@ -50,6 +50,7 @@ pub(super) fn decide<'a>(
         (Some(question), Some(asker)) if !question.resource.is_unreadable => {
             iam::evaluate(acl.attached(), asker, question)
         }
+        // A statement might deny, but the facts to evaluate it are missing.
         _ => Evaluation { denied: Truth::Yes, ..Evaluation::default() },
     };
 
@@ -82,6 +83,7 @@ pub(super) fn decide<'a>(
     }
 }
 
+/// Returns the reason why statements cannot allow the access, if there is one.
 fn obstacle(acl: &Acl, access: &Access<'_>, question: &Question) -> Option<&'static str> {
     let mut paths = std::iter::once(access.path).chain(question.related_paths.iter().map(String::as_str));
     if access.root_protected {
@@ -94,6 +96,7 @@ fn obstacle(acl: &Acl, access: &Access<'_>, question: &Question) -> Option<&'sta
 }
 
 impl Verdict<'_> {
+    /// Joins the parts of the decision by the formula at the top of this file.
     pub fn allowed(&self) -> Truth {
         let conditions = match self.conditions {
             Ok(_) => Truth::Yes,
@@ -147,11 +150,11 @@ impl Verdict<'_> {
         let granting = sources.iter().filter(|source| source.capabilities.has(self.needed));
         let mut policies: Vec<_> = granting.map(|source| Arc::clone(&source.policy)).collect();
         if self.by_statements() == Truth::Yes {
-            let cited = self.statements.cited.iter();
-            let cited =
-                cited.filter(|cited| cited.applies == Truth::Yes && cited.statement.effect == Effect::Allow);
-            policies
-                .extend(cited.map(|cited| cited.policy.map_or_else(|| RESOURCE_POLICY.into(), Arc::clone)));
+            for cited in &self.statements.cited {
+                if cited.applies == Truth::Yes && cited.statement.effect == Effect::Allow {
+                    policies.push(cited.policy.map_or_else(|| RESOURCE_POLICY.into(), Arc::clone));
+                }
+            }
         }
 
         policies.sort_unstable();

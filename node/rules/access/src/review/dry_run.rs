@@ -60,7 +60,7 @@ pub fn answer(
         holders += 1;
         let compile = |policies: &PolicySet| policies.compile(&principal, ctx.now_ms);
         let fingerprint = before.fingerprint(&principal) + &after.fingerprint(&principal);
-        let changes = results.result(fingerprint, || {
+        let changes = results.get_or_compute(fingerprint, || {
             let before = compile(&before);
             let after = compile(&after);
             let mut changes = changes(&before, &after, &policy_name, &|grant| review.may_show(grant));
@@ -93,7 +93,7 @@ fn changes(
     may_show: &dyn Fn(&Grant) -> bool,
 ) -> Vec<RightsChange> {
     let grants: Vec<&Grant> = before.grants().chain(after.grants()).collect();
-    let sets: Vec<PathSet<'_>> = grants.iter().map(|grant| PathSet::of(&grant.pattern)).collect();
+    let sets: Vec<PathSet<'_>> = grants.iter().map(|grant| PathSet::new(&grant.pattern)).collect();
     let mut rows = BTreeMap::new();
     for (grant, set) in grants.iter().zip(&sets) {
         if !grant.sources.iter().any(|source| *source.policy == *policy_name) {

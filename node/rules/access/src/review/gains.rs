@@ -45,7 +45,7 @@ impl Baseline {
             Ok(())
         };
         review.each_principal(ctx, PrincipalKind::NAMED, &mut add)?;
-        texts.keys().try_for_each(|name| add(holder_of(name)))?;
+        texts.keys().try_for_each(|name| add(policy_holder(name)))?;
         Ok(Self { principals, texts })
     }
 
@@ -63,6 +63,7 @@ impl Baseline {
         let changed: BTreeSet<&str> =
             names.filter(|name| texts.get(*name) != self.texts.get(*name)).collect();
         let is_changed = |name: &str| changed.contains(name);
+
         let mut old_policies = PolicySet::default();
         let mut policies = PolicySet::default();
         let mut rule_changes = Memo::new();
@@ -94,34 +95,47 @@ impl Baseline {
 
             // Most people have the same policies as their colleagues, so each combination is judged once.
             let difference = Difference::new(&old, &new, is_changed);
-            let judge = || compare_rules(review, &old, &new, &difference);
+            let compare_acls = || compare_rules(review, &old, &new, &difference);
             let RuleChange { gains, lifts_denial } = match difference.fingerprint() {
-                Some(fingerprint) => RuleChange::clone(rule_changes.result(fingerprint, judge)),
-                None => judge(),
+                Some(fingerprint) => {
+                    RuleChange::clone(rule_changes.get_or_compute(fingerprint, compare_acls))
+                }
+                None => compare_acls(),
             };
-            let gained = gained(gains, &old, &new, after.stands_for_many());
+            let mut gained = describe_gains(gains, &old, &new, after.stands_for_many());
 
             // An entity's rights may all come from the roles that it logs in with.
             let has_logins =
                 after.identity.as_ref().is_some_and(|identity| !identity.entity.aliases.is_empty());
             let is_back = after.kind == PrincipalKind::Entity && before.is_none() && has_logins;
             let is_less_denied = after.used_roles().next().is_some() && lifts_denial;
-            let gained = gained
-                .or_else(|| is_back.then(|| "what its logins give".to_owned()))
-                .or_else(|| is_less_denied.then(|| "what its logins give, where that was denied".to_owned()));
-            warnings
-                .extend(gained.map(|rights| format!("Access is gained by {}: {rights}", describe(&after))));
+            if gained.is_none() && is_back {
+                gained = Some("what its logins give".to_owned());
+            } else if gained.is_none() && is_less_denied {
+                gained = Some("what its logins give, where that was denied".to_owned());
+            }
+
+            if let Some(rights) = gained {
+                warnings.insert(format!("Access is gained by {}: {rights}", describe(&after)));
+            }
             Ok(())
         };
 
         let hidden = review.each_principal(ctx, PrincipalKind::NAMED, &mut compare)?;
-        texts.keys().try_for_each(|name| compare(holder_of(name)))?;
-        let more = (uncompared > 0)
-            .then(|| format!("The rights of {uncompared} more users, roles, groups and entities change too"));
-        let hidden = hidden.map(|_| {
-            "Users, roles, groups and entities that you may not list may gain access too".to_owned()
-        });
-        Ok(warnings.into_iter().chain(more).chain(hidden).collect())
+        texts.keys().try_for_each(|name| compare(policy_holder(name)))?;
+
+        let mut warnings = Vec::from_iter(warnings);
+        if uncompared > 0 {
+            warnings.push(format!(
+                "The rights of {uncompared} more users, roles, groups and entities change too"
+            ));
+        }
+        if hidden.is_some() {
+            warnings.push(
+                "Users, roles, groups and entities that you may not list may gain access too".to_owned(),
+            );
+        }
+        Ok(warnings)
     }
 }
 
@@ -154,7 +168,7 @@ pub fn gains_at_secrets(
     let mut warnings = Vec::new();
 
     let mut gained_by = |principal: &Principal| -> Result<Vec<String>, Error> {
-        policies.add_of(ctx, principal)?;
+        policies.add_for(ctx, principal)?;
         let caller = policies.caller(ctx, principal, (review.mounts, &settings))?;
         Ok(changes.iter().filter_map(|change| change.gained_by(&caller)).collect())
     };
@@ -181,9 +195,9 @@ pub fn gains_at_secrets(
             rights.extend(further);
         }
 
-        let shown = summary(rights.clone());
-        warnings
-            .extend(shown.map(|rights| format!("Access is gained by {}: {rights}", describe(&principal))));
+        if let Some(shown) = summary(rights.clone()) {
+            warnings.push(format!("Access is gained by {}: {shown}", describe(&principal)));
+        }
         if principal.kind == PrincipalKind::Role
             && let Some(mount) = review.mounts.find(&principal.mount)
         {
@@ -193,7 +207,7 @@ pub fn gains_at_secrets(
     };
 
     review.each_principal(ctx, PrincipalKind::NAMED, &mut compare)?;
-    policy_texts(ctx)?.keys().try_for_each(|name| compare(holder_of(name)))?;
+    policy_texts(ctx)?.keys().try_for_each(|name| compare(policy_holder(name)))?;
     if let Some(last) = warnings.get_mut(PRINCIPALS_MAX) {
         "More users, roles, groups and entities gain access by resource policies".clone_into(last);
     }
@@ -205,7 +219,7 @@ fn policy_texts(ctx: &Context<'_>) -> Result<BTreeMap<String, String>, Error> {
 }
 
 /// Returns a principal that stands for all tokens that have this policy.
-pub(super) fn holder_of(policy: &str) -> Principal {
+pub(super) fn policy_holder(policy: &str) -> Principal {
     Principal::new(PrincipalKind::Token, policy.to_owned(), vec![policy.to_owned()])
 }
 
@@ -231,15 +245,20 @@ pub(super) fn describe(principal: &Principal) -> String {
 
 /// Describes what `after` allows and `before` does not. `rights` has the gains by rules. `has_templates_open`
 /// means that templates get their values only at a login.
-fn gained(mut rights: Vec<String>, before: &Acl, after: &Acl, has_templates_open: bool) -> Option<String> {
+fn describe_gains(
+    mut rights: Vec<String>,
+    before: &Acl,
+    after: &Acl,
+    has_templates_open: bool,
+) -> Option<String> {
     let has_new_template = after.void().iter().any(|new| {
         !new.capabilities.denies()
             && &*new.policy != name::DEFAULT
             && !before.void().iter().any(|old| old.path == new.path && old.capabilities == new.capabilities)
     });
-    rights.extend(
-        (has_templates_open && has_new_template).then(|| "paths that depend on who logs in".to_owned()),
-    );
+    if has_templates_open && has_new_template {
+        rights.push("paths that depend on who logs in".to_owned());
+    }
 
     if has_statement_beyond(after, before, Effect::Allow) || has_statement_beyond(before, after, Effect::Deny)
     {
@@ -251,7 +270,9 @@ fn gained(mut rights: Vec<String>, before: &Acl, after: &Acl, has_templates_open
 fn summary(mut rights: Vec<String>) -> Option<String> {
     let more = rights.len().saturating_sub(PATHS_MAX);
     rights.truncate(PATHS_MAX);
-    rights.extend((more > 0).then(|| format!("and {more} more")));
+    if more > 0 {
+        rights.push(format!("and {more} more"));
+    }
     (!rights.is_empty()).then(|| rights.join("; "))
 }
 
@@ -276,14 +297,14 @@ fn gained_by_rules(review: Review<'_>, before: &Acl, after: &Acl, changed: &[&Gr
     // For a new user or role, the rights of the default policy are not worth reporting: every login gets
     // them.
     let is_known = before.has_grants();
-    let is_news =
+    let is_worth_reporting =
         |grant: &Grant| is_known || grant.sources.iter().any(|source| &*source.policy != name::DEFAULT);
 
     let heads: Vec<String> = changed.iter().map(|grant| grant.pattern.head()).collect();
     let mut allowing = BTreeMap::<String, Vec<_>>::new();
     for grant in after.grants_near(heads.iter().map(String::as_str)) {
-        if !grant.capabilities.denies() && is_news(grant) {
-            allowing.entry(grant.pattern.head()).or_default().push((grant, PathSet::of(&grant.pattern)));
+        if !grant.capabilities.denies() && is_worth_reporting(grant) {
+            allowing.entry(grant.pattern.head()).or_default().push((grant, PathSet::new(&grant.pattern)));
         }
     }
 
@@ -292,11 +313,13 @@ fn gained_by_rules(review: Review<'_>, before: &Acl, after: &Acl, changed: &[&Gr
         // Two patterns have paths in common only if the head of one begins with the head of the other.
         let shorter = (0..head.len()).filter_map(|length| allowing.get(head.get(..length)?));
         let longer = allowing.range(head.clone()..).take_while(|(other, _)| other.starts_with(head.as_str()));
-        let changed_paths = PathSet::of(&changed.pattern);
+        let changed_paths = PathSet::new(&changed.pattern);
         for (grant, paths) in shorter.chain(longer.map(|(_, grants)| grants)).flatten() {
             let Some(paths) = paths.intersection(&changed_paths) else { continue };
             let mut change = change_at(before, after, &paths);
-            change.gains.extend(change.conditions_change.then_some("other conditions"));
+            if change.conditions_change {
+                change.gains.push("other conditions");
+            }
             if !change.gains.is_empty() {
                 let is_shown = review.may_show(grant) && review.may_show(changed);
                 let path = if is_shown { paths.text() } else { "a path that you may not see".to_owned() };

@@ -16,7 +16,7 @@ use conclave_proto::log::{Txn, Write};
 use super::Review;
 use super::policy_set::{Memo, PolicySet};
 use super::preview::{Keys, Preview};
-use super::principal::{Entities, Principal, PrincipalKind, of_group, of_subject};
+use super::principal::{Entities, Principal, PrincipalKind, group_principal, subject_principal};
 use crate::identity::{self, Resolver};
 use crate::policy::{Acl, Right};
 use crate::token::live::{self, LiveToken};
@@ -70,10 +70,12 @@ pub fn takes_last_administrator(
     txn: &mut Txn,
     last: &mut LastSearch,
 ) -> Result<bool, Error> {
-    let (changes_rights, revoked) = (changes_rights(ctx, txn)?, revoked_tokens(txn));
-    if !changes_rights && (revoked.is_empty() || find(ctx, review, &[], Among::Records(&revoked))?.is_none())
-    {
-        return Ok(false);
+    // A transaction that changes no rights matters only if it revokes an administrator's token.
+    if !changes_rights(ctx, txn)? {
+        let revoked = revoked_tokens(txn);
+        if revoked.is_empty() || find(ctx, review, &[], Among::Records(&revoked))?.is_none() {
+            return Ok(false);
+        }
     }
     if planted::is(Bug::AdministratorAssumed) && !last.administrator.is_empty() {
         return Ok(false);
@@ -172,21 +174,24 @@ fn find(
         Among::Records(keys) | Among::Caller(keys) => Some(keys),
     };
     let preview = Preview::new(ctx.view, writes, only);
-    let (barrier, now_ms, agreed_ms) = (ctx.barrier, ctx.now_ms, ctx.agreed_ms);
+    let Context { barrier, now_ms, agreed_ms, .. } = *ctx;
     let ctx = &Context { view: &preview, barrier, now_ms, agreed_ms, rng: &mut *ctx.rng };
+
     let changes_mounts = writes.iter().any(|write| Kind::Mounts.matches(&write.key));
-    let changed = changes_mounts.then(|| MountTable::load(ctx.view, barrier)).transpose()?;
+    let changed = if changes_mounts { Some(MountTable::load(ctx.view, barrier)?) } else { None };
     let review = Review {
         acl: review.acl,
         mounts: changed.as_ref().unwrap_or(review.mounts),
         methods: review.methods,
     };
 
-    let (mut policies, mut verdicts, mut found) = (PolicySet::default(), Memo::new(), None::<Keys>);
-    let mut judge = |principal: Principal, role: Option<Vec<u8>>| -> Result<(), Error> {
-        policies.add_of(ctx, &principal)?;
+    let mut policies = PolicySet::default();
+    let mut verdicts = Memo::new();
+    let mut found: Option<Keys> = None;
+    let mut consider = |principal: Principal, role: Option<Vec<u8>>| -> Result<(), Error> {
+        policies.add_for(ctx, &principal)?;
         let verdict = || administers(&policies.compile(&principal, now_ms), principal.policies().into_iter());
-        if !principal.is_disabled() && *verdicts.result(policies.fingerprint(&principal), verdict) {
+        if !principal.is_disabled() && *verdicts.get_or_compute(policies.fingerprint(&principal), verdict) {
             found = Some(role.into_iter().chain([preview.position()]).collect());
             preview.end_scans();
         }
@@ -202,28 +207,28 @@ fn find(
             if subject.alias.is_none() {
                 shared_roles.insert(mount.accessor(), preview.position());
             }
-            judge(of_subject(ctx, &resolver, PrincipalKind::Role, mount, subject)?, None)
+            consider(subject_principal(ctx, &resolver, PrincipalKind::Role, mount, subject)?, None)
         })?;
     }
     if !shared_roles.is_empty() {
         let role_for = |alias: &identity::Alias| shared_roles.get(alias.mount_accessor.as_str()).cloned();
         identity::each_group(ctx, |group| match group.alias.as_ref().and_then(role_for) {
-            Some(role) => judge(of_group(&resolver, group)?, Some(role)),
+            Some(role) => consider(group_principal(&resolver, group)?, Some(role)),
             None => Ok(()),
         })?;
         identity::each_entity(ctx, |entity| {
             let Some(role) = entity.aliases.iter().find_map(role_for) else { return Ok(()) };
             let resolved = resolver.load(&entity.id)?;
-            resolved.map_or(Ok(()), |resolved| judge(Principal::of_entity(resolved), Some(role)))
+            resolved.map_or(Ok(()), |resolved| consider(Principal::from_entity(resolved), Some(role)))
         })?;
     }
 
     let mut entities = Entities::default();
     live::each(ctx, None, |token| {
         if (lasts(&token) || matches!(among, Among::Caller(_)))
-            && let Some(principal) = review.of_token(ctx, &mut entities, token)?
+            && let Some(principal) = review.token_principal(ctx, &mut entities, token)?
         {
-            judge(principal, None)?;
+            consider(principal, None)?;
         }
         Ok(ControlFlow::Continue(()))
     })?;

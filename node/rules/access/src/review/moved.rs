@@ -8,7 +8,7 @@ use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error, View};
 
 use super::Review;
-use super::gains::{describe, holder_of};
+use super::gains::{describe, policy_holder};
 use super::policy_set::{Memo, PolicySet};
 use super::principal::{Principal, PrincipalKind};
 use super::who::{rule_may_matter, would_grant};
@@ -145,18 +145,22 @@ pub fn differences(
         if has_statements {
             fingerprint += &principal.profile(ctx, review.mounts, &settings)?.fingerprint();
         }
-        let judge = || {
+        let find_difference = || {
             let [before, after] =
                 [&old, &new].map(|set| set.caller(ctx, &principal, (review.mounts, &settings)));
             let callers = [before?, after?];
             Ok::<_, Error>(requests.iter().find_map(|request| difference(&callers, request)))
         };
-        let verdict = verdicts.result(fingerprint, judge).clone()?;
-        found.extend(verdict.map(|verdict| format!("{}: {verdict}", describe(&principal))));
+        let verdict = verdicts.get_or_compute(fingerprint, find_difference).clone()?;
+        if let Some(verdict) = verdict {
+            found.push(format!("{}: {verdict}", describe(&principal)));
+        }
         Ok(())
     };
 
-    store::names(ctx.view, ctx.barrier, ctx.now_ms)?.iter().try_for_each(|name| compare(holder_of(name)))?;
+    store::names(ctx.view, ctx.barrier, ctx.now_ms)?
+        .iter()
+        .try_for_each(|name| compare(policy_holder(name)))?;
     review.each_principal(ctx, PrincipalKind::NAMED, &mut compare)?;
     if let Some(last) = found.get_mut(NAMED_MAX) {
         "more policies, users, roles, groups or entities".clone_into(last);

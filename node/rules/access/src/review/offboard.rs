@@ -99,12 +99,13 @@ impl<'a> Person<'a> {
                 }
                 wanted.push(name.to_lowercase());
             }
+
             let before = users.len();
             method.each_subject(ctx, mount, &mut |subject: LoginSubject| {
                 if subject.alias.as_ref().is_some_and(|(alias, _)| wanted.contains(&alias.to_lowercase())) {
                     let resolver = identity::Resolver::new(ctx.view, ctx.barrier);
                     let principal =
-                        principal::of_subject(ctx, &resolver, PrincipalKind::User, mount, subject)?;
+                        principal::subject_principal(ctx, &resolver, PrincipalKind::User, mount, subject)?;
                     users.push(User { mount, method, principal });
                 }
                 Ok(())
@@ -122,10 +123,13 @@ impl<'a> Person<'a> {
         {
             former.retain(|earlier| !offboarded.contains(&earlier.id));
         }
-        let standing = match entity.is_some() || !users.is_empty() || former.len() > offboarded.len() {
-            true => Standing::Present,
-            false if former.is_empty() => Standing::Unknown,
-            false => Standing::Offboarded,
+
+        let standing = if entity.is_some() || !users.is_empty() || former.len() > offboarded.len() {
+            Standing::Present
+        } else if former.is_empty() {
+            Standing::Unknown
+        } else {
+            Standing::Offboarded
         };
         if standing == Standing::Unknown {
             if only.is_some() || uuid::Uuid::parse_str(name).is_err() {
@@ -149,7 +153,8 @@ impl<'a> Person<'a> {
             has_more_tokens: false,
         };
         let (tokens, next) = tokens::select(ctx, None, BATCH, |token| person.holds(token))?;
-        (person.tokens, person.has_more_tokens) = (tokens, next.is_some());
+        person.tokens = tokens;
+        person.has_more_tokens = next.is_some();
         Ok(person)
     }
 
@@ -189,11 +194,11 @@ impl<'a> Person<'a> {
         let mut entities = Entities::default();
         let mut principals: Vec<Principal> = self.users.into_iter().map(|user| user.principal).collect();
         for token in self.tokens {
-            principals.extend(self.review.of_token(ctx, &mut entities, token)?);
+            principals.extend(self.review.token_principal(ctx, &mut entities, token)?);
         }
         let all = self.entity.map(|entity| entity.value).into_iter().chain(self.former);
         for entity in all.filter(|entity| !identity::offboard::is_blocking(entity)) {
-            let own = Principal::of_entity(ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?);
+            let own = Principal::from_entity(ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?);
             if let Some(identity) = &own.identity {
                 principals.extend(self.review.logins_of(ctx, identity, warnings)?);
             }
@@ -204,13 +209,12 @@ impl<'a> Person<'a> {
         let mounts = self.review.mounts;
         let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
         let mut distinct = BTreeMap::new();
-        for one in principals {
-            distinct.insert(
-                policies.fingerprint(&one) + &one.profile(ctx, mounts, &settings)?.fingerprint(),
-                one,
-            );
+        for principal in principals {
+            let rules = policies.fingerprint(&principal);
+            let profile = principal.profile(ctx, mounts, &settings)?.fingerprint();
+            distinct.insert(rules + &profile, principal);
         }
-        distinct.values().map(|one| policies.caller(ctx, one, (mounts, &settings))).collect()
+        distinct.values().map(|principal| policies.caller(ctx, principal, (mounts, &settings))).collect()
     }
 
     /// Returns the aliases whose logins do not end with deleting a user here: the provider, or a role, would
@@ -287,15 +291,13 @@ impl<'a> Person<'a> {
 
         for user in &self.users {
             txn.append(user.plan_delete(ctx)?);
-            if self
-                .entity
-                .as_ref()
-                .is_none_or(|entity| entity.value.alias_at(user.mount.accessor()).is_none())
-            {
-                identity::offboard::require_no_entity(ctx, txn, user.mount.accessor(), &user.principal.name);
+
+            let accessor = user.mount.accessor();
+            if self.entity.as_ref().is_none_or(|entity| entity.value.alias_at(accessor).is_none()) {
+                identity::offboard::require_no_entity(ctx, txn, accessor, &user.principal.name);
             }
-            if self.entities().all(|entity| entity.alias_at(user.mount.accessor()).is_none()) {
-                identity::offboard::plan_former_user(ctx, txn, user.mount.accessor(), &user.principal.name)?;
+            if self.entities().all(|entity| entity.alias_at(accessor).is_none()) {
+                identity::offboard::plan_former_user(ctx, txn, accessor, &user.principal.name)?;
             }
         }
 
@@ -336,17 +338,20 @@ fn find_entities(
         if entity.is_none() { former::named(ctx, name, only.map(Mount::accessor))? } else { Vec::new() };
 
     // If only deleted entities have the name, those that were not offboarded must be one person.
-    let mut open = Vec::new();
+    let mut not_offboarded = Vec::new();
     for earlier in &named {
         if !former::is_offboarded(ctx.view, ctx.barrier, &earlier.id)? {
-            open.push(earlier);
+            not_offboarded.push(earlier);
         }
     }
-    if let Some(first) = open.iter().max_by_key(|earlier| earlier.merged_ids.len()) {
-        if !open.iter().all(|other| first.ids().any(|id| *id == other.id) || share_login(first, other)) {
-            return Err(several(
+    if let Some(first) = not_offboarded.iter().max_by_key(|earlier| earlier.merged_ids.len()) {
+        if !not_offboarded
+            .iter()
+            .all(|other| first.ids().any(|id| *id == other.id) || share_login(first, other))
+        {
+            return Err(ambiguous_name(
                 name,
-                open.iter().map(|earlier| format!("{} (deleted)", earlier.id)).collect(),
+                not_offboarded.iter().map(|earlier| format!("{} (deleted)", earlier.id)).collect(),
             ));
         }
         // The person may have an entity again: the deleted one was merged or restored, or their next login
@@ -377,7 +382,7 @@ fn entity_by_any_id(ctx: &Context<'_>, id: &str) -> Result<Option<Stored<Entity>
     resolved.map_or(Ok(None), |resolved| identity::entity(ctx, &resolved.entity.id))
 }
 
-fn several(name: &str, candidates: Vec<String>) -> Error {
+fn ambiguous_name(name: &str, candidates: Vec<String>) -> Error {
     Error::invalid(format!(
         "{name:?} stands for several entities, which may be different people: offboard each by its ID: {}",
         candidates.join(", ")
@@ -435,7 +440,10 @@ fn find_entity(
     }
 
     if found.len() > 1 {
-        return Err(several(name, found.iter().map(|(id, (_, how))| format!("{id} ({how})")).collect()));
+        return Err(ambiguous_name(
+            name,
+            found.iter().map(|(id, (_, how))| format!("{id} ({how})")).collect(),
+        ));
     }
     Ok(found.into_values().next().map(|(entity, _)| entity))
 }

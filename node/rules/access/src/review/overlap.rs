@@ -20,7 +20,7 @@ enum Part<'a> {
 pub(super) struct PathSet<'a>(Vec<Part<'a>>);
 
 impl<'a> PathSet<'a> {
-    pub(super) fn of(pattern: &'a Pattern) -> Self {
+    pub(super) fn new(pattern: &'a Pattern) -> Self {
         let last = pattern.segments().len().saturating_sub(1);
         let part = |(at, segment): (usize, &'a Segment)| match segment {
             Segment::Any => Part::Segment(""),
@@ -48,15 +48,15 @@ impl<'a> PathSet<'a> {
 
     /// Returns a path of the set that no more specific pattern matches.
     pub(super) fn example(&self) -> String {
-        self.joined(FILLER, FILLER)
+        self.render(FILLER, FILLER)
     }
 
     /// Returns the set as the path of a rule.
     pub(super) fn text(&self) -> String {
-        self.joined("+", "*")
+        self.render("+", "*")
     }
 
-    fn joined(&self, any_segment: &str, any_rest: &str) -> String {
+    fn render(&self, any_segment: &str, any_rest: &str) -> String {
         let text = |part: &Part<'_>| match part {
             Part::Literal(text) => (*text).to_owned(),
             Part::Segment(start) => format!("{start}{any_segment}"),
@@ -80,14 +80,15 @@ pub fn further_lifted_denial(own: &Acl, accepted: &Acl, added: &Acl) -> Option<S
     let opened_by = |rules: &Acl, denial: &Grant| {
         let head = denial.pattern.head();
         rules.grants_near([head.as_str()]).filter(|grant| !grant.capabilities.denies()).find_map(|grant| {
-            let paths = PathSet::of(&denial.pattern).intersection(&PathSet::of(&grant.pattern))?;
+            let paths = PathSet::new(&denial.pattern).intersection(&PathSet::new(&grant.pattern))?;
             let deciding = own.find(&paths.example(), Operation::Read).filter(denies)?;
             grant.outranks(deciding).then(|| paths.text())
         })
     };
-    own.denials()
-        .filter(denies)
-        .find_map(|denial| opened_by(added, denial).filter(|_| opened_by(accepted, denial).is_none()))
+    own.denials().filter(denies).find_map(|denial| {
+        let opened = opened_by(added, denial)?;
+        if opened_by(accepted, denial).is_some() { None } else { Some(opened) }
+    })
 }
 
 fn common<'a>(one: Part<'a>, other: Part<'a>) -> Option<Part<'a>> {
@@ -125,7 +126,8 @@ mod tests {
         ] {
             let acls =
                 [one, other].map(|path| acl(&[&format!("path {path:?} {{ capabilities = [\"read\"] }}")]));
-            let [left, right] = acls.each_ref().map(|acl| PathSet::of(&acl.grants().next().unwrap().pattern));
+            let [left, right] =
+                acls.each_ref().map(|acl| PathSet::new(&acl.grants().next().unwrap().pattern));
             for common in [left.intersection(&right), right.intersection(&left)] {
                 assert_eq!(common.as_ref().map(PathSet::text).as_deref(), expected, "{one} {other}");
                 let matches = |set: &PathSet<'_>| {

@@ -38,7 +38,7 @@ impl PolicySet {
 
     /// Loads the policies of `principal` on demand, for a question that may end long before it has needed all
     /// policies.
-    pub(super) fn add_of(&mut self, ctx: &Context<'_>, principal: &Principal) -> Result<(), Error> {
+    pub(super) fn add_for(&mut self, ctx: &Context<'_>, principal: &Principal) -> Result<(), Error> {
         self.add(ctx.view, ctx.barrier, principal.policies())
     }
 
@@ -109,7 +109,7 @@ impl PolicySet {
 
         let nobody = Subject::default();
         let subject = principal.identity.as_ref().map_or(&nobody, |identity| &identity.subject);
-        let timed: Vec<_> = self.timed(principal).collect();
+        let timed: Vec<_> = self.timed_policies(principal).collect();
         Acl::new(self.index(names), &timed, subject, now_ms).unwrap_or_default()
     }
 
@@ -121,10 +121,13 @@ impl PolicySet {
 
     /// Returns the policies that the principal has for a limited time. A root token has no other policy than
     /// `root`.
-    fn timed<'a>(&'a self, principal: &'a Principal) -> impl Iterator<Item = TimedPolicy> + 'a {
-        let timed = principal.identity.iter().flat_map(|identity| &identity.timed);
+    fn timed_policies<'a>(&'a self, principal: &'a Principal) -> impl Iterator<Item = TimedPolicy> + 'a {
+        let mut timed = principal.identity.as_ref().map_or(&[][..], |identity| &identity.timed);
+        if !timed.is_empty() && principal.policies().contains(name::ROOT) {
+            timed = &[];
+        }
         timed
-            .filter(|_| !principal.policies().contains(name::ROOT))
+            .iter()
             .filter_map(|access| Some((Arc::clone(self.compiled.get(&access.policy)?), access.ends_ms)))
     }
 
@@ -146,14 +149,15 @@ impl PolicySet {
             return "too many,".to_owned();
         }
 
-        let (mut fingerprint, mut is_templated) = (String::new(), false);
+        let mut fingerprint = String::new();
+        let mut is_templated = false;
         for policy in self.distinct(names) {
             fingerprint.extend([&*policy.name, "\n"]);
             is_templated |= policy.varying.is_templated();
         }
 
         // Templates and timed access make the rights depend on who the principal is.
-        if is_templated || self.timed(principal).next().is_some() {
+        if is_templated || self.timed_policies(principal).next().is_some() {
             fingerprint.push_str(&match (&principal.token, &principal.identity) {
                 (Some(_), identity) => {
                     identity.as_ref().map_or("", |identity| &identity.entity.id).to_owned()
@@ -173,10 +177,10 @@ impl<T> Memo<T> {
         Self(HashMap::new())
     }
 
-    pub(super) fn result(&mut self, fingerprint: String, judge: impl FnOnce() -> T) -> &T {
+    pub(super) fn get_or_compute(&mut self, fingerprint: String, compute: impl FnOnce() -> T) -> &T {
         if self.0.len() >= REMEMBERED_MAX {
             self.0.clear();
         }
-        self.0.entry(fingerprint).or_insert_with(judge)
+        self.0.entry(fingerprint).or_insert_with(compute)
     }
 }

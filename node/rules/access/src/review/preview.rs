@@ -30,7 +30,8 @@ pub struct Preview<'a> {
 
 impl<'a> Preview<'a> {
     pub fn new(view: &'a dyn View, writes: &'a [Write], only: Option<&'a Keys>) -> Self {
-        let writes = Cow::Owned(writes.iter().map(|write| (write.key.to_vec(), record_of(write))).collect());
+        let writes =
+            Cow::Owned(writes.iter().map(|write| (write.key.to_vec(), written_record(write))).collect());
         Self { view, writes, only, position: RefCell::default(), has_ended: Cell::new(false) }
     }
 
@@ -62,7 +63,7 @@ pub fn append_step(txn: &mut Txn, mut step: Txn) {
     txn.append(step);
 }
 
-fn record_of(write: &Write) -> Option<Record> {
+fn written_record(write: &Write) -> Option<Record> {
     Some(Record { revision: u64::MAX, expires_at_ms: write.expires_at_ms, sealed: write.value.clone()? })
 }
 
@@ -107,7 +108,7 @@ struct PreviewCursor<'a> {
 }
 
 impl PreviewCursor<'_> {
-    fn first_of(&self, keys: &Keys, from: &[u8]) -> Result<Option<Entry>, ViewError> {
+    fn first_among(&self, keys: &Keys, from: &[u8]) -> Result<Option<Entry>, ViewError> {
         for key in keys.range::<[u8], _>((Included(from), Unbounded)) {
             if let Some(record) = self.preview.get(key)? {
                 return Ok(Some((key.clone(), record)));
@@ -136,7 +137,7 @@ impl Cursor for PreviewCursor<'_> {
     fn seek(&mut self, from: &[u8]) -> Result<Option<Entry>, ViewError> {
         let found = match self.preview.only {
             _ if self.preview.has_ended.get() => None,
-            Some(keys) => self.first_of(keys, from)?,
+            Some(keys) => self.first_among(keys, from)?,
             None => self.first(from)?,
         };
         if let Some((key, _)) = &found {

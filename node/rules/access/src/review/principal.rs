@@ -58,7 +58,7 @@ impl Principal {
         }
     }
 
-    pub(super) fn of_entity(resolved: ResolvedEntity) -> Self {
+    pub(super) fn from_entity(resolved: ResolvedEntity) -> Self {
         let own =
             Self::new(PrincipalKind::Entity, resolved.entity.name.clone(), resolved.entity.policies.clone());
         Self { identity: Some(Arc::new(resolved)), ..own }
@@ -80,9 +80,9 @@ impl Principal {
 
     /// Returns the roles that an entity has logged in with, as pairs of mount accessor and role.
     pub(super) fn used_roles(&self) -> impl Iterator<Item = (&str, &str)> {
-        let identity = self.identity.iter().filter(|_| self.kind == PrincipalKind::Entity);
-        identity.flat_map(|identity| &identity.entity.aliases).flat_map(|alias| {
-            roles_of(alias).into_iter().map(|role| (alias.mount_accessor.as_str(), role.as_str()))
+        let identity = if self.kind == PrincipalKind::Entity { self.identity.as_deref() } else { None };
+        identity.into_iter().flat_map(|identity| &identity.entity.aliases).flat_map(|alias| {
+            recorded_roles(alias).into_iter().map(|role| (alias.mount_accessor.as_str(), role.as_str()))
         })
     }
 
@@ -174,29 +174,31 @@ impl Review<'_> {
             if shows_own || shows_groups {
                 method.each_subject(ctx, mount, &mut |subject| match subject.is_group {
                     true if shows_groups => {
-                        visit(of_subject(ctx, &resolver, PrincipalKind::Group, mount, subject)?)
+                        visit(subject_principal(ctx, &resolver, PrincipalKind::Group, mount, subject)?)
                     }
-                    false if shows_own => visit(of_subject(ctx, &resolver, kind, mount, subject)?),
+                    false if shows_own => visit(subject_principal(ctx, &resolver, kind, mount, subject)?),
                     _ => Ok(()),
                 })?;
             }
         }
 
         if is_shown(PrincipalKind::TokenRole, self.may_list("auth/token/roles/")) {
-            stored::each(ctx.view, ctx.barrier, Kind::TokenRole, 0, |role| visit(of_token_role(role)))?;
+            stored::each(ctx.view, ctx.barrier, Kind::TokenRole, 0, |role| {
+                visit(token_role_principal(role))
+            })?;
         }
         if is_shown(PrincipalKind::Group, self.may_list(GROUPS)) {
-            identity::each_group(ctx, |group| visit(of_group(&resolver, group)?))?;
+            identity::each_group(ctx, |group| visit(group_principal(&resolver, group)?))?;
         }
         if is_shown(PrincipalKind::Entity, self.may_list("identity/entity/name/")) {
             identity::each_entity(ctx, |entity| {
-                resolver.load(&entity.id)?.map(Principal::of_entity).map_or(Ok(()), &mut *visit)
+                resolver.load(&entity.id)?.map(Principal::from_entity).map_or(Ok(()), &mut *visit)
             })?;
         }
         if is_shown(PrincipalKind::Token, self.may_list_tokens()) {
             let mut entities = Entities::default();
             live::each(ctx, None, |token| {
-                self.of_token(ctx, &mut entities, token)?.map(&mut *visit).transpose()?;
+                self.token_principal(ctx, &mut entities, token)?.map(&mut *visit).transpose()?;
                 Ok(ControlFlow::Continue(()))
             })?;
         }
@@ -220,9 +222,10 @@ impl Review<'_> {
             stored::each(ctx.view, ctx.barrier, Kind::TokenRole, 0, |role: Role| {
                 let by_glob =
                     policies.iter().filter(|policy| is_listed(policy, &[], &role.allowed_policies_glob));
-                for policy in by_glob
-                    .filter(|policy| !role.disallows(policy) && !role.allowed_policies.contains(policy))
-                {
+                for policy in by_glob {
+                    if role.disallows(policy) || role.allowed_policies.contains(policy) {
+                        continue;
+                    }
                     let own =
                         Principal::new(PrincipalKind::TokenRole, role.name.clone(), vec![policy.clone()]);
                     visit(Principal { mount: TOKEN_MOUNT_PATH.to_owned(), is_choice: true, ..own })?;
@@ -258,12 +261,12 @@ impl Review<'_> {
             identity.entity.aliases_at(mount.accessor()).map(move |alias| (mount, method, alias))
         }) {
             let kind = if method.kind().has_roles() { PrincipalKind::Role } else { PrincipalKind::User };
-            let used = roles_of(alias);
+            let used = recorded_roles(alias);
             let before = logins.len();
-            for subject in subjects.of_alias(ctx, mount, method, alias)? {
+            for subject in subjects.for_alias(ctx, mount, method, alias)? {
                 logins.push(Principal {
                     identity: Some(Arc::clone(identity)),
-                    ..of_login(kind, mount, subject)
+                    ..login_principal(kind, mount, subject)
                 });
             }
 
@@ -287,7 +290,7 @@ impl Review<'_> {
 
     /// Builds the principal of a token; `None`: its entity was deleted or reset, so the token is refused for
     /// good.
-    pub(super) fn of_token(
+    pub(super) fn token_principal(
         &self,
         ctx: &Context<'_>,
         entities: &mut Entities,
@@ -329,7 +332,7 @@ pub struct Subjects(HashMap<String, Vec<LoginSubject>>);
 
 impl Subjects {
     /// Returns the user of an alias, or the roles that it has logged in with.
-    fn of_alias(
+    fn for_alias(
         &mut self,
         ctx: &Context<'_>,
         mount: &Mount,
@@ -345,10 +348,12 @@ impl Subjects {
             self.0.insert(mount.uuid().to_owned(), all);
         }
 
-        let used = roles_of(alias);
+        let used = recorded_roles(alias);
         let is_own = |(name, _): &(String, _)| name.eq_ignore_ascii_case(&alias.name);
         let all = self.0[mount.uuid()].iter();
-        Ok(all.filter(|one| used.contains(&one.name) || one.alias.as_ref().is_some_and(is_own)).collect())
+        Ok(all
+            .filter(|subject| used.contains(&subject.name) || subject.alias.as_ref().is_some_and(is_own))
+            .collect())
     }
 }
 
@@ -375,7 +380,7 @@ impl Entities {
 
 /// Returns the roles that an alias has logged in with. Earlier releases noted only the last role, in the
 /// metadata, and only for some login methods.
-fn roles_of(alias: &Alias) -> BTreeSet<&String> {
+fn recorded_roles(alias: &Alias) -> BTreeSet<&String> {
     alias.roles.iter().chain(alias.metadata.get("role")).collect()
 }
 
@@ -384,7 +389,7 @@ fn new_entity() -> Entity {
 }
 
 /// Builds the principal of a group, with the rights that it gives a member.
-pub(super) fn of_group(resolver: &Resolver<'_>, group: Group) -> Result<Principal, Error> {
+pub(super) fn group_principal(resolver: &Resolver<'_>, group: Group) -> Result<Principal, Error> {
     let member = Entity { group_ids: vec![group.id], ..new_entity() };
     let mut resolved = resolver.after_login(member)?;
     resolved.subject.entity = None;
@@ -393,14 +398,14 @@ pub(super) fn of_group(resolver: &Resolver<'_>, group: Group) -> Result<Principa
 }
 
 /// Builds the principal of a user or role, with the rights that its next login would get.
-pub(super) fn of_subject(
+pub(super) fn subject_principal(
     ctx: &Context<'_>,
     resolver: &Resolver<'_>,
     kind: PrincipalKind,
     mount: &Mount,
     subject: LoginSubject,
 ) -> Result<Principal, Error> {
-    let login = of_login(kind, mount, &subject);
+    let login = login_principal(kind, mount, &subject);
     let identity = match subject.alias {
         None => None,
         Some((alias, metadata)) => {
@@ -424,7 +429,7 @@ pub(super) fn of_subject(
 }
 
 /// Builds the principal of a user or role, without an entity.
-fn of_login(kind: PrincipalKind, mount: &Mount, subject: &LoginSubject) -> Principal {
+fn login_principal(kind: PrincipalKind, mount: &Mount, subject: &LoginSubject) -> Principal {
     // Logins of a user or role that names `root` are refused.
     let own = Principal::new(kind, subject.name.clone(), policies_of(&subject.params).unwrap_or_default());
     Principal { mount: mount.path().to_owned(), trusted_until_ms: subject.trusted_until_ms, ..own }
@@ -432,7 +437,7 @@ fn of_login(kind: PrincipalKind, mount: &Mount, subject: &LoginSubject) -> Princ
 
 /// Builds the principal of a token role, with the policies that its tokens get unless their creator chooses
 /// others.
-fn of_token_role(role: Role) -> Principal {
+fn token_role_principal(role: Role) -> Principal {
     let mut policies = role.allowed_policies.clone();
     if !policies.is_empty() && !role.no_default_policy && !role.disallows(name::DEFAULT) {
         policies.push(name::DEFAULT.to_owned());

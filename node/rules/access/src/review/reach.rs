@@ -75,7 +75,9 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
     for principal in found {
         let caller = policies.caller(ctx, &principal, (review.mounts, &settings))?;
         reach.rows.push(row(review, &principal, caller.acl()));
-        reach.callers.extend((!principal.is_disabled()).then_some(caller));
+        if !principal.is_disabled() {
+            reach.callers.push(caller);
+        }
     }
     Ok(reach)
 }
@@ -103,7 +105,7 @@ fn row(review: Review<'_>, principal: &Principal, acl: &Acl) -> PrincipalReach {
     }
     paths.sort_by(|one, other| one.path.cmp(&other.path));
 
-    let templates = acl.void().iter().filter(|_| principal.stands_for_many());
+    let templates = if principal.stands_for_many() { acl.void() } else { &[] };
     let groups = principal.identity.iter().flat_map(|identity| &identity.subject.groups);
     PrincipalReach {
         principal: principal.shown(),
@@ -111,6 +113,6 @@ fn row(review: Review<'_>, principal: &Principal, acl: &Acl) -> PrincipalReach {
         policies: owned(principal.policies()),
         groups: review.may_list(GROUPS).then(|| groups.map(|group| group.name.clone()).collect()),
         paths,
-        templates: templates.map(|source| review.rule(source)).collect(),
+        templates: templates.iter().map(|source| review.rule(source)).collect(),
     }
 }

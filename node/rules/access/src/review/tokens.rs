@@ -43,21 +43,21 @@ enum Origin {
 impl Filter {
     fn of(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>) -> Result<Self, Error> {
         let TokenFilter { user, role, entity, mount } = TokenFilter::parse(request)?;
-        let filled = |name: &str, given: Option<String>| match given {
+        let non_blank = |name: &str, given: Option<String>| match given {
             // An unset variable in a script must not select more tokens.
             Some(text) if text.trim().is_empty() => Err(Error::invalid(format!("{name} is empty"))),
             text => Ok(text),
         };
 
-        let origin = match filled("mount", mount)?.as_deref().map(|path| path.trim_matches('/')) {
+        let origin = match non_blank("mount", mount)?.as_deref().map(|path| path.trim_matches('/')) {
             None => Origin::Any,
             Some("token" | "auth/token") => Origin::TokenRole,
             Some(path) => Origin::Mount(review.login_mount(path)?.uuid().to_owned()),
         };
         Ok(Self {
-            user: filled("user", user)?.map(|name| name.to_lowercase()),
-            role: filled("role", role)?.map(|name| name.to_lowercase()),
-            entity_ids: filled("entity", entity)?.map(|name| entity_ids(ctx, &name)).transpose()?,
+            user: non_blank("user", user)?.map(|name| name.to_lowercase()),
+            role: non_blank("role", role)?.map(|name| name.to_lowercase()),
+            entity_ids: non_blank("entity", entity)?.map(|name| entity_ids(ctx, &name)).transpose()?,
             origin,
         })
     }
@@ -117,7 +117,7 @@ pub fn list(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>)
     let mut entities = Entities::default();
     live::each(ctx, None, |token| {
         if filter.selects(&token)
-            && let Some(principal) = review.of_token(ctx, &mut entities, token)?
+            && let Some(principal) = review.token_principal(ctx, &mut entities, token)?
             && let Some((token, holder)) = &principal.token
         {
             let entry = &token.entry;
@@ -153,7 +153,7 @@ pub fn plan_revoke(
     }
 
     let from = fields::cursor(request)?;
-    let total = from.is_none().then(|| filter.count(ctx)).transpose()?;
+    let total = if from.is_none() { Some(filter.count(ctx)?) } else { None };
 
     let mut txn = Txn::default();
     let (tokens, mut next) = select(ctx, from.as_deref(), BATCH, |token| filter.selects(token))?;

@@ -48,14 +48,15 @@ pub fn answer(
             return Ok(());
         }
         let mut fingerprint = policies.fingerprint(&principal);
-        let profile = has_statements.then(|| principal.profile(ctx, review.mounts, &settings)).transpose()?;
+        let profile =
+            if has_statements { Some(principal.profile(ctx, review.mounts, &settings)?) } else { None };
         fingerprint.extend(profile.as_ref().map(Profile::fingerprint));
-        let judge = || {
+        let build_row = || {
             let acl = Arc::new(policies.compile(&principal, ctx.now_ms));
             let caller = Caller::new(acl, profile.unwrap_or_default(), Arc::clone(&settings), ctx.now_ms);
             row(review, &caller, probes, principal.stands_for_many())
         };
-        if let Some(verdict) = verdicts.result(fingerprint, judge) {
+        if let Some(verdict) = verdicts.get_or_compute(fingerprint, build_row) {
             page.add(principal.key(), || PrincipalAccess {
                 principal: principal.shown(),
                 verdict: verdict.clone(),
@@ -128,9 +129,10 @@ fn row(
             has_conditions |= !verdict.is_allowed();
         } else if matches!(*verb, "read" | "read-replica") {
             let named = acl.named_keys().filter(|(path, _)| *path == right.path);
-            let inheritance = verdict
-                .key_share(&right.path, shared_key::ANY_INHERITED)
-                .filter(|_| could_read_referrer(acl, referrers.as_deref()));
+            let mut inheritance = verdict.key_share(&right.path, shared_key::ANY_INHERITED);
+            if inheritance.is_some() && !could_read_referrer(acl, referrers.as_deref()) {
+                inheritance = None;
+            }
             for share in named.filter_map(|(path, key)| verdict.key_share(path, key)).chain(inheritance) {
                 push_new(&mut may, "read-key");
                 sources.extend(&share.sources);
@@ -139,12 +141,12 @@ fn row(
 
         // Cite the rules that have decided, and those that would grant for some value of their templates.
         is_denied |= denies;
-        for source in grant
-            .filter(|_| is_granted || denies || verdict.fails_by_conditions())
-            .iter()
-            .flat_map(|grant| &grant.sources)
+        if let Some(grant) = grant
+            && (is_granted || denies || verdict.fails_by_conditions())
         {
-            push_new(&mut sources, source);
+            for source in &grant.sources {
+                push_new(&mut sources, source);
+            }
         }
         if stands_for_many && !is_granted {
             for source in acl.void().iter().filter(|source| would_grant(source, right)) {
@@ -161,7 +163,9 @@ fn row(
     may_if_template_fits.retain(|verb| !may.contains(verb));
     let mut rules: Vec<_> = sources.into_iter().map(|source| review.rule(source)).collect();
     rules.extend(statements);
-    rules.extend(acl.is_root().then(|| CitedRule::only_policy("root")));
+    if acl.is_root() {
+        rules.push(CitedRule::only_policy("root"));
+    }
     rules.dedup();
     Some(AccessVerdict {
         may: owned(may),

@@ -68,7 +68,7 @@ pub fn follow(
 ///
 /// # Errors
 /// [`Error::Corrupt`]: the text is not a hash in hex.
-pub fn mac_of(hash: &str) -> Result<Mac, Error> {
+pub fn decode_mac(hash: &str) -> Result<Mac, Error> {
     let mut mac = Mac::default();
     hex::decode_to_slice(hash, &mut mac).map_err(|_| stored::unknown())?;
     Ok(mac)

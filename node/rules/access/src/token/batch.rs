@@ -134,6 +134,7 @@ pub fn open(barrier: &Barrier, token: &str, now_ms: u64) -> Result<Option<(Token
     Ok(Some((entry, expires_at_ms)))
 }
 
+/// Whether a [`revocation`] covers the batch token with this hash, or the token's maker.
 pub fn is_revoked(view: &dyn View, barrier: &Barrier, hash: &str, entry: &TokenEntry) -> Result<bool, Error> {
     revocation::covers(view, barrier, &[batch_id(hash)], &entry.maker, entry.created_ms)
 }

@@ -29,8 +29,8 @@ struct Job {
     from: String,
 }
 
-/// A batch of index records, by which tokens are found.
-struct Piece {
+/// One page of the index records by which a job finds its tokens.
+struct IndexPage {
     /// The keys of the index records, and the hashes of the tokens.
     index: Vec<(Vec<u8>, String)>,
     /// The key to continue from; `None`: there are no more.
@@ -49,8 +49,10 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(), Error
 /// Ends the descendants and leases of a token that has expired. If the token was renewed meanwhile, this work
 /// is scheduled again for its new expiry.
 pub fn fall_due(ctx: &mut Context<'_>, entry: &due::Entry, hash: &str) -> Result<Txn, Error> {
-    let (key, mut txn) = (store::token_key(ctx.barrier, hash), Txn::default());
+    let key = store::token_key(ctx.barrier, hash);
     let found = store::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?;
+
+    let mut txn = Txn::default();
     txn.require(key, found.as_ref().map_or(0, |found| found.revision));
     txn.delete(entry.key.clone());
 
@@ -67,8 +69,8 @@ pub fn fall_due(ctx: &mut Context<'_>, entry: &due::Entry, hash: &str) -> Result
     Ok(txn)
 }
 
-/// Queues a job for the tokens of logins at the mount that was at `path`. `hash` is that of its
-/// mount root.
+/// Queues a job for the tokens of logins at the mount that was at `path`. `hash` is the hash of the
+/// mount's root record.
 pub fn put_for_logins(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str, path: &str) -> Result<(), Error> {
     put_job(ctx, txn, &Job { hash: hash.to_owned(), mount: Some(path.to_owned()), from: String::new() })
 }
@@ -94,21 +96,21 @@ pub fn make_room(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str) -> Result<(),
         return Err(Error::invalid("cannot create a token with a duplicate ID"));
     }
 
-    let late = || {
+    let still_clearing = || {
         Error::invalid(
             "the child tokens of an earlier token with this ID are being deleted: try again in a moment",
         )
     };
     if ctx.view.stamp(&ctx.barrier.key(Kind::TokenClearing, [hash]))?.is_some() {
-        return Err(late());
+        return Err(still_clearing());
     }
 
     let prefix = ctx.barrier.key(Kind::TokenChild, [hash]);
-    let piece = piece(ctx, &prefix, "")?;
-    if piece.next.is_some() {
-        return Err(late());
+    let page = read_page(ctx, &prefix, "")?;
+    if page.next.is_some() {
+        return Err(still_clearing());
     }
-    clear_children(ctx, txn, hash, &piece.index)
+    clear_children(ctx, txn, hash, &page.index)
 }
 
 /// The next batch of work, if there is any.
@@ -122,10 +124,10 @@ fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Resu
         None => ctx.barrier.key(Kind::TokenChild, [job.hash.as_str()]),
         Some(path) => lease::key(ctx.barrier, path),
     };
-    let piece = piece(ctx, &prefix, &job.from)?;
+    let page = read_page(ctx, &prefix, &job.from)?;
 
-    clear_children(ctx, txn, &job.hash, &piece.index)?;
-    match piece.next {
+    clear_children(ctx, txn, &job.hash, &page.index)?;
+    match page.next {
         Some(next) => put_job(ctx, txn, &Job { from: hex::encode(next), ..job })?,
         None => txn.delete(job_key.to_vec()),
     }
@@ -156,7 +158,7 @@ fn clear_children(
 }
 
 /// Reads the next batch of index records below `prefix`, with the hashes of their tokens.
-fn piece(ctx: &Context<'_>, prefix: &[u8], from: &str) -> Result<Piece, Error> {
+fn read_page(ctx: &Context<'_>, prefix: &[u8], from: &str) -> Result<IndexPage, Error> {
     let from = hex::decode(from).map_err(|_| stored::unknown())?;
     let from = Some(from.as_slice()).filter(|from| !from.is_empty());
 
@@ -171,5 +173,5 @@ fn piece(ctx: &Context<'_>, prefix: &[u8], from: &str) -> Result<Piece, Error> {
         index.push((key.to_vec(), hash.unwrap_or(path)));
         Ok(ControlFlow::Continue(()))
     })?;
-    Ok(Piece { index, next })
+    Ok(IndexPage { index, next })
 }

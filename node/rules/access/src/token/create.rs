@@ -26,7 +26,7 @@ const DISPLAY_NAME_BYTES_MAX: usize = 256;
 const META_ENTRIES_MAX: usize = 64;
 const META_BYTES_MAX: usize = 16 * 1024;
 /// Minimum length of a token ID that the caller chooses, in bytes.
-const OWN_ID_BYTES_MIN: usize = 8;
+const CUSTOM_ID_BYTES_MIN: usize = 8;
 /// Maximum number of policies of a token.
 const POLICIES_MAX: usize = 256;
 
@@ -92,7 +92,7 @@ impl Creation {
         check_meta(&request.meta)?;
 
         Ok(Self {
-            id: request.id.filter(|id| !id.is_empty()).map(|id| own_id(&id)).transpose()?,
+            id: request.id.filter(|id| !id.is_empty()).map(|id| parse_custom_id(&id)).transpose()?,
             kind,
             policies: policies(request.policies)?,
             meta: request.meta,
@@ -115,7 +115,7 @@ impl Creation {
     }
 
     /// Applies the limits of a role. Of two limits, the tighter one applies.
-    fn within(mut self, role: &Role, warnings: &mut Vec<String>) -> Self {
+    fn limit_by_role(mut self, role: &Role, warnings: &mut Vec<String>) -> Self {
         let mut limit = |what: &str, asked_ms: u64, role_ms: u64| {
             if asked_ms == 0 || role_ms == 0 {
                 return asked_ms.max(role_ms);
@@ -164,21 +164,21 @@ impl Creation {
 /// # Errors
 /// [`Error::Invalid`]: the caller may not create such a token, or nobody can. [`Error::Denied`]:
 /// the token's entity is disabled.
-pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, maker: Creator<'_>) -> Result<Created, Error> {
-    let Creator { caller, may_sudo, path, role, mount } = maker;
-    check_maker(&asked, maker)?;
+pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, creator: Creator<'_>) -> Result<Created, Error> {
+    let Creator { caller, may_sudo, path, role, mount } = creator;
+    check_creator(&asked, creator)?;
 
     // Apply the role's limits. The settings for a batch token are checked both as requested and as the role
     // has changed them.
     let mut warnings = Vec::new();
     let limits = role.map(|role| &role.value);
-    let is_batch =
-        limits.map_or(asked.kind, |role| Some(role.kind_for(asked.kind))) == Some(TokenKind::Batch);
+    let kind = limits.map_or(asked.kind, |role| Some(role.kind_for(asked.kind)));
+    let is_batch = kind == Some(TokenKind::Batch);
     if is_batch {
         asked.check_batch()?;
     }
     let creation = match limits {
-        Some(role) => asked.within(role, &mut warnings),
+        Some(role) => asked.limit_by_role(role, &mut warnings),
         None => asked,
     };
     if is_batch && (creation.period_ms > 0 || creation.uses > 0) {
@@ -203,14 +203,14 @@ pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, maker: Creator<'_>) -
         return Err(Error::invalid("batch tokens cannot be root tokens"));
     }
 
-    let lasts_ms = lasts_ms(ctx, &creation, maker, is_root, &mut warnings)?;
+    let lasts_ms = initial_ttl_ms(ctx, &creation, creator, is_root, &mut warnings)?;
 
     // The token is created only if the mount and the role are unchanged.
     let mut txn = mount.guarded_txn(ctx);
     if let Some(role) = role {
         txn.require(role::key(ctx.barrier, &role.value.name), role.revision);
     }
-    let (entity_id, identity_policies) = owner(ctx, &mut txn, &creation, maker)?;
+    let (entity_id, identity_policies) = choose_entity(ctx, &mut txn, &creation, creator)?;
     acl_cache::check_rules(ctx, &policies, &identity_policies)?;
 
     let bound_cidrs = match limits {
@@ -232,17 +232,17 @@ pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, maker: Creator<'_>) -
         entity_id,
         maker: caller.maker(),
         bound_cidrs,
-        ..TokenEntry::new(String::new(), policies, &path_of(path, limits), ctx.now_ms)
+        ..TokenEntry::new(String::new(), policies, &creation_path(path, limits), ctx.now_ms)
     };
 
     let token = if is_batch {
         entry.kind = TokenKind::Batch;
         batch::seal(ctx.barrier, &entry, ctx.rng)?
     } else {
-        let is_chosen = creation.id.is_some();
+        let has_custom_id = creation.id.is_some();
         let token = creation.id.unwrap_or_else(|| text::service(ctx.rng));
         let hash = ctx.barrier.token_hash(token.expose().as_bytes());
-        if is_chosen {
+        if has_custom_id {
             clear::make_room(ctx, &mut txn, &hash)?;
             replaced::note(ctx, &mut txn)?;
         }
@@ -255,8 +255,8 @@ pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, maker: Creator<'_>) -
 }
 
 /// Checks the fields that only some callers may use.
-fn check_maker(asked: &Creation, maker: Creator<'_>) -> Result<(), Error> {
-    let Creator { caller, may_sudo, path, role, .. } = maker;
+fn check_creator(asked: &Creation, creator: Creator<'_>) -> Result<(), Error> {
+    let Creator { caller, may_sudo, path, role, .. } = creator;
     if caller.entry.kind == TokenKind::Batch {
         return Err(Error::invalid("batch tokens cannot create more tokens"));
     }
@@ -278,20 +278,23 @@ fn check_maker(asked: &Creation, maker: Creator<'_>) -> Result<(), Error> {
 /// Returns the ID of the new token's entity, and that entity's policies. If the request has an
 /// `entity_alias`, which the role must allow, the entity is that alias's. Otherwise it is the parent's
 /// entity, unless the token is an orphan.
-fn owner(
+fn choose_entity(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     creation: &Creation,
-    maker: Creator<'_>,
+    creator: Creator<'_>,
 ) -> Result<(String, Vec<String>), Error> {
     let Some(alias) = &creation.entity_alias else {
-        let inherited = maker.caller.resolved.as_ref().filter(|_| !creation.no_parent);
-        return Ok(inherited.map_or_else(Default::default, |resolved| {
-            (resolved.entity.id.clone(), resolved.policies.clone())
-        }));
+        // An orphan does not inherit its creator's entity.
+        if !creation.no_parent
+            && let Some(resolved) = &creator.caller.resolved
+        {
+            return Ok((resolved.entity.id.clone(), resolved.policies.clone()));
+        }
+        return Ok((String::new(), Vec::new()));
     };
 
-    let Some(role) = maker.role else {
+    let Some(role) = creator.role else {
         return Err(Error::invalid("'entity_alias' is only allowed in combination with token role"));
     };
     if !role.value.allows_alias(alias) {
@@ -314,7 +317,7 @@ fn owner(
 }
 
 /// The API path that created the token, as Vault spells it.
-fn path_of(path: &str, role: Option<&Role>) -> String {
+fn creation_path(path: &str, role: Option<&Role>) -> String {
     match role.map(|role| role.path_suffix.as_str()) {
         None | Some("") => path.to_owned(),
         Some(suffix) => format!("{path}/{suffix}"),
@@ -322,10 +325,10 @@ fn path_of(path: &str, role: Option<&Role>) -> String {
 }
 
 /// Returns the initial lifetime of the token; 0: it never expires.
-fn lasts_ms(
+fn initial_ttl_ms(
     ctx: &Context<'_>,
     creation: &Creation,
-    maker: Creator<'_>,
+    creator: Creator<'_>,
     is_root: bool,
     warnings: &mut Vec<String>,
 ) -> Result<u64, Error> {
@@ -335,21 +338,22 @@ fn lasts_ms(
     };
 
     if is_root && asked_ms == 0 && creation.explicit_max_ttl_ms == 0 {
-        return if maker.caller.expires_at_ms == 0 {
+        return if creator.caller.expires_at_ms == 0 {
             Ok(0)
         } else {
             Err(Error::invalid("expiring root tokens cannot create non-expiring root tokens"))
         };
     }
 
-    let mut longest_ms = maker.mount.effective_max_lease_s() * MS_PER_S;
-    let default_ms = longest_ms.min(maker.mount.effective_default_lease_s() * MS_PER_S);
+    let mut longest_ms = creator.mount.effective_max_lease_s() * MS_PER_S;
+    let default_ms = longest_ms.min(creator.mount.effective_default_lease_s() * MS_PER_S);
     let mut lasts_ms = if asked_ms > 0 { asked_ms } else { default_ms };
     if creation.explicit_max_ttl_ms > 0 {
         longest_ms = longest_ms.min(creation.explicit_max_ttl_ms);
     }
+
     if lasts_ms > longest_ms {
-        warnings.push(capped(what, lasts_ms, longest_ms));
+        warnings.push(capped_warning(what, lasts_ms, longest_ms));
         lasts_ms = longest_ms;
     }
     debug_assert!(ctx.now_ms.checked_add(lasts_ms).is_some());
@@ -357,7 +361,7 @@ fn lasts_ms(
 }
 
 /// The warning that a token does not last as long as requested.
-pub(crate) fn capped(what: &str, asked_ms: u64, longest_ms: u64) -> String {
+pub(crate) fn capped_warning(what: &str, asked_ms: u64, longest_ms: u64) -> String {
     let short = |ms: u64| format_short_s(i64::try_from(ms / MS_PER_S).unwrap_or(i64::MAX));
     format!(
         "{what} of \"{}\" exceeded the effective max_ttl of \"{}\"; {what} value is capped accordingly",
@@ -367,18 +371,18 @@ pub(crate) fn capped(what: &str, asked_ms: u64, longest_ms: u64) -> String {
 }
 
 /// Validates a token ID that the caller has chosen.
-fn own_id(id: &str) -> Result<Secret<String>, Error> {
+fn parse_custom_id(id: &str) -> Result<Secret<String>, Error> {
     if id.starts_with("s.") {
         return Err(Error::invalid("custom token ID cannot have the 's.' prefix"));
     }
     if id.contains('.') {
         return Err(Error::invalid("custom token ID cannot contain \".\""));
     }
-    let is_usable =
-        (OWN_ID_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_graphic());
+    let is_usable = (CUSTOM_ID_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&id.len())
+        && id.bytes().all(|b| b.is_ascii_graphic());
     if !is_usable {
         return Err(Error::invalid(format!(
-            "a custom token ID must have {OWN_ID_BYTES_MIN} to {TOKEN_BYTES_MAX} printable ASCII characters"
+            "a custom token ID must have {CUSTOM_ID_BYTES_MIN} to {TOKEN_BYTES_MAX} printable ASCII characters"
         )));
     }
     Ok(Secret::new(id.to_owned()))
@@ -414,7 +418,7 @@ fn display_name(asked: &str) -> Result<String, Error> {
     if asked.len() > DISPLAY_NAME_BYTES_MAX {
         return Err(Error::invalid(format!("a display name has at most {DISPLAY_NAME_BYTES_MAX} bytes")));
     }
-    let usable = |sign: char| if sign.is_ascii_alphanumeric() { sign } else { '-' };
+    let usable = |character: char| if character.is_ascii_alphanumeric() { character } else { '-' };
     let name: String = asked.chars().map(usable).collect();
     let name = name.trim_end_matches('-');
     Ok(if name.is_empty() { "token".to_owned() } else { format!("token-{name}") })

@@ -52,9 +52,10 @@ fn is_plain(entry: &TokenEntry) -> bool {
 }
 
 pub fn describe(hash: &str, entry: &TokenEntry, expires_ms: u64) -> Credential {
-    let (holder, description) = match entry.is_wrapping() {
-        true => (&entry.wrapped_for, format!("answer of {}", entry.path)),
-        false => (&entry.entity_id, format!("{} from {}", entry.display_name, entry.path)),
+    let (holder, description) = if entry.is_wrapping() {
+        (&entry.wrapped_for, format!("answer of {}", entry.path))
+    } else {
+        (&entry.entity_id, format!("{} from {}", entry.display_name, entry.path))
     };
     Credential {
         id: entry.public_id(hash).to_owned(),

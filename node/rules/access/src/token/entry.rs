@@ -92,7 +92,7 @@ pub struct TokenEntry {
     /// For certificate logins: the names under which a revocation of the certificate or its issuer would be recorded.
     #[serde(rename = "cs", default, skip_serializing_if = "is_default")]
     pub certificate_status: Vec<String>,
-    /// For a login: the maker of the credential that it presented.
+    /// Who created the token. For a login, this is the maker of the credential that the login presented.
     #[serde(rename = "y", default, skip_serializing_if = "Maker::is_unknown")]
     pub maker: Maker,
     /// For a wrapping token: the entity that asked for the wrapped response. Unlike `entity_id`, it gives no
@@ -112,7 +112,7 @@ pub struct TokenEntry {
     /// The token was revoked, but its children stay valid as orphans.
     #[serde(rename = "o", default, skip_serializing_if = "is_default")]
     pub released: bool,
-    /// Not a token, but the mount root: the parent of all tokens of a login mount, as long as the
+    /// The record is not a token, but the mount root: the parent of all tokens of a login mount, as long as the
     /// mount exists.
     #[serde(rename = "a", default, skip_serializing_if = "is_default")]
     pub is_mount_root: bool,
@@ -224,7 +224,7 @@ impl TokenEntry {
     /// The hash of the parent that lists this token as a child. Tokens of logins are found by their
     /// leases instead, below the mount's path.
     pub fn listed_below(&self) -> Option<&str> {
-        self.parent.as_deref().filter(|_| self.login.is_none())
+        if self.login.is_some() { None } else { self.parent.as_deref() }
     }
 
     /// Whether the token has a lease: all service tokens have one, except root tokens of `init` and

@@ -25,8 +25,8 @@ impl Grant<'_> {
     /// [`Error::Invalid`]: the creator may not grant these policies.
     pub fn policies(&self) -> Result<Vec<String>, Error> {
         let mut policies = match self.role {
-            Some(role) if role.rules_policies() => self.by_role(role)?,
-            _ => self.by_right()?,
+            Some(role) if role.decides_policies() => self.by_role(role)?,
+            _ => self.by_creator_rights()?,
         };
         if self.no_default_policy {
             policies.remove(name::DEFAULT);
@@ -44,15 +44,15 @@ impl Grant<'_> {
         Ok(policies.into_iter().collect())
     }
 
-    fn asked(&self) -> BTreeSet<String> {
+    fn requested_policies(&self) -> BTreeSet<String> {
         self.asked.iter().cloned().collect()
     }
 
     /// Grants the creator's policies or a subset of them. A creator with `sudo` may grant any policies.
-    fn by_right(&self) -> Result<BTreeSet<String>, Error> {
+    fn by_creator_rights(&self) -> Result<BTreeSet<String>, Error> {
         let own: BTreeSet<&str> = self.maker.entry.policies.iter().map(String::as_str).collect();
-        let may_all = self.may_sudo || self.maker.entry.is_root();
-        let mut policies = self.asked();
+        let may_grant_any = self.may_sudo || self.maker.entry.is_root();
+        let mut policies = self.requested_policies();
         if policies.is_empty() {
             policies = own.iter().map(|policy| (*policy).to_owned()).collect();
         }
@@ -60,14 +60,14 @@ impl Grant<'_> {
         if policies.contains(name::ROOT) && !self.maker.entry.is_root() {
             return Err(Error::invalid("root tokens may not be created without parent token being root"));
         }
-        if !may_all && !policies.iter().all(|policy| own.contains(policy.as_str())) {
+        if !may_grant_any && !policies.iter().all(|policy| own.contains(policy.as_str())) {
             return Err(Error::invalid("child policies must be subset of parent"));
         }
 
         let role_refuses = self.role.is_some_and(|role| role.no_default_policy);
         // A creator without `default` must not be able to grant it by leaving it out of the
         // request.
-        if !self.no_default_policy && !role_refuses && (may_all || own.contains(name::DEFAULT)) {
+        if !self.no_default_policy && !role_refuses && (may_grant_any || own.contains(name::DEFAULT)) {
             policies.insert(name::DEFAULT.to_owned());
         }
         Ok(policies)
@@ -79,20 +79,20 @@ impl Grant<'_> {
     fn by_role(&self, role: &Role) -> Result<BTreeSet<String>, Error> {
         let adds_default =
             !self.no_default_policy && !role.no_default_policy && !role.disallows(name::DEFAULT);
-        let with_default = |policies: &mut BTreeSet<String>| {
+        let add_default = |policies: &mut BTreeSet<String>| {
             if adds_default && !policies.contains(name::ROOT) {
                 policies.insert(name::DEFAULT.to_owned());
             }
         };
 
-        let mut policies = self.asked();
-        if role.limits_policies() {
+        let mut policies = self.requested_policies();
+        if role.has_allowed_policies() {
             let mut allowed: BTreeSet<String> = role.allowed_policies.iter().cloned().collect();
-            with_default(&mut allowed);
+            add_default(&mut allowed);
             if policies.is_empty() {
                 policies = allowed;
             } else {
-                with_default(&mut policies);
+                add_default(&mut policies);
                 let allowed: Vec<String> = allowed.into_iter().collect();
                 if !policies.iter().all(|policy| is_listed(policy, &allowed, &role.allowed_policies_glob)) {
                     return Err(Error::invalid(format!(
@@ -107,7 +107,7 @@ impl Grant<'_> {
             if policies.is_empty() {
                 policies = self.maker.entry.policies.iter().cloned().collect();
             }
-            with_default(&mut policies);
+            add_default(&mut policies);
         }
 
         if let Some(policy) = policies.iter().find(|policy| role.disallows(policy)) {

@@ -18,7 +18,7 @@ use conclave_proto::log::Precondition;
 use quick_cache::sync::Cache;
 
 use super::acl_cache::AclCache;
-use super::ancestry::{self, Mac, Member, mac_of};
+use super::ancestry::{self, Mac, Member, decode_mac};
 use super::batch::{self, BATCH_TOKEN_BYTES_MAX};
 use super::entry::TokenEntry;
 use super::envelope::Envelope;
@@ -62,7 +62,8 @@ impl TokenCaches {
     /// are large and slow to build.
     #[must_use]
     pub fn sharing_rights(&self) -> Self {
-        let (entities, acls) = (Arc::clone(&self.entities), Arc::clone(&self.acls));
+        let entities = Arc::clone(&self.entities);
+        let acls = Arc::clone(&self.acls);
         Self { tokens: Cache::new(self.tokens.capacity() as usize), entities, acls }
     }
 }
@@ -143,16 +144,18 @@ pub fn identify(
         if is_expired || batch::is_revoked(view, barrier, &const_hex::encode(mac), &entry)? {
             return Err(Error::Denied);
         }
-        let parent = entry.parent.as_deref().map(mac_of).transpose()?;
+        let parent = entry.parent.as_deref().map(decode_mac).transpose()?;
         (Arc::new(entry), parent, expires_at_ms)
     } else {
-        let (member, stamp) = open(view, barrier, caches, now_ms, mac)?.ok_or(Error::Denied)?;
+        let (member, stamp) = load_member(view, barrier, caches, now_ms, mac)?.ok_or(Error::Denied)?;
         preconditions.push(member.precondition());
         (Arc::clone(&member.entry), member.parent, stamp.expires_at_ms)
     };
 
-    if entry.released || !is_bound_to(&entry, from) || envelope.is_some_and(|envelope| !envelope.fits(&entry))
-    {
+    if entry.released || !is_bound_to(&entry, from) {
+        return Err(Error::Denied);
+    }
+    if envelope.is_some_and(|envelope| !envelope.fits(&entry)) {
         return Err(Error::Denied);
     }
 
@@ -166,11 +169,12 @@ pub fn identify(
     }
 
     // The token is valid only while its ancestors and its entity are.
-    let find = |mac| Ok(open(view, barrier, caches, now_ms, mac)?.map(|(member, _)| member));
+    let find = |mac| Ok(load_member(view, barrier, caches, now_ms, mac)?.map(|(member, _)| member));
     let ancestry = ancestry::follow(parent, find)?.ok_or(Error::Denied)?;
     let ancestors = ancestry.preconditions.len();
     preconditions.extend(ancestry.preconditions);
-    let resolved = resolved(view, barrier, caches, &entry)?;
+
+    let resolved = resolve_entity(view, barrier, caches, &entry)?;
     if let Some(resolved) = &resolved {
         preconditions.extend(resolved.preconditions.iter().cloned());
     }
@@ -195,7 +199,7 @@ pub fn identify(
 }
 
 /// Resolves the token's entity, if it has one. A token whose entity is deleted or disabled is refused.
-fn resolved(
+fn resolve_entity(
     view: &dyn View,
     barrier: &Barrier,
     caches: &TokenCaches,
@@ -204,16 +208,17 @@ fn resolved(
     if entry.entity_id.is_empty() {
         return Ok(None);
     }
-    let found = caches.entities.resolve(view, barrier, &entry.entity_id)?;
-    found
-        .filter(|resolved| !resolved.entity.disabled && resolved.entity.admits(entry.created_ms))
-        .map(Some)
-        .ok_or(Error::Denied)
+
+    let resolved = caches.entities.resolve(view, barrier, &entry.entity_id)?.ok_or(Error::Denied)?;
+    if resolved.entity.disabled || !resolved.entity.admits(entry.created_ms) {
+        return Err(Error::Denied);
+    }
+    Ok(Some(resolved))
 }
 
 /// Returns the record of the token with this hash, unless it is missing or has expired. The record is
 /// decrypted only if the cache lacks its current revision.
-fn open(
+fn load_member(
     view: &dyn View,
     barrier: &Barrier,
     caches: &TokenCaches,
@@ -242,6 +247,7 @@ fn open(
     if let Some(cached) = cached.filter(|cached| cached.revision == stamp.revision) {
         return Ok(Some((cached, stamp)));
     }
+
     let Some((member, expires_at_ms)) = store::member(view, barrier, key, now_ms)? else { return Ok(None) };
     let member = Arc::new(member);
     caches.tokens.insert(mac, Arc::clone(&member));

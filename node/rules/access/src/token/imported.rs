@@ -26,7 +26,8 @@ pub(super) fn put(
     accessor: &str,
     expires_at_ms: u64,
 ) -> Result<(), Error> {
-    let (barrier, until_ms) = (ctx.barrier, expires_at_ms.saturating_add(KEPT_AFTER_EXPIRY_MS));
+    let barrier = ctx.barrier;
+    let until_ms = expires_at_ms.saturating_add(KEPT_AFTER_EXPIRY_MS);
     stored::put(ctx, txn, &accessor_key(barrier, accessor), hash, &(), until_ms)?;
     stored::put(ctx, txn, &barrier.key(Kind::ImportedToken, [hash]), "", &accessor, until_ms)
 }
@@ -45,7 +46,8 @@ pub fn hash(view: &dyn View, barrier: &Barrier, accessor: &str) -> Result<Option
     }
 
     // A restore that removes the record leaves a note, which may have no content.
-    Ok(view.get(&rolled_back_key(&key))?.and_then(|note| Some(barrier.open(&key, &note.sealed).ok()?.path)))
+    let Some(note) = view.get(&rolled_back_key(&key))? else { return Ok(None) };
+    Ok(barrier.open(&key, &note.sealed).ok().map(|opened| opened.path))
 }
 
 /// Whether the token with this hash was imported, and then revoked or used up here.

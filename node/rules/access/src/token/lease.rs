@@ -69,14 +69,9 @@ pub fn put(
     }
     let id = id_of(entry, hash);
     let key = key(ctx.barrier, &id);
-    stored::put(
-        ctx,
-        txn,
-        &key,
-        &id,
-        &Lease { hash: entry.imported.as_ref().map(|_| hash.to_owned()) },
-        expires_at_ms,
-    )
+    // The ID of an imported token's lease does not contain the hash, so the record must.
+    let lease = Lease { hash: entry.imported.is_some().then(|| hash.to_owned()) };
+    stored::put(ctx, txn, &key, &id, &lease, expires_at_ms)
 }
 
 /// Extends the counting of a token's lease for its role until its new expiry, if it is counted.

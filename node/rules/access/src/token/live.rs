@@ -44,9 +44,11 @@ pub struct Lineage {
 
 impl Lineage {
     /// Returns the lineage of the child `entry`, whose own fields take precedence over the inherited ones.
-    fn passed_to(self, entry: &TokenEntry) -> Self {
-        let is_of_key = entry.path == ACCESS_KEY_PATH;
-        let access_key = entry.display_name.strip_prefix(ACCESS_KEY_PREFIX).filter(|_| is_of_key);
+    fn for_child(self, entry: &TokenEntry) -> Self {
+        let access_key = match entry.path.as_str() {
+            ACCESS_KEY_PATH => entry.display_name.strip_prefix(ACCESS_KEY_PREFIX),
+            _ => None,
+        };
         Self {
             access_key: access_key.map_or(self.access_key, str::to_owned),
             login: entry.login.clone().map(Arc::new).or(self.login),
@@ -98,7 +100,7 @@ pub fn each_rolled_back(
             && let Ok(entry) = walk.join(own)
         {
             // If the token's parent was removed too, nothing is inherited: the token ends with that parent.
-            let lineage = walk.lineage(&entry, 0)?.unwrap_or_else(|| Lineage::default().passed_to(&entry));
+            let lineage = walk.lineage(&entry, 0)?.unwrap_or_else(|| Lineage::default().for_child(&entry));
             return Ok(visit(
                 key,
                 LiveToken { hash: opened.path, entry, expires_at_ms: note.expires_at_ms, lineage },
@@ -112,10 +114,10 @@ pub fn each_rolled_back(
 ///
 /// # Errors
 /// [`Error::Denied`]: an ancestor is not valid.
-pub(super) fn lineage_of(ctx: &Context<'_>, entry: &TokenEntry) -> Result<Lineage, Error> {
+pub(super) fn load_lineage(ctx: &Context<'_>, entry: &TokenEntry) -> Result<Lineage, Error> {
     // The parent of a login's token is its mount root, which adds nothing to the lineage.
     if entry.login.is_some() {
-        return Ok(Lineage::default().passed_to(entry));
+        return Ok(Lineage::default().for_child(entry));
     }
     Walk { ctx, shared: HashMap::new(), parents: HashMap::new() }.lineage(entry, 0)?.ok_or(Error::Denied)
 }
@@ -138,12 +140,12 @@ impl Walk<'_, '_> {
             Some(common) => common.clone(),
             None => remember(&mut self.shared, &own.shared, load()?),
         };
-        Ok(shared::joined(common, own))
+        Ok(shared::combine(common, own))
     }
 
     /// Returns the lineage of a token; `None`: an ancestor is not valid.
     fn lineage(&mut self, entry: &TokenEntry, depth: usize) -> Result<Option<Lineage>, Error> {
-        let Some(parent) = &entry.parent else { return Ok(Some(Lineage::default().passed_to(entry))) };
+        let Some(parent) = &entry.parent else { return Ok(Some(Lineage::default().for_child(entry))) };
         if depth > ANCESTORS_MAX {
             return Err(Error::Corrupt("a token has more ancestors than the limit allows".to_owned()));
         }
@@ -160,7 +162,7 @@ impl Walk<'_, '_> {
                 remember(&mut self.parents, parent, inherited)
             }
         };
-        Ok(inherited.map(|inherited| inherited.passed_to(entry)))
+        Ok(inherited.map(|inherited| inherited.for_child(entry)))
     }
 }
 

@@ -76,15 +76,15 @@ impl<'a> LookupData<'a> {
         identity_policies: &'a [String],
     ) -> Self {
         // As in Vault, root tokens of `init` and of key shares have fewer fields.
-        let is_first = entry.path == ROOT_PATH;
-        let unless_0 = |time_ms: u64| (time_ms > 0).then_some(time_ms);
+        let has_no_creator = entry.path == ROOT_PATH;
+        let nonzero = |time_ms: u64| (time_ms > 0).then_some(time_ms);
         Self {
             accessor: &entry.accessor,
             creation_time: entry.created_ms / MS_PER_S,
             creation_ttl: entry.ttl_ms / MS_PER_S,
             display_name: &entry.display_name,
             entity_id: &entry.entity_id,
-            expire_time: unless_0(expires_at_ms).map(time_text),
+            expire_time: nonzero(expires_at_ms).map(time_text),
             explicit_max_ttl: entry.explicit_max_ttl_ms / MS_PER_S,
             id,
             meta: (!entry.meta.is_empty()).then_some(&entry.meta),
@@ -94,11 +94,11 @@ impl<'a> LookupData<'a> {
             policies: &entry.policies,
             ttl: expires_at_ms.saturating_sub(now_ms) / MS_PER_S,
             kind: entry.kind.name(),
-            issue_time: (!is_first).then(|| time_text(entry.created_ms)),
-            renewable: (!is_first).then_some(entry.renewable),
-            last_renewal: unless_0(entry.renewed_ms).map(time_text),
-            last_renewal_time: unless_0(entry.renewed_ms).map(|time_ms| time_ms / MS_PER_S),
-            period: unless_0(entry.period_ms).map(|period_ms| period_ms / MS_PER_S),
+            issue_time: (!has_no_creator).then(|| time_text(entry.created_ms)),
+            renewable: (!has_no_creator).then_some(entry.renewable),
+            last_renewal: nonzero(entry.renewed_ms).map(time_text),
+            last_renewal_time: nonzero(entry.renewed_ms).map(|time_ms| time_ms / MS_PER_S),
+            period: nonzero(entry.period_ms).map(|period_ms| period_ms / MS_PER_S),
             bound_cidrs: entry.bound_cidrs.iter().map(fields::network_text).collect(),
             role: &entry.role,
             identity_policies,
@@ -153,8 +153,9 @@ pub struct AuditDetails {
     pub token_issue_time: String,
 }
 
+/// What audit records say about an issued or renewed token.
 #[derive(Serialize)]
-struct Granted<'a> {
+struct AuditedAuth<'a> {
     #[serde(flatten)]
     auth: &'a AuthBlock<'a>,
     display_name: &'a str,
@@ -163,7 +164,7 @@ struct Granted<'a> {
 }
 
 impl<'a> AuthBlock<'a> {
-    pub fn of(
+    pub fn new(
         entry: &'a TokenEntry,
         token: &'a str,
         is_orphan: bool,
@@ -190,12 +191,12 @@ impl<'a> AuthBlock<'a> {
 
     /// Puts the token into a response: `auth` for the client, and `granted` for audit records.
     pub fn hand_over(&self, reply: &mut Reply, details: &AuditDetails) {
-        reply.auth = Some(text(self));
-        reply.granted = Some(text(&Granted { auth: self, display_name: self.display_name, details }));
+        reply.auth = Some(to_json(self));
+        reply.granted = Some(to_json(&AuditedAuth { auth: self, display_name: self.display_name, details }));
     }
 }
 
-fn text(value: &impl Serialize) -> Zeroizing<Vec<u8>> {
+fn to_json(value: &impl Serialize) -> Zeroizing<Vec<u8>> {
     let mut text = Zeroizing::new(Vec::with_capacity(AUTH_BYTES_EXPECTED));
     serde_json::to_writer(&mut *text, value).expect("text and numbers always become JSON");
     text

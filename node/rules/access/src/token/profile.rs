@@ -24,7 +24,8 @@ pub fn caller_of(
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let mut builder = Builder::new(ctx, mounts, &settings, resolved, origin)?;
     // A token has the names of its ancestors too, so that nobody escapes a denial by creating a child token.
-    builder.add_lineage(&live::lineage_of(ctx, entry)?)?;
+    builder.add_lineage(&live::load_lineage(ctx, entry)?)?;
+
     let mut profile = builder.profile;
     if entry.policies.iter().any(|policy| policy == name::RESPONSE_WRAPPING) {
         profile.restrict();
@@ -59,9 +60,11 @@ impl<'a, 'c> Builder<'a, 'c> {
             profile.former_accounts =
                 binding::former_names(ctx, CLUSTER)?.into_iter().map(|(id, _)| id).collect();
         }
-        if let Some(ResolvedEntity { entity, .. }) = resolved.filter(|_| has_bindings) {
+        if has_bindings && let Some(ResolvedEntity { entity, .. }) = resolved {
             profile.add_claim("user", &entity.name, vec![Name::Entity(entity.name.clone()).tenure(ctx)?]);
-            entity.merged_ids.iter().for_each(|id| profile.add_name("user", id, true));
+            for id in &entity.merged_ids {
+                profile.add_name("user", id, true);
+            }
             for id in entity.merged_ids.iter().chain([&entity.id]) {
                 for (name, generations) in binding::former_names(ctx, id)? {
                     profile.add_claim("user", &name, vec![Name::Entity(name.clone()).during(generations)]);
@@ -93,7 +96,8 @@ impl<'a, 'c> Builder<'a, 'c> {
 
     /// Adds the names of the user or role `subject` of a login mount.
     pub fn add_login(&mut self, mount: Option<&Mount>, subject: &str, is_role: bool) -> Result<(), Error> {
-        let (kind, settings) = (if is_role { "role" } else { "user" }, self.settings);
+        let kind = if is_role { "role" } else { "user" };
+        let settings = self.settings;
         let needs_no_path = |path: &str| is_role && path == settings.aws_web_identity_mount;
         if let Some(mount) = mount {
             self.profile.add_name(kind, &format!("{}{subject}", mount.own_path()), true);
@@ -102,11 +106,15 @@ impl<'a, 'c> Builder<'a, 'c> {
 
         // For resource policies, also claim the name below each path that the mount has had, for the
         // generations in which the mount had that path.
-        let Some(mount) = mount.filter(|_| self.has_bindings) else { return Ok(()) };
+        if !self.has_bindings {
+            return Ok(());
+        }
+        let Some(mount) = mount else { return Ok(()) };
         let own = Name::Subject(format!("{}/{subject}", mount.uuid())).tenure(self.ctx)?;
         let mut paths = binding::former_names(self.ctx, mount.uuid())?;
         let since = Name::Mount(mount.own_path().to_owned()).generations(self.ctx)?.since;
         paths.push((mount.own_path().to_owned(), since..=u32::MAX));
+
         for (path, generations) in paths {
             let tenures = vec![own.clone(), Name::Mount(path.clone()).during(generations)];
             if needs_no_path(&path) {

@@ -4,7 +4,7 @@ use conclave_faults::{Bug, planted};
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 
-use super::create::capped;
+use super::create::capped_warning;
 use super::cubbyhole;
 use super::entry::{TokenEntry, TokenKind};
 use super::store::{self, StoredToken};
@@ -51,7 +51,7 @@ pub fn plan_renew(
         (0, 0) => entry.ttl_ms,
         (0, increment_ms) => increment_ms,
         (period_ms, _) if period_ms > mount_max_ms => {
-            warnings.push(capped("period", period_ms, mount_max_ms));
+            warnings.push(capped_warning("period", period_ms, mount_max_ms));
             mount_max_ms
         }
         (period_ms, _) => period_ms,
@@ -76,7 +76,7 @@ pub fn plan_renew(
         if latest_ms <= ctx.now_ms {
             return Err(Error::invalid("past the max TTL, cannot renew"));
         }
-        warnings.push(capped("TTL", asked_ms, latest_ms - ctx.now_ms));
+        warnings.push(capped_warning("TTL", asked_ms, latest_ms - ctx.now_ms));
         ends_ms = latest_ms;
     }
 

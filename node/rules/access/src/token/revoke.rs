@@ -54,12 +54,14 @@ pub fn end_all<'a>(
 /// Revokes a token that is not valid now, but could become so: by undoing the restore that has removed it, or because a later
 /// import shows that it or its parent was renewed.
 pub fn end_invalid(ctx: &mut Context<'_>, accessor: &str) -> Result<Txn, Error> {
-    let (view, barrier, mut txn) = (ctx.view, ctx.barrier, Txn::default());
+    let Context { view, barrier, .. } = *ctx;
+    let mut txn = Txn::default();
     restore::end_rolled_back(view, &mut txn, &store::key_at(barrier, accessor))?;
 
     // The rest concerns imported tokens, whose accessors have an index of their own.
     let Some(hash) = imported::hash(view, barrier, accessor)? else { return Ok(txn) };
-    let (key, accessor_key) = (store::token_key(barrier, &hash), imported::accessor_key(barrier, accessor));
+    let key = store::token_key(barrier, &hash);
+    let accessor_key = imported::accessor_key(barrier, accessor);
     restore::end_rolled_back(view, &mut txn, &key)?;
     restore::end_rolled_back(view, &mut txn, &accessor_key)?;
     txn.delete(accessor_key);
@@ -68,6 +70,7 @@ pub fn end_invalid(ctx: &mut Context<'_>, accessor: &str) -> Result<Txn, Error> 
         Some(found) if found.value.accessor == accessor => {
             end_all(ctx, &mut txn, [(hash.as_str(), &found.value)])?
         }
+        // Another token has the same custom ID by now.
         Some(_) => {}
         None => {
             txn.require(key, 0);
@@ -90,10 +93,8 @@ pub fn plan_revoke_orphan(ctx: &mut Context<'_>, token: &StoredToken) -> Result<
     let mut txn = Txn::default();
     txn.preconditions.extend(token.preconditions.first().cloned());
 
-    let ends_ms = match clear::has_children(ctx.view, ctx.barrier, &token.hash)? {
-        true => 0,
-        false => ctx.now_ms.saturating_add(RELEASED_MS),
-    };
+    let has_children = clear::has_children(ctx.view, ctx.barrier, &token.hash)?;
+    let ends_ms = if has_children { 0 } else { ctx.now_ms.saturating_add(RELEASED_MS) };
 
     store::delete_index(ctx.barrier, &mut txn, &token.hash, &token.entry);
     store::put_again(ctx, &mut txn, &token.hash, &TokenEntry::released(ctx.now_ms), ends_ms)?;

@@ -71,14 +71,14 @@ impl Role {
     }
 
     /// Whether the role restricts policies itself. Otherwise the caller's policies are the limit.
-    pub fn rules_policies(&self) -> bool {
-        self.limits_policies()
+    pub fn decides_policies(&self) -> bool {
+        self.has_allowed_policies()
             || !self.disallowed_policies.is_empty()
             || !self.disallowed_policies_glob.is_empty()
     }
 
     /// Whether the role has a list of allowed policies.
-    pub fn limits_policies(&self) -> bool {
+    pub fn has_allowed_policies(&self) -> bool {
         !self.allowed_policies.is_empty() || !self.allowed_policies_glob.is_empty()
     }
 

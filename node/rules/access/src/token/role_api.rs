@@ -105,12 +105,12 @@ pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
 }
 
 /// Whether there is a role of this name, so that writing it is an update.
-pub fn has_role(ctx: &Context<'_>, named: &str) -> Result<bool, Error> {
-    Ok(role::load(ctx.view, ctx.barrier, named)?.is_some())
+pub fn has_role(ctx: &Context<'_>, role_name: &str) -> Result<bool, Error> {
+    Ok(role::load(ctx.view, ctx.barrier, role_name)?.is_some())
 }
 
-pub fn read(ctx: &Context<'_>, named: &str) -> Result<Plan, Error> {
-    let role = role::load(ctx.view, ctx.barrier, named)?.ok_or(Error::NotFound)?.value;
+pub fn read(ctx: &Context<'_>, role_name: &str) -> Result<Plan, Error> {
+    let role = role::load(ctx.view, ctx.barrier, role_name)?.ok_or(Error::NotFound)?.value;
     Ok(Reply::legacy(&show(&role)).into())
 }
 
@@ -146,20 +146,20 @@ fn shown_if(by_old_name: bool, ms: u64) -> u64 {
 /// whose maximum TTL applies to all roles.
 ///
 /// # Errors
-/// [`Error::Invalid`], naming the field. [`Error::NotFound`]: `named` is not a valid role name.
+/// [`Error::Invalid`], naming the field. [`Error::NotFound`]: `role_name` is not a valid role name.
 pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
-    named: &str,
+    role_name: &str,
     body: &Map<String, Value>,
 ) -> Result<Plan, Error> {
-    if !role::is_name(named) {
+    if !role::is_name(role_name) {
         return Err(Error::NotFound);
     }
 
-    let before = role::load(ctx.view, ctx.barrier, named)?;
+    let before = role::load(ctx.view, ctx.barrier, role_name)?;
     let revision = before.as_ref().map_or(0, |before| before.revision);
-    let mut role = before.map_or_else(|| Role::new(named), |before| before.value);
+    let mut role = before.map_or_else(|| Role::new(role_name), |before| before.value);
 
     let request = TokenRoleRequest::parse(body)?;
     change_lists(&mut role, &request)?;
@@ -252,6 +252,7 @@ fn check_length(field: &str, given: &[String]) -> Result<(), Error> {
     Ok(())
 }
 
+/// Sets the limits that the request has, and remembers which of them were given by their older names.
 fn change_limits(role: &mut Role, request: &TokenRoleRequest) -> Result<(), Error> {
     if let Some(seconds) = request.token_period {
         role.period_ms = milliseconds("token_period", seconds)?;
@@ -260,6 +261,7 @@ fn change_limits(role: &mut Role, request: &TokenRoleRequest) -> Result<(), Erro
         role.period_ms = milliseconds("period", seconds)?;
         role.old_names.period = true;
     }
+
     if let Some(seconds) = request.token_explicit_max_ttl {
         role.explicit_max_ttl_ms = milliseconds("token_explicit_max_ttl", seconds)?;
         role.old_names.explicit_max_ttl = false;
@@ -267,6 +269,7 @@ fn change_limits(role: &mut Role, request: &TokenRoleRequest) -> Result<(), Erro
         role.explicit_max_ttl_ms = milliseconds("explicit_max_ttl", seconds)?;
         role.old_names.explicit_max_ttl = true;
     }
+
     if let Some(networks) = &request.token_bound_cidrs {
         role.bound_cidrs.clone_from(networks);
         role.old_names.bound_cidrs = false;
@@ -274,6 +277,7 @@ fn change_limits(role: &mut Role, request: &TokenRoleRequest) -> Result<(), Erro
         role.bound_cidrs = networks;
         role.old_names.bound_cidrs = true;
     }
+
     if let Some(uses) = request.token_num_uses {
         role.num_uses =
             u64::try_from(uses).map_err(|_| Error::invalid("'token_num_uses' cannot be negative"))?;
@@ -307,9 +311,9 @@ fn check_kind(role: &Role) -> Result<(), Error> {
 
 /// Deletes a role. It is no error if there is none of this name. Tokens that were created with it
 /// stay valid.
-pub fn delete(ctx: &Context<'_>, named: &str) -> Result<Plan, Error> {
+pub fn delete(ctx: &Context<'_>, role_name: &str) -> Result<Plan, Error> {
     let mut txn = Txn::default();
-    let key = role::key(ctx.barrier, named);
+    let key = role::key(ctx.barrier, role_name);
     if let Some(stamp) = ctx.view.stamp(&key)? {
         txn.require(key.clone(), stamp.revision);
         txn.delete(key);

@@ -33,8 +33,10 @@ pub fn split(
 ) -> Result<TokenEntry, Error> {
     let Some(login) = &entry.login else { return Ok(entry.clone()) };
 
-    let nothing = TokenEntry::new(String::new(), Vec::new(), "", 0);
-    let mut common = with_own(entry.clone(), &nothing);
+    let blank = TokenEntry::new(String::new(), Vec::new(), "", 0);
+    let mut common = with_own(entry.clone(), &blank);
+
+    // Metadata that may differ at each login moves back into the token's own part.
     let (meta, display_name) = if login.method.takes_metadata_from_proof(&common.meta) {
         (mem::take(&mut common.meta), mem::take(&mut common.display_name))
     } else {
@@ -47,14 +49,14 @@ pub fn split(
     let stamp = ctx.view.stamp(&key)?;
     txn.require(key.clone(), stamp.map_or(0, |stamp| stamp.revision));
 
-    let lasts = |until_ms: u64| until_ms == 0 || (expires_at_ms != 0 && expires_at_ms < until_ms);
-    if !stamp.is_some_and(|stamp| lasts(stamp.expires_at_ms)) {
+    let outlives_token = |until_ms: u64| until_ms == 0 || (expires_at_ms != 0 && expires_at_ms < until_ms);
+    if !stamp.is_some_and(|stamp| outlives_token(stamp.expires_at_ms)) {
         let beyond_ms = expires_at_ms.saturating_sub(ctx.now_ms).max(BEYOND_MS_MIN);
         let until_ms = if expires_at_ms == 0 { 0 } else { expires_at_ms.saturating_add(beyond_ms) };
         stored::put(ctx, txn, &key, "", &common, until_ms)?;
     }
 
-    Ok(with_own(TokenEntry { shared: name, meta, display_name, ..nothing }, entry))
+    Ok(with_own(TokenEntry { shared: name, meta, display_name, ..blank }, entry))
 }
 
 /// Joins a token's own record with the shared one.
@@ -62,7 +64,7 @@ pub fn join(view: &dyn View, barrier: &Barrier, own: TokenEntry) -> Result<Token
     if own.shared.is_empty() {
         return Ok(own);
     }
-    Ok(joined(load(view, barrier, &own.shared)?, own))
+    Ok(combine(load(view, barrier, &own.shared)?, own))
 }
 
 pub fn load(view: &dyn View, barrier: &Barrier, name: &str) -> Result<TokenEntry, Error> {
@@ -70,7 +72,8 @@ pub fn load(view: &dyn View, barrier: &Barrier, name: &str) -> Result<TokenEntry
     Ok(common.ok_or_else(|| Error::Corrupt("a part of a token's record is missing".to_owned()))?.value)
 }
 
-pub fn joined(common: TokenEntry, own: TokenEntry) -> TokenEntry {
+/// Builds a token's whole record from its shared part and its own part.
+pub fn combine(common: TokenEntry, own: TokenEntry) -> TokenEntry {
     let mut whole = with_own(common, &own);
     whole.meta.extend(own.meta);
     whole.display_name.push_str(&own.display_name);

@@ -9,7 +9,7 @@ use conclave_kernel::{Barrier, Context, Error, Stored, View, due, format, stored
 use conclave_proto::log::{Precondition, Txn};
 use serde::{Deserialize, Serialize};
 
-use super::ancestry::{self, Member, mac_of};
+use super::ancestry::{self, Member, decode_mac};
 use super::entry::{TokenEntry, batch_id};
 use super::envelope::Envelope;
 use super::{batch, imported, shared, text};
@@ -35,7 +35,7 @@ impl StoredToken {
         self.preconditions.first().is_some_and(|own| ctx.is_overdue(own.revision, self.expires_at_ms))
     }
 
-    fn alone(hash: String, entry: Arc<TokenEntry>, expires_at_ms: u64) -> Self {
+    fn without_preconditions(hash: String, entry: Arc<TokenEntry>, expires_at_ms: u64) -> Self {
         Self { hash, entry, expires_at_ms, preconditions: Vec::new(), is_released: false }
     }
 
@@ -92,11 +92,11 @@ pub fn load(
     key: &[u8],
     now_ms: u64,
 ) -> Result<Option<Stored<TokenEntry>>, Error> {
-    Ok(load_named(view, barrier, key, now_ms)?.map(|(_, found)| found))
+    Ok(load_with_hash(view, barrier, key, now_ms)?.map(|(_, found)| found))
 }
 
 /// Like [`load`], but also returns the token's hash.
-fn load_named(
+fn load_with_hash(
     view: &dyn View,
     barrier: &Barrier,
     key: &[u8],
@@ -124,7 +124,7 @@ pub fn member(
     now_ms: u64,
 ) -> Result<Option<(Member, u64)>, Error> {
     let Some(found) = load(view, barrier, &key, now_ms)? else { return Ok(None) };
-    let parent = found.value.parent.as_deref().map(mac_of).transpose()?;
+    let parent = found.value.parent.as_deref().map(decode_mac).transpose()?;
     let member = Member { key, revision: found.revision, entry: Arc::new(found.value), parent };
     Ok(Some((member, found.expires_at_ms)))
 }
@@ -138,17 +138,21 @@ pub fn find_token(
 ) -> Result<Option<StoredToken>, Error> {
     let hash = hash_of(barrier, token);
     if !batch::is_batch(token) {
-        let found = find(view, barrier, &hash, now_ms)?;
-        return Ok(
-            found.filter(|found| Envelope::open(token).is_none_or(|envelope| envelope.fits(&found.entry)))
-        );
+        let Some(found) = find(view, barrier, &hash, now_ms)? else { return Ok(None) };
+        let fits_envelope = Envelope::open(token).is_none_or(|envelope| envelope.fits(&found.entry));
+        return Ok(fits_envelope.then_some(found));
     }
 
     let Some((entry, expires_at_ms)) = batch::open(barrier, token, now_ms)? else { return Ok(None) };
     if batch::is_revoked(view, barrier, &hash, &entry)? {
         return Ok(None);
     }
-    with_ancestry(view, barrier, now_ms, StoredToken::alone(hash, Arc::new(entry), expires_at_ms))
+    with_ancestry(
+        view,
+        barrier,
+        now_ms,
+        StoredToken::without_preconditions(hash, Arc::new(entry), expires_at_ms),
+    )
 }
 
 /// Finds the token with this hash, if it is valid at `now_ms`.
@@ -163,7 +167,9 @@ pub fn find(
     if token.entry.released {
         return Ok(None);
     }
-    let mut found = StoredToken::alone(hash.to_owned(), Arc::clone(&token.entry), expires_at_ms);
+
+    let mut found =
+        StoredToken::without_preconditions(hash.to_owned(), Arc::clone(&token.entry), expires_at_ms);
     found.preconditions.push(token.precondition());
     with_ancestry(view, barrier, now_ms, found)
 }
@@ -175,7 +181,7 @@ fn with_ancestry(
     now_ms: u64,
     mut found: StoredToken,
 ) -> Result<Option<StoredToken>, Error> {
-    let parent = found.entry.parent.as_deref().map(mac_of).transpose()?;
+    let parent = found.entry.parent.as_deref().map(decode_mac).transpose()?;
     let ancestor = |mac| {
         let key = token_key(barrier, &hex::encode(mac)).into();
         Ok(member(view, barrier, key, now_ms)?.map(|(member, _)| Arc::new(member)))
@@ -193,7 +199,7 @@ pub fn find_by_accessor(
     accessor: &str,
     now_ms: u64,
 ) -> Result<Option<StoredToken>, Error> {
-    let hash = match load_named(view, barrier, &key_at(barrier, accessor), now_ms)? {
+    let hash = match load_with_hash(view, barrier, &key_at(barrier, accessor), now_ms)? {
         Some((hash, _)) => Some(hash),
         None => imported::hash(view, barrier, accessor)?,
     };
@@ -252,8 +258,8 @@ pub fn put_index(
         }
     }
 
-    if let Some(kept) = &entry.imported {
-        imported::put(ctx, txn, hash, &kept.accessor, expires_at_ms)?;
+    if let Some(origin) = &entry.imported {
+        imported::put(ctx, txn, hash, &origin.accessor, expires_at_ms)?;
     }
     super::lease::put(ctx, txn, hash, entry, expires_at_ms)
 }
@@ -286,16 +292,16 @@ pub fn delete(barrier: &Barrier, txn: &mut Txn, hash: &str, entry: &TokenEntry) 
 
 /// Deletes the index records and the cubbyhole of a token.
 pub fn delete_index(barrier: &Barrier, txn: &mut Txn, hash: &str, entry: &TokenEntry) {
-    let kept = super::cubbyhole::key(barrier, hash);
+    let cubbyhole_key = super::cubbyhole::key(barrier, hash);
     // Drop data that the token's last use writes to its cubbyhole in the same transaction.
-    txn.writes.retain(|write| write.key != kept);
-    txn.delete(kept);
+    txn.writes.retain(|write| write.key != cubbyhole_key);
+    txn.delete(cubbyhole_key);
 
     if let Some(parent) = entry.listed_below() {
         txn.delete(child_key(barrier, parent, hash));
     }
-    if let Some(kept) = &entry.imported {
-        txn.delete(imported::accessor_key(barrier, &kept.accessor));
+    if let Some(origin) = &entry.imported {
+        txn.delete(imported::accessor_key(barrier, &origin.accessor));
     }
     super::lease::delete(barrier, txn, hash, entry);
 }

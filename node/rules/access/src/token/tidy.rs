@@ -31,13 +31,13 @@ struct Progress {
 /// Starts tidying, or starts it again from the beginning.
 pub fn plan_start(ctx: &mut Context<'_>) -> Result<Plan, Error> {
     let mut txn = Txn::default();
-    put(ctx, &mut txn, &plain_key(Kind::Token))?;
+    put_progress(ctx, &mut txn, &plain_key(Kind::Token))?;
     let message = "Tidy operation successfully started: the leader checks all tokens, a batch at a time. \
                    Tokens expire without it; it deletes the records of tokens whose parents have expired.";
     Ok(Plan { txn, reply: Reply { warnings: vec![message.to_owned()], ..Reply::empty(202) } })
 }
 
-fn put(ctx: &mut Context<'_>, txn: &mut Txn, from: &[u8]) -> Result<(), Error> {
+fn put_progress(ctx: &mut Context<'_>, txn: &mut Txn, from: &[u8]) -> Result<(), Error> {
     let progress = Progress { from: hex::encode(from) };
     stored::put(ctx, txn, &plain_key(Kind::TokenTidying), "tidying", &progress, 0)
 }
@@ -64,15 +64,15 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
             continue;
         }
         let hash = ctx.barrier.open(&key, &record.sealed)?.path;
-        check(ctx, &mut txn, key.into(), &hash)?;
+        tidy_token(ctx, &mut txn, key.into(), &hash)?;
     }
 
-    put(ctx, &mut txn, &from)?;
+    put_progress(ctx, &mut txn, &from)?;
     Ok(Some(txn))
 }
 
 /// Deletes the token's record if the token is invalid; else adds its lease, if it has none.
-fn check(ctx: &mut Context<'_>, txn: &mut Txn, key: Bytes, hash: &str) -> Result<(), Error> {
+fn tidy_token(ctx: &mut Context<'_>, txn: &mut Txn, key: Bytes, hash: &str) -> Result<(), Error> {
     let Some((member, expires_at_ms)) = store::member(ctx.view, ctx.barrier, key.clone(), ctx.now_ms)? else {
         return Ok(());
     };

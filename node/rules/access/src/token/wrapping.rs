@@ -29,6 +29,7 @@ pub fn plan_wrapping_token(
     let token = text::service(ctx.rng);
     let hash = ctx.barrier.token_hash(token.expose().as_bytes());
     let accessor = store::accessor_of(ctx.barrier, &hash);
+
     let entry = TokenEntry {
         ttl_ms,
         explicit_max_ttl_ms: ttl_ms,
@@ -38,6 +39,7 @@ pub fn plan_wrapping_token(
         display_name: "token".to_owned(),
         ..TokenEntry::new(accessor.clone(), vec![RESPONSE_WRAPPING.to_owned()], path, ctx.now_ms)
     };
+
     let expires_at_ms = ctx.now_ms.saturating_add(ttl_ms);
     store::put_new(ctx, txn, &hash, &entry, expires_at_ms)?;
     Ok(WrappingToken { token, hash, accessor, expires_at_ms })

@@ -54,9 +54,9 @@ struct Info {
 }
 
 impl Info {
-    fn keep_in(&self, kept: &mut CubbyholeContents) {
+    fn store_in(&self, contents: &mut CubbyholeContents) {
         if let Value::Object(fields) = json!(self) {
-            kept.entries.insert(INFO.to_owned(), fields);
+            contents.entries.insert(INFO.to_owned(), fields);
         }
     }
 }
@@ -82,8 +82,8 @@ fn ok() -> u16 {
 }
 
 /// Translates the cubbyhole of a wrapping token that Vault or OpenBao has issued.
-pub(crate) fn adopt(entry: &TokenEntry, kept: &mut CubbyholeContents) -> Result<(), Error> {
-    let field = |path: &str, name: &str| kept.entries.get(path).and_then(|fields| fields.get(name));
+pub(crate) fn adopt(entry: &TokenEntry, contents: &mut CubbyholeContents) -> Result<(), Error> {
+    let field = |path: &str, name: &str| contents.entries.get(path).and_then(|fields| fields.get(name));
     let response = field(RESPONSE, RESPONSE).and_then(Value::as_str);
     if response.is_none_or(|text| serde_json::from_str::<Response>(text).is_err()) {
         return Err(Error::invalid("its wrapped answer cannot be read: ask for the answer again"));
@@ -96,7 +96,7 @@ pub(crate) fn adopt(entry: &TokenEntry, kept: &mut CubbyholeContents) -> Result<
         creation_ttl_s: entry.ttl_ms / MS_PER_S,
         wrapped_accessor: None,
     };
-    info.keep_in(kept);
+    info.store_in(contents);
     Ok(())
 }
 
@@ -134,11 +134,15 @@ pub fn wrap(
     };
 
     // The accessor of a token, or of an AppRole secret ID.
-    let of_secret_id = || response.data.get("secret_id_accessor").filter(|_| path.starts_with("auth/"));
-    let wrapped_accessor = response.auth.get("accessor").or_else(of_secret_id);
+    let mut wrapped_accessor = response.auth.get("accessor");
+    if wrapped_accessor.is_none() && path.starts_with("auth/") {
+        wrapped_accessor = response.data.get("secret_id_accessor");
+    }
     let wrapped_accessor = wrapped_accessor.and_then(Value::as_str).map(str::to_owned);
-    let of_login = || response.auth["entity_id"].as_str().unwrap_or_default().to_owned();
-    let holder = caller.map_or_else(of_login, |caller| caller.entry.entity_id.clone());
+
+    // The holder is the caller. A login has no caller, so its holder is the entity that has logged in.
+    let login_entity_id = || response.auth["entity_id"].as_str().unwrap_or_default().to_owned();
+    let holder = caller.map_or_else(login_entity_id, |caller| caller.entry.entity_id.clone());
     let maker = caller.map(Identified::maker).unwrap_or_default();
 
     let response = serde_json::to_string(&response).expect("text and numbers always become JSON");
@@ -175,10 +179,10 @@ fn put(
         maker,
     )?;
 
-    let mut kept = CubbyholeContents::default();
-    kept.entries.insert(RESPONSE.to_owned(), Map::from_iter([(RESPONSE.to_owned(), response.into())]));
-    info.keep_in(&mut kept);
-    cubbyhole::put(ctx, txn, &made.hash, &kept, 0, made.expires_at_ms).map_err(|error| match error {
+    let mut contents = CubbyholeContents::default();
+    contents.entries.insert(RESPONSE.to_owned(), Map::from_iter([(RESPONSE.to_owned(), response.into())]));
+    info.store_in(&mut contents);
+    cubbyhole::put(ctx, txn, &made.hash, &contents, 0, made.expires_at_ms).map_err(|error| match error {
         Error::TooLarge(_) => Error::TooLarge("the response is too large to wrap".to_owned()),
         other => other,
     })?;
@@ -264,8 +268,8 @@ fn find(ctx: &Context<'_>, token: &str) -> Result<Option<(StoredToken, Wrapped)>
         return Ok(None);
     };
 
-    let Some(mut kept) = cubbyhole::load(ctx, &found.hash)? else { return Ok(None) };
-    let mut take = |name: &str| kept.value.entries.remove(name);
+    let Some(mut contents) = cubbyhole::load(ctx, &found.hash)? else { return Ok(None) };
+    let mut take = |name: &str| contents.value.entries.remove(name);
     let response = take(RESPONSE).and_then(|mut entry| entry.remove(RESPONSE));
     let info = take(INFO).and_then(|info| serde_json::from_value(Value::Object(info)).ok());
     match (response, info) {

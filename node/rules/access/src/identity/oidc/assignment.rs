@@ -63,7 +63,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         *ids = unique(ids.iter().map(|id| id.to_lowercase()));
     }
     table.assignments.insert(asked.captured.to_owned(), assignment);
-    loaded.changed(ctx, &table, Vec::new())
+    loaded.plan_write(ctx, &table, Vec::new())
 }
 
 /// Deletes an assignment.
@@ -77,7 +77,7 @@ pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
         return Err(Error::invalid(format!("deletion of assignment {ALLOW_ALL:?} not allowed")));
     }
     let refers = |client: &Client| client.assignments.iter().any(|one| one == name);
-    let clients = Table::names_of(&loaded.table.clients, refers);
+    let clients = Table::names_where(&loaded.table.clients, refers);
     if !clients.is_empty() {
         return Err(Error::invalid(format!(
             "unable to delete the assignment because it is currently referenced by these clients: {}",

@@ -117,7 +117,7 @@ pub struct Challenge {
 }
 
 /// Seals a value as a string that only this cluster can read.
-pub fn carried<T: Serialize>(ctx: &mut Context<'_>, what: Carried, value: &T) -> String {
+pub fn seal<T: Serialize>(ctx: &mut Context<'_>, what: Carried, value: &T) -> String {
     let payload = Zeroizing::new(serde_json::to_vec(value).expect("text and numbers always become JSON"));
     BASE64.encode(ctx.barrier.seal_carried(what, &payload, ctx.rng))
 }
@@ -144,7 +144,7 @@ pub fn authorize(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
     match grant(ctx, asked, &given, &loaded.table, who.as_ref())? {
         Err(refusal) => Ok(refusal.answer_with(&state)),
         Ok(grant) => {
-            let code = carried(ctx, Carried::AuthorizationCode, &grant);
+            let code = seal(ctx, Carried::AuthorizationCode, &grant);
             Ok(Reply::legacy(&Authorization { code, state }).into())
         }
     }

@@ -27,7 +27,7 @@ pub fn checked(given: &str) -> Result<String, Error> {
         return Err(Error::invalid(format!("a template has at most {TEMPLATE_BYTES_MAX} bytes")));
     }
 
-    let claims = filled(&template, &Subject::default(), 0).map_err(Error::invalid)?;
+    let claims = fill(&template, &Subject::default(), 0).map_err(Error::invalid)?;
     if let Some(name) = claims.keys().find(|name| RESERVED.contains(&name.as_str())) {
         return Err(Error::invalid(format!(
             "top level key {name:?} not allowed. Restricted keys: {}",
@@ -41,7 +41,7 @@ pub fn checked(given: &str) -> Result<String, Error> {
 ///
 /// # Errors
 /// An error message, if the text is not a template of a JSON object.
-pub fn filled(template: &str, subject: &Subject, now_s: u64) -> Result<Map<String, Value>, String> {
+pub fn fill(template: &str, subject: &Subject, now_s: u64) -> Result<Map<String, Value>, String> {
     if template.trim().is_empty() {
         return Ok(Map::new());
     }
@@ -51,7 +51,7 @@ pub fn filled(template: &str, subject: &Subject, now_s: u64) -> Result<Map<Strin
     let mut text = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
         let (name, after) = piece.split_once("}}").ok_or_else(unbalanced)?;
-        text += &value_of(name.trim(), subject, now_s)?.to_string();
+        text += &parameter_value(name.trim(), subject, now_s)?.to_string();
         text += after;
     }
 
@@ -62,7 +62,7 @@ pub fn filled(template: &str, subject: &Subject, now_s: u64) -> Result<Map<Strin
 }
 
 /// The value of a template parameter; empty if the subject has none.
-fn value_of(name: &str, subject: &Subject, now_s: u64) -> Result<Value, String> {
+fn parameter_value(name: &str, subject: &Subject, now_s: u64) -> Result<Value, String> {
     let unknown = || format!("error parsing template: there is no {name:?}");
     if let Some(time) = name.strip_prefix("time.") {
         return moment(time, now_s).ok_or_else(unknown);
@@ -159,7 +159,7 @@ mod tests {
             "who": "alice", "nested": {"team": "blue"}, "all": {"team": "blue"}, "groups": ["ops"], "none": "",
             "login": "a\"b", "other": {}, "nbf": 40, "deep": {"a": {"b": 100}},
         });
-        assert_eq!(Value::Object(filled(template, &subject(), 100).unwrap()), expected);
+        assert_eq!(Value::Object(fill(template, &subject(), 100).unwrap()), expected);
     }
 
     #[test]

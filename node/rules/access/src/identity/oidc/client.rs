@@ -106,8 +106,9 @@ impl Client {
     }
 
     pub fn take_credentials(&mut self, other: &Self) {
-        (self.client_id, self.secret, self.is_public) =
-            (other.client_id.clone(), other.secret.clone(), other.is_public);
+        self.client_id.clone_from(&other.client_id);
+        self.secret = other.secret.clone();
+        self.is_public = other.is_public;
     }
 
     /// Checks the client's secret. A public client has none.
@@ -282,7 +283,7 @@ fn store(
         client.generate_secret(ctx);
     }
     table.clients.insert(name.to_owned(), client);
-    loaded.changed(ctx, &table, Vec::new())
+    loaded.plan_write(ctx, &table, Vec::new())
 }
 
 /// Validates redirect URIs, and removes duplicates.

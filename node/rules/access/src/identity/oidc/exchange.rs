@@ -14,7 +14,7 @@ use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
 use super::assignment::is_assigned;
-use super::authorize::{Challenge, Grant, carried, open};
+use super::authorize::{Challenge, Grant, open, seal};
 use super::client::Client;
 use super::key::NamedKey;
 use super::provider::Provider;
@@ -84,8 +84,8 @@ type Outcome = Result<Result<(TokenResponse, Txn), Refusal>, Error>;
 pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let given = TokenRequest::parse(asked.body)?;
-    let asking = match asking(&loaded, asked, &given)? {
-        Ok(asking) => asking,
+    let authenticated = match authenticate_client(&loaded, asked, &given)? {
+        Ok(authenticated) => authenticated,
         Err(refusal) => return Ok(refusal.answer()),
     };
 
@@ -94,8 +94,8 @@ pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Err
         return Ok(Refusal::new(Code::UnsupportedGrantType, message).answer());
     };
     let allowed = match grant_type {
-        GrantType::AuthorizationCode => asking.client.authorization_code,
-        GrantType::ClientCredentials => asking.client.client_credentials,
+        GrantType::AuthorizationCode => authenticated.client.authorization_code,
+        GrantType::ClientCredentials => authenticated.client.client_credentials,
     };
     if !allowed {
         let message = "client is not authorized to use given credentials flow";
@@ -103,8 +103,8 @@ pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Err
     }
 
     let outcome = match grant_type {
-        GrantType::ClientCredentials => for_itself(ctx, asked, &given, &asking)?,
-        GrantType::AuthorizationCode => for_code(ctx, asked, &given, &asking)?,
+        GrantType::ClientCredentials => grant_by_client_credentials(ctx, asked, &given, &authenticated)?,
+        GrantType::AuthorizationCode => grant_by_code(ctx, asked, &given, &authenticated)?,
     };
     Ok(match outcome {
         Ok((tokens, txn)) => Plan { txn, reply: Reply::legacy(&tokens) },
@@ -113,7 +113,7 @@ pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Err
 }
 
 /// Authenticates the client. If the secret is wrong, the response does not reveal whether the client exists.
-fn asking<'t>(
+fn authenticate_client<'t>(
     loaded: &'t Loaded,
     asked: &OidcCall<'_>,
     given: &TokenRequest,
@@ -144,13 +144,13 @@ fn asking<'t>(
 }
 
 /// Issues an access token for the client itself: the client credentials grant.
-fn for_itself(
+fn grant_by_client_credentials(
     ctx: &mut Context<'_>,
     asked: &OidcCall<'_>,
     given: &TokenRequest,
-    asking: &AuthenticatedClient<'_>,
+    authenticated: &AuthenticatedClient<'_>,
 ) -> Outcome {
-    let AuthenticatedClient { loaded, provider, client, key } = *asking;
+    let AuthenticatedClient { loaded, provider, client, key } = *authenticated;
     let Some(scopes) = provider.scopes(&given.scope.get()?) else {
         let message = format!("scope parameter must contain the {OPENID:?} value");
         return Ok(Err(Refusal::new(Code::InvalidRequest, message)));
@@ -166,8 +166,8 @@ fn for_itself(
         "iat": now_s,
         "jti": new_id(ctx),
     });
-    match scope::claims_of(&loaded.table, &scopes, &Subject::default(), now_s) {
-        Ok(told) => claims::merge(&mut payload, told),
+    match scope::collect_claims(&loaded.table, &scopes, &Subject::default(), now_s) {
+        Ok(scope_claims) => claims::merge(&mut payload, scope_claims),
         Err(refusal) => return Ok(Err(refusal)),
     }
 
@@ -182,13 +182,13 @@ fn for_itself(
 }
 
 /// Exchanges an authorization code for an access token and an ID token.
-fn for_code(
+fn grant_by_code(
     ctx: &mut Context<'_>,
     asked: &OidcCall<'_>,
     given: &TokenRequest,
-    asking: &AuthenticatedClient<'_>,
+    authenticated: &AuthenticatedClient<'_>,
 ) -> Outcome {
-    let AuthenticatedClient { loaded, provider, client, key } = *asking;
+    let AuthenticatedClient { loaded, provider, client, key } = *authenticated;
     let refuse = |code, message: &str| Ok(Err(Refusal::new(code, message)));
 
     let code = given.code.get()?;
@@ -245,7 +245,7 @@ fn for_code(
         issued_ms: ctx.now_ms,
         expires_at_ms: ctx.now_ms.saturating_add(client.access_token_ttl_s.saturating_mul(MS_PER_S)),
     };
-    let access_token = carried(ctx, Carried::AccessToken, &access_token);
+    let access_token = seal(ctx, Carried::AccessToken, &access_token);
 
     let mut payload = json!({
         "iss": provider.issuer(asked.captured, asked.address),
@@ -263,8 +263,8 @@ fn for_code(
     if grant.auth_time_s > 0 {
         payload["auth_time"] = grant.auth_time_s.into();
     }
-    match scope::claims_of(&loaded.table, &grant.scopes, &who.subject, now_s) {
-        Ok(told) => claims::merge(&mut payload, told),
+    match scope::collect_claims(&loaded.table, &grant.scopes, &who.subject, now_s) {
+        Ok(scope_claims) => claims::merge(&mut payload, scope_claims),
         Err(refusal) => return Ok(Err(refusal)),
     }
     let id_token = key.sign(ctx, loaded, &payload)?;

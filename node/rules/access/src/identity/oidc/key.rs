@@ -114,7 +114,7 @@ impl NamedKey {
     }
 
     /// Returns a key with the settings of `self`, and the key pairs, algorithm and next rotation of `other`.
-    pub fn with_pairs_of(&self, other: &Self) -> Self {
+    pub fn with_pairs_from(&self, other: &Self) -> Self {
         Self {
             rotation_period_s: self.rotation_period_s,
             verification_ttl_s: self.verification_ttl_s,
@@ -124,7 +124,7 @@ impl NamedKey {
     }
 
     pub fn without_pairs(&self) -> Self {
-        self.with_pairs_of(&Self { algorithm: self.algorithm, ..Self::built_in() })
+        self.with_pairs_from(&Self { algorithm: self.algorithm, ..Self::built_in() })
     }
 
     pub fn allows(&self, client_id: &str) -> bool {
@@ -169,7 +169,7 @@ impl NamedKey {
     }
 
     /// Returns the public keys that are valid at `now_ms` as JWKs.
-    pub fn published(&self, now_ms: u64) -> Result<Vec<Jwk>, Error> {
+    pub fn jwks(&self, now_ms: u64) -> Result<Vec<Jwk>, Error> {
         self.public(now_ms).iter().map(PublicKey::jwk).collect()
     }
 
@@ -244,14 +244,16 @@ pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPai
     // A retired key pair must stay published for as long as the tokens that it has signed are valid.
     let name = asked.captured;
     let too_long = |ttl_s: u64| ttl_s > key.verification_ttl_s;
-    let roles = Table::names_of(&table.roles, |role| role.key == name && too_long(role.ttl_s));
+    let roles = Table::names_where(&table.roles, |role| role.key == name && too_long(role.ttl_s));
     let clients =
-        Table::names_of(&table.clients, |client| client.key == name && too_long(client.id_token_ttl_s));
-    if let Some(what) = roles.first().map(|_| "roles").or_else(|| clients.first().map(|_| "clients")) {
-        return Err(Error::invalid(format!(
-            "verification_ttl is shorter than the lifetime of the tokens of these {what}: {}",
-            if roles.is_empty() { clients.join(", ") } else { roles.join(", ") }
-        )));
+        Table::names_where(&table.clients, |client| client.key == name && too_long(client.id_token_ttl_s));
+    for (what, names) in [("roles", roles), ("clients", clients)] {
+        if !names.is_empty() {
+            return Err(Error::invalid(format!(
+                "verification_ttl is shorter than the lifetime of the tokens of these {what}: {}",
+                names.join(", ")
+            )));
+        }
     }
 
     if let Some(ids) = given.allowed_client_ids {
@@ -275,7 +277,7 @@ pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPai
     let by_new_period = ctx.now_ms.saturating_add(key.rotation_period_s * MS_PER_S);
     key.next_rotation_ms = key.next_rotation_ms.min(by_new_period);
     table.keys.insert(name.to_owned(), key);
-    loaded.changed(ctx, &table, Vec::new())
+    loaded.plan_write(ctx, &table, Vec::new())
 }
 
 /// Deletes a key.
@@ -289,8 +291,8 @@ pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
         return Err(Error::invalid(format!("deletion of key {DEFAULT:?} not allowed")));
     }
 
-    let roles = Table::names_of(&loaded.table.roles, |role| role.key == name);
-    let clients = Table::names_of(&loaded.table.clients, |client| client.key == name);
+    let roles = Table::names_where(&loaded.table.roles, |role| role.key == name);
+    let clients = Table::names_where(&loaded.table.clients, |client| client.key == name);
     for (what, names) in [("roles", roles), ("clients", clients)] {
         if !names.is_empty() {
             return Err(Error::invalid(format!(
@@ -311,7 +313,7 @@ pub fn rotate(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
     let given = RotationRequest::parse(asked.body)?;
     let verification_ttl_s = given.verification_ttl.unwrap_or(key.verification_ttl_s);
     key.rotate(ctx, verification_ttl_s)?;
-    loaded.changed(ctx, &table, Vec::new())
+    loaded.plan_write(ctx, &table, Vec::new())
 }
 
 /// Rotates one key that is due, or drops its expired public keys: see [`super::next_batch`].

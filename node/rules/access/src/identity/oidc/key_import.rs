@@ -32,11 +32,15 @@ pub struct ImportedPairs<'a> {
 }
 
 pub fn import(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    key::write_with(ctx, asked, join)
+    key::write_with(ctx, asked, merge_imported_pairs)
 }
 
 /// Merges the imported key pairs and retired keys in `body` into `key`.
-fn join(ctx: &mut Context<'_>, key: &mut NamedKey, body: &Map<String, Value>) -> Result<(), Error> {
+fn merge_imported_pairs(
+    ctx: &mut Context<'_>,
+    key: &mut NamedKey,
+    body: &Map<String, Value>,
+) -> Result<(), Error> {
     let imported = ImportedPairs::parse(body)?;
     let ahead_ms = ctx.now_ms.saturating_sub(ctx.agreed_ms);
     let until_ms = ctx.now_ms.saturating_add(key.verification_ttl_s.saturating_mul(MS_PER_S));
@@ -50,27 +54,29 @@ fn join(ctx: &mut Context<'_>, key: &mut NamedKey, body: &Map<String, Value>) ->
     if former.len() > RETIRED_MAX {
         return Err(Error::invalid(format!("retired_keys has at most {RETIRED_MAX} keys")));
     }
-    for one in former {
-        let ends_ms = lenient::moment_ms(one.as_object().ok_or_else(malformed)?, "expire_at")?;
+    for retired in former {
+        let ends_ms = lenient::moment_ms(retired.as_object().ok_or_else(malformed)?, "expire_at")?;
         given.push(Retired {
-            key: public(&one["key"])?,
+            key: public(&retired["key"])?,
             until_ms: ends_ms.map_or(until_ms, |ms| ms + ahead_ms),
         });
     }
 
     // Take over the other server's key pairs, unless one of them was imported before and has been rotated out
     // here.
-    let known =
-        std::mem::replace(&mut key.imported_ids, given.iter().map(|one| one.key.id.clone()).collect());
+    let known = std::mem::replace(
+        &mut key.imported_ids,
+        given.iter().map(|retired| retired.key.id.clone()).collect(),
+    );
     let own: Vec<Retired> = key
         .signing
         .iter()
         .chain(&key.next)
         .map(|pair| Retired { key: key.public_half(pair), until_ms })
         .collect();
-    let is_spent =
+    let is_rotated_out =
         |pair: &SigningKey| known.contains(&pair.id) && own.iter().all(|own| own.key.id != pair.id);
-    if !next.iter().chain([&signing]).any(is_spent) {
+    if !next.iter().chain([&signing]).any(is_rotated_out) {
         // Vault before 1.9 has no next key.
         key.next = Some(next.map_or_else(|| key.generate(ctx), Ok)?);
         key.signing = Some(signing);
@@ -79,17 +85,18 @@ fn join(ctx: &mut Context<'_>, key: &mut NamedKey, body: &Map<String, Value>) ->
     }
 
     // Drop the keys that the other server has withdrawn, and add its new ones.
-    key.retired.retain(|one| !known.contains(&one.key.id) || key.imported_ids.contains(&one.key.id));
-    for one in given {
-        match key.retired.iter_mut().find(|own| own.key.id == one.key.id) {
-            Some(own) => own.until_ms = own.until_ms.min(one.until_ms),
-            None if known.contains(&one.key.id) => {}
-            None => key.retired.push(one),
+    key.retired
+        .retain(|retired| !known.contains(&retired.key.id) || key.imported_ids.contains(&retired.key.id));
+    for retired in given {
+        match key.retired.iter_mut().find(|own| own.key.id == retired.key.id) {
+            Some(own) => own.until_ms = own.until_ms.min(retired.until_ms),
+            None if known.contains(&retired.key.id) => {}
+            None => key.retired.push(retired),
         }
     }
 
     let current: BTreeSet<&String> = key.signing.iter().chain(&key.next).map(|pair| &pair.id).collect();
-    key.retired.retain(|one| one.until_ms > ctx.now_ms && !current.contains(&one.key.id));
+    key.retired.retain(|retired| retired.until_ms > ctx.now_ms && !current.contains(&retired.key.id));
     Ok(())
 }
 
@@ -109,6 +116,9 @@ fn public(jwk: &Value) -> Result<PublicKey, Error> {
 
 fn pair(jwk: &Value, algorithm: Algorithm) -> Result<SigningKey, Error> {
     let public = public(jwk)?;
-    let material = public.key().pair_from_jwk(jwk).filter(|_| public.algorithm == algorithm);
+    if public.algorithm != algorithm {
+        return Err(malformed());
+    }
+    let material = public.key().pair_from_jwk(jwk);
     Ok(SigningKey { id: public.id, material: material.ok_or_else(malformed)? })
 }

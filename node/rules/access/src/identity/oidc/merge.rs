@@ -30,7 +30,7 @@ fn merge_keys(
         let key = table.keys.entry(name.clone()).or_insert_with(|| newer.without_pairs());
         if difference.is_present_newer || key.signing.is_none() {
             difference.count(Outcome::Kept, KEYS, u64::from(signer(key) != signer(newer)));
-            *key = key.with_pairs_of(newer);
+            *key = key.with_pairs_from(newer);
         }
     }
 
@@ -47,8 +47,22 @@ fn merge_keys(
 }
 
 fn merge_clients(ctx: &mut Context<'_>, table: &mut Table, present: &Table, difference: &mut Difference<'_>) {
-    let is_present_newer = difference.is_present_newer;
-    for (name, client) in table.clients.iter_mut().filter(|_| is_present_newer) {
+    if difference.is_present_newer {
+        keep_present_secrets(ctx, table, present, difference);
+    }
+
+    let known = present.clients.values().map(|client| &client.client_id).chain(&present.rolled_back_clients);
+    table.rolled_back_clients = known.filter(|id| table.client(id).is_none()).cloned().collect();
+}
+
+/// Gives each restored client its present credentials, or a new secret if it was deleted after the backup.
+fn keep_present_secrets(
+    ctx: &mut Context<'_>,
+    table: &mut Table,
+    present: &Table,
+    difference: &mut Difference<'_>,
+) {
+    for (name, client) in &mut table.clients {
         let secret = client.secret.clone();
         match present.client(&client.client_id).or_else(|| present.clients.get(name)) {
             Some(newer) => client.take_credentials(newer),
@@ -62,7 +76,4 @@ fn merge_clients(ctx: &mut Context<'_>, table: &mut Table, present: &Table, diff
         }
         difference.count(Outcome::StaysEnded, SECRETS, u64::from(client.secret != secret));
     }
-
-    let known = present.clients.values().map(|client| &client.client_id).chain(&present.rolled_back_clients);
-    table.rolled_back_clients = known.filter(|id| table.client(id).is_none()).cloned().collect();
 }

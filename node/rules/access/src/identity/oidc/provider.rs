@@ -74,9 +74,12 @@ impl Provider {
 pub fn list(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let client_id = ProviderFilter::parse(asked.body)?.allowed_client_id;
     let loaded = Loaded::load(ctx)?;
-    let usable =
-        loaded.table.providers.iter().filter(|(_, one)| client_id.is_empty() || one.allows(&client_id));
-    listed(&usable.map(|(name, one)| (name.clone(), one.show(name, asked.address))).collect())
+    let usable = loaded
+        .table
+        .providers
+        .iter()
+        .filter(|(_, provider)| client_id.is_empty() || provider.allows(&client_id));
+    listed(&usable.map(|(name, provider)| (name.clone(), provider.show(name, asked.address))).collect())
 }
 
 pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
@@ -105,11 +108,11 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     }
 
     // Each scope must exist. Two scopes with the same claim cannot be requested together, so warn about that.
-    let mut told_by: Map<String, Value> = Map::new();
+    let mut scope_by_claim: Map<String, Value> = Map::new();
     for name in &provider.scopes_supported {
         let missing = || Error::invalid(format!("scope {name:?} does not exist"));
         for claim in table.scopes.get(name).ok_or_else(missing)?.claims() {
-            if let Some(other) = told_by.insert(claim.clone(), name.as_str().into()) {
+            if let Some(other) = scope_by_claim.insert(claim.clone(), name.as_str().into()) {
                 warnings.push(format!(
                     "Found scope templates with conflicting top-level keys: conflict {claim:?} in scopes \
                      {name:?}, {other}. This may result in an error if the scopes are requested in an OIDC \
@@ -120,7 +123,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     }
 
     table.providers.insert(asked.captured.to_owned(), provider);
-    loaded.changed(ctx, &table, warnings)
+    loaded.plan_write(ctx, &table, warnings)
 }
 
 /// Deletes a provider.
@@ -182,7 +185,7 @@ pub fn keys(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
     let mut keys = Vec::new();
     for (name, key) in &table.keys {
         if table.clients.values().any(|client| client.key == *name && provider.allows(&client.client_id)) {
-            keys.extend(key.published(ctx.now_ms)?);
+            keys.extend(key.jwks(ctx.now_ms)?);
         }
     }
     Ok(Reply::legacy(&KeySet { keys }).into())

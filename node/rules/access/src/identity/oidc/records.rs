@@ -113,7 +113,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         Some("provider") => table.providers.extend([(name, earlier.parse()?)]),
         Some("key") => {
             let wanted: NamedKey = earlier.parse()?;
-            let key = wanted.with_pairs_of(table.keys.get(&name).unwrap_or(&wanted));
+            let key = wanted.with_pairs_from(table.keys.get(&name).unwrap_or(&wanted));
             if key.algorithm != wanted.algorithm {
                 warnings.push(format!(
                     "{} keeps its key pairs, and so its algorithm: write that to change it",
@@ -139,13 +139,13 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         _ => return Err(stored::unknown()),
     }
 
-    complete(ctx, &mut table)?;
+    enforce_invariants(ctx, &mut table)?;
     Ok(PutBack { warnings, ..loaded.put(ctx, &table)?.into() })
 }
 
 /// Enforces the invariants that requests keep: every name that an entry refers to exists, and each key in use
 /// has pairs that outlast its tokens.
-fn complete(ctx: &mut Context<'_>, table: &mut Table) -> Result<(), Error> {
+fn enforce_invariants(ctx: &mut Context<'_>, table: &mut Table) -> Result<(), Error> {
     let gone = |area, name: &str| {
         Error::invalid(format!("it needs {}, which is gone: restore that first", path(area, name)))
     };

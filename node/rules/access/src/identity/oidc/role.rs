@@ -103,7 +103,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         role.client_id = base62::random(CLIENT_ID_CHARACTERS, ctx.rng);
     }
     table.roles.insert(asked.captured.to_owned(), role);
-    loaded.changed(ctx, &table, Vec::new())
+    loaded.plan_write(ctx, &table, Vec::new())
 }
 
 pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
@@ -147,7 +147,7 @@ pub fn token(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         payload[ISSUED_MS] = ctx.now_ms.into();
     }
     // The template was checked when it was stored.
-    claims::merge(&mut payload, claims::filled(&role.template, &who.subject, now_s).map_err(Error::invalid)?);
+    claims::merge(&mut payload, claims::fill(&role.template, &who.subject, now_s).map_err(Error::invalid)?);
 
     let token = key.sign(ctx, &loaded, &payload)?;
     let issued = IdentityToken { token, client_id: role.client_id.clone(), ttl: role.ttl_s };

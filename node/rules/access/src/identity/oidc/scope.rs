@@ -34,7 +34,7 @@ pub struct Scope {
 impl Scope {
     /// Returns the names of the scope's claims.
     pub fn claims(&self) -> Vec<String> {
-        let filled = claims::filled(&self.template, &Subject::default(), 0).unwrap_or_default();
+        let filled = claims::fill(&self.template, &Subject::default(), 0).unwrap_or_default();
         filled.into_iter().map(|(name, _)| name).collect()
     }
 }
@@ -43,7 +43,7 @@ impl Scope {
 ///
 /// # Errors
 /// [`Refusal`]: two scopes have a claim of the same name.
-pub fn claims_of(
+pub fn collect_claims(
     table: &Table,
     scopes: &[String],
     subject: &Subject,
@@ -52,7 +52,7 @@ pub fn claims_of(
     let mut all = Map::new();
     for (name, scope) in scopes.iter().filter_map(|name| Some((name, table.scopes.get(name)?))) {
         // The template was checked when it was stored.
-        for (claim, value) in claims::filled(&scope.template, subject, now_s).unwrap_or_default() {
+        for (claim, value) in claims::fill(&scope.template, subject, now_s).unwrap_or_default() {
             if all.insert(claim.clone(), value).is_some() {
                 let message = format!(
                     "found scopes with conflicting top-level claim: claim {claim:?} in scope {name:?} and \
@@ -77,7 +77,7 @@ pub fn scope_with_name(ctx: &Context<'_>, subject: &Subject) -> Result<Option<St
 
     let is_open =
         loaded.table.clients.values().flat_map(|client| &client.assignments).any(|name| name == ALLOW_ALL);
-    let filled = |scope: &Scope, subject| claims::filled(&scope.template, subject, 0).unwrap_or_default();
+    let filled = |scope: &Scope, subject| claims::fill(&scope.template, subject, 0).unwrap_or_default();
     let found = loaded
         .table
         .scopes
@@ -112,7 +112,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     if let Some(template) = given.template {
         scope.template = claims::checked(&template)?;
     }
-    loaded.changed(ctx, &table, Vec::new())
+    loaded.plan_write(ctx, &table, Vec::new())
 }
 
 /// Deletes a scope.
@@ -123,7 +123,7 @@ pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
     let loaded = Loaded::load(ctx)?;
     let name = asked.captured;
     let refers = |provider: &Provider| provider.scopes_supported.iter().any(|one| one == name);
-    let providers = Table::names_of(&loaded.table.providers, refers);
+    let providers = Table::names_where(&loaded.table.providers, refers);
     if !providers.is_empty() {
         return Err(Error::invalid(format!(
             "unable to delete the scope because it is currently referenced by these providers: {}",

@@ -100,7 +100,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     let mut table = loaded.table.clone();
     table.issuer = checked_issuer(&given)?;
     let warnings = set_warnings(&table.issuer);
-    loaded.changed(ctx, &table, warnings)
+    loaded.plan_write(ctx, &table, warnings)
 }
 
 /// The warnings when an issuer is set.
@@ -122,7 +122,7 @@ pub fn keys(ctx: &Context<'_>) -> Result<Plan, Error> {
     let mut keys = Vec::new();
     for (name, key) in &table.keys {
         if table.roles.values().any(|role| role.key == *name) {
-            keys.extend(key.published(ctx.now_ms)?);
+            keys.extend(key.jwks(ctx.now_ms)?);
         }
     }
     Ok(Reply::legacy(&KeySet { keys }).into())

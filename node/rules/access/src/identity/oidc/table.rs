@@ -74,7 +74,7 @@ impl Table {
     }
 
     /// Returns the names of the entries for which `refers` holds, for error messages.
-    pub fn names_of<T>(entries: &BTreeMap<String, T>, refers: impl Fn(&T) -> bool) -> Vec<&str> {
+    pub fn names_where<T>(entries: &BTreeMap<String, T>, refers: impl Fn(&T) -> bool) -> Vec<&str> {
         entries.iter().filter(|(_, entry)| refers(entry)).map(|(name, _)| name.as_str()).collect()
     }
 }
@@ -134,14 +134,14 @@ impl Loaded {
     ) -> Result<Plan, Error> {
         let mut table = self.table.clone();
         if remove(&mut table) {
-            self.changed(ctx, &table, Vec::new())
+            self.plan_write(ctx, &table, Vec::new())
         } else {
             Ok(Reply::no_content().into())
         }
     }
 
     /// Like [`Loaded::put`], with a response that has no content except for warnings.
-    pub fn changed(
+    pub fn plan_write(
         &self,
         ctx: &mut Context<'_>,
         table: &Table,

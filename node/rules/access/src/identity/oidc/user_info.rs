@@ -77,7 +77,7 @@ pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
     let scopes: Vec<String> =
         token.scopes.into_iter().filter(|scope| provider.scopes_supported.contains(scope)).collect();
     let mut data = UserInfo { sub: who.entity.id.clone(), claims: json!({}) };
-    match scope::claims_of(table, &scopes, &who.subject, ctx.agreed_ms / MS_PER_S) {
+    match scope::collect_claims(table, &scopes, &who.subject, ctx.agreed_ms / MS_PER_S) {
         Ok(found) => claims::merge(&mut data.claims, found),
         Err(refusal) => return Ok(refusal.answer()),
     }

@@ -20,7 +20,7 @@ use super::access::Access;
 use super::capability::Capabilities;
 use super::compiled::CompiledPolicy;
 pub use super::grant::{Grant, Source};
-use super::grant::{Position, UnitedGrant, key_of, unite};
+use super::grant::{Position, UnitedGrant, head_key, unite};
 use super::iam::Attached;
 use super::name::ROOT;
 use super::own_routes::OwnRoute;
@@ -100,6 +100,7 @@ impl Acl {
                 Err(Error::invalid("the root policy cannot be combined with other policies"))
             };
         }
+
         let in_force = held.iter().filter(|(_, expires_ms)| expires_ms.is_none_or(|at_ms| now_ms < at_ms));
         check_size(held.len(), in_force.map(|(policy, _)| policy.counted_rules).sum())?;
 
@@ -132,9 +133,9 @@ impl Acl {
     /// Returns all grants, one for each pattern, in the order of the policies and their rules. The grants stay
     /// in memory with the ACL, so prefer [`Acl::grants_near`] or [`Acl::each_grant`] for a request's caller.
     pub fn grants(&self) -> impl Iterator<Item = &Grant> {
-        let mut all: Vec<_> = self.keys().flat_map(|key| self.united(key)).collect();
-        all.sort_unstable_by_key(|one| one.position);
-        all.into_iter().map(|one| &one.grant)
+        let mut all: Vec<_> = self.keys().flat_map(|key| self.grants_at(key)).collect();
+        all.sort_unstable_by_key(|united| united.position);
+        all.into_iter().map(|united| &united.grant)
     }
 
     pub fn has_grants(&self) -> bool {
@@ -149,12 +150,14 @@ impl Acl {
             let united = if let Some(own) = self.own.get(&key) {
                 own
             } else {
-                shared = unite(self.index.separate(key));
+                shared = unite(self.index.separate_grants(key));
                 &shared
             };
             let mut ordered: Vec<_> = united.iter().collect();
-            ordered.sort_unstable_by_key(|one| one.position);
-            ordered.into_iter().for_each(|one| visit(&one.grant));
+            ordered.sort_unstable_by_key(|united| united.position);
+            for united in ordered {
+                visit(&united.grant);
+            }
         }
     }
 
@@ -183,20 +186,20 @@ impl Acl {
         near.filter(|grant| grant.capabilities.denies())
     }
 
-    /// Returns all grants at the keys where a rule's head and capabilities are wanted. Other grants are not
-    /// united.
+    /// Returns all grants at each key that has a rule whose head and capabilities `is_wanted` accepts. The
+    /// rules at other keys are not united, which saves time and memory.
     fn grants_where(&self, is_wanted: impl Fn(&str, Capabilities) -> bool) -> impl Iterator<Item = &Grant> {
         let own = self.own.values().flatten();
-        let own = own.map(|one| (key_of(&one.head), &*one.head, one.grant.capabilities));
+        let own = own.map(|united| (head_key(&united.head), &*united.head, united.grant.capabilities));
         let fixed = self.index.lasting_policies().flat_map(|policy| &policy.fixed);
-        let fixed = fixed.map(|one| (one.key, one.head(), one.capabilities));
+        let fixed = fixed.map(|grant| (grant.key, grant.head(), grant.capabilities));
 
         let mut seen = BTreeSet::new();
         fixed
             .chain(own)
             .filter(move |&(key, head, capabilities)| is_wanted(head, capabilities) && seen.insert(key))
-            .flat_map(move |(key, ..)| self.united(key))
-            .map(|one| &one.grant)
+            .flat_map(move |(key, ..)| self.grants_at(key))
+            .map(|united| &united.grant)
     }
 
     /// Returns each key that has grants, once.
@@ -205,10 +208,10 @@ impl Acl {
     }
 
     /// Returns the grants with this key, by descending priority.
-    pub(super) fn united(&self, key: u32) -> &[UnitedGrant] {
+    pub(super) fn grants_at(&self, key: u32) -> &[UnitedGrant] {
         match self.own.get(&key) {
             Some(own) => own,
-            None => self.index.united(key),
+            None => self.index.united_grants(key),
         }
     }
 
@@ -237,7 +240,7 @@ impl Acl {
     /// bypasses a rule.
     pub fn deciding(&self, access: &Access<'_>) -> Option<&Grant> {
         let canonical = access.canonical_path.and_then(|path| self.find(path, access.operation));
-        let grant = foremost(canonical, self.find(access.path, access.operation))?;
+        let grant = more_specific(canonical, self.find(access.path, access.operation))?;
         Some(self.restriction(access, grant).unwrap_or(grant))
     }
 
@@ -251,12 +254,14 @@ impl Acl {
         }
 
         let built_in = if access.own_route.is_none() { OwnRoute::built_in(access.path) } else { None };
-        let route =
-            access.own_route.or(built_in.as_ref()).filter(|route| !route.is_named_by(&grant.pattern))?;
+        let route = access.own_route.or(built_in.as_ref())?;
+        if route.is_named_by(&grant.pattern) {
+            return None;
+        }
 
         route.counterparts.iter().find_map(|path| {
-            let rule =
-                self.find(path, if path.ends_with('/') { Operation::List } else { Operation::Read })?;
+            let operation = if path.ends_with('/') { Operation::List } else { Operation::Read };
+            let rule = self.find(path, operation)?;
             let takes_away = access.operation.changes()
                 && !rule.capabilities.has(access.needed())
                 && grant.pattern.matches(path);
@@ -271,7 +276,7 @@ impl Acl {
         if !matches!(operation, Operation::List | Operation::Scan) {
             return match path.strip_suffix('/') {
                 Some(bare) => self.find_slashed(path, bare),
-                None => self.exact(path).or_else(|| self.wild(path)),
+                None => self.find_exact(path).or_else(|| self.find_by_wildcard(path)),
             };
         }
 
@@ -283,12 +288,19 @@ impl Acl {
             slashed = format!("{path}/");
             &slashed
         };
-        self.exact(prefix).or_else(|| self.exact(bare)).or_else(|| {
-            let (listed, named) = (self.wild(prefix), self.wild(bare));
-            let denied = named.filter(|named| {
-                named.capabilities.denies() && listed.is_some_and(|listed| named.outranks(listed))
-            });
-            denied.or(listed).or(named)
+
+        self.find_exact(prefix).or_else(|| self.find_exact(bare)).or_else(|| {
+            let slashed_rule = self.find_by_wildcard(prefix);
+            let bare_rule = self.find_by_wildcard(bare);
+
+            // A denial of the bare path decides if it is more specific than the rule for the slashed path.
+            if let (Some(slashed_rule), Some(bare_rule)) = (slashed_rule, bare_rule)
+                && bare_rule.capabilities.denies()
+                && bare_rule.outranks(slashed_rule)
+            {
+                return Some(bare_rule);
+            }
+            slashed_rule.or(bare_rule)
         })
     }
 
@@ -296,22 +308,30 @@ impl Acl {
     /// other than lists. The slash does not change what is reached, so the rule for `bare` decides, unless a
     /// more specific rule denies the path as it was sent.
     fn find_slashed(&self, path: &str, bare: &str) -> Option<&Grant> {
-        let named = self.exact(bare).or_else(|| self.exact(path)).or_else(|| self.wild(bare));
+        let mut named =
+            self.find_exact(bare).or_else(|| self.find_exact(path)).or_else(|| self.find_by_wildcard(bare));
         // `sys/mounts/kv/*` also matches the mount itself, written as `sys/mounts/kv/`.
-        let named = named.or_else(|| self.wild(path).filter(|_| pattern::is_named_with_slash(path)));
+        if named.is_none() && pattern::is_named_with_slash(path) {
+            named = self.find_by_wildcard(path);
+        }
 
-        let sent = self.exact(path).or_else(|| self.wild(path));
-        let denied =
-            sent.filter(|sent| sent.capabilities.denies() && named.is_none_or(|named| sent.outranks(named)));
-        denied.or(named)
+        if let Some(sent) = self.find_exact(path).or_else(|| self.find_by_wildcard(path))
+            && sent.capabilities.denies()
+            && named.is_none_or(|named| sent.outranks(named))
+        {
+            return Some(sent);
+        }
+        named
     }
 
-    fn exact(&self, path: &str) -> Option<&Grant> {
-        let mut candidates = self.united(key_of(path)).iter();
-        candidates.find(|one| *one.head == *path && one.grant.pattern.is_exact()).map(|one| &one.grant)
+    fn find_exact(&self, path: &str) -> Option<&Grant> {
+        let mut candidates = self.grants_at(head_key(path)).iter();
+        candidates
+            .find(|united| *united.head == *path && united.grant.pattern.is_exact())
+            .map(|united| &united.grant)
     }
 
-    fn wild(&self, path: &str) -> Option<&Grant> {
+    fn find_by_wildcard(&self, path: &str) -> Option<&Grant> {
         self.matching(path).next()
     }
 
@@ -320,8 +340,9 @@ impl Acl {
         let splits = self.head_lengths.iter().rev().filter_map(move |&length| path.split_at_checked(length));
         splits
             .flat_map(move |(head, rest)| {
-                let candidates = self.united(key_of(head)).iter().filter(move |one| *one.head == *head);
-                let grants = candidates.map(|one| &one.grant);
+                let candidates =
+                    self.grants_at(head_key(head)).iter().filter(move |united| *united.head == *head);
+                let grants = candidates.map(|united| &united.grant);
                 grants.filter(move |grant| !grant.pattern.is_exact() && grant.pattern.matches_tail(rest))
             })
             .filter(move |grant| grant.extends_to(|only| only.matches(path)))
@@ -329,7 +350,7 @@ impl Acl {
 }
 
 /// Returns the more specific of the rules for two spellings of a path.
-fn foremost<'a>(canonical: Option<&'a Grant>, sent: Option<&'a Grant>) -> Option<&'a Grant> {
+fn more_specific<'a>(canonical: Option<&'a Grant>, sent: Option<&'a Grant>) -> Option<&'a Grant> {
     match (canonical, sent) {
         (Some(canonical), Some(sent)) if sent.outranks(canonical) => Some(sent),
         (canonical, sent) => canonical.or(sent),
@@ -358,7 +379,7 @@ struct Compiler<'a> {
 impl Compiler<'_> {
     /// Adds the caller's policy with this number, which the caller has until `expires_ms`.
     fn add(&mut self, number: usize, policy: &CompiledPolicy, expires_ms: Option<u64>) {
-        if !self.counts(expires_ms) {
+        if !self.is_in_force(expires_ms) {
             return;
         }
 
@@ -377,10 +398,10 @@ impl Compiler<'_> {
 
         let mut grants = Vec::new();
         for rule in rules {
-            if !self.counts(rule.expires_ms) {
+            if !self.is_in_force(rule.expires_ms) {
                 continue;
             }
-            match Grant::of_rule(&policy.name, only_paths.as_ref(), rule, self.subject) {
+            match Grant::from_rule(&policy.name, only_paths.as_ref(), rule, self.subject) {
                 Ok(given) => grants.extend(given),
                 Err(void) => self.acl.void.push(void),
             }
@@ -391,7 +412,7 @@ impl Compiler<'_> {
 
     /// Whether a policy or rule with this expiry is still in force. If so, the ACL's own expiry is lowered to
     /// it.
-    fn counts(&mut self, expires_ms: Option<u64>) -> bool {
+    fn is_in_force(&mut self, expires_ms: Option<u64>) -> bool {
         let Some(expires_ms) = expires_ms else { return true };
         if expires_ms <= self.now_ms {
             return false;
@@ -410,8 +431,8 @@ impl Compiler<'_> {
                 head_lengths.push(head.len());
             }
             by_key
-                .entry(key_of(&head))
-                .or_insert_with_key(|key| index.separate(*key))
+                .entry(head_key(&head))
+                .or_insert_with_key(|key| index.separate_grants(*key))
                 .push((position, grant));
         }
 

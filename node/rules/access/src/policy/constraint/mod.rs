@@ -77,9 +77,11 @@ impl Constraints {
                 self.required.insert(at, name.clone());
             }
         }
+
         self.wrap.min_s = smaller(self.wrap.min_s, other.wrap.min_s);
         self.wrap.max_s = smaller(self.wrap.max_s, other.wrap.max_s);
         self.list_limit = smaller(self.list_limit, other.list_limit);
+
         self.event_types.extend(other.event_types.iter().cloned());
         self.event_types.sort_unstable();
         self.event_types.dedup();
@@ -131,6 +133,7 @@ impl Constraints {
         if allows_others && allowed.len() == 1 {
             return Ok(());
         }
+
         for (name, value) in given {
             match find(allowed, name) {
                 Some(values) if values.allow(value, reading) => {}
@@ -234,13 +237,18 @@ impl Reading {
 
     /// Returns the values that are listed under the parameter's other name, deprecated or current.
     fn find_other<'a>(self, parameters: &'a Parameters, name: &str) -> Option<&'a Values> {
-        let other = (self == Self::Lenient).then(|| other_name(&name.to_lowercase())).flatten()?;
-        parameters.get(&other)
+        match self {
+            Self::Exact => None,
+            Self::Lenient => parameters.get(&other_name(&name.to_lowercase())?),
+        }
     }
 
     /// Splits a text that may be read as a list into its members, as `lenient::texts` does.
     fn members(self, given: &Value) -> impl Iterator<Item = Value> {
-        let text = given.as_str().filter(|_| self == Self::Lenient).unwrap_or_default();
+        let text = match self {
+            Self::Exact => "",
+            Self::Lenient => given.as_str().unwrap_or_default(),
+        };
         text.split(',').map(str::trim).filter(|member| !member.is_empty()).map(Value::from)
     }
 

@@ -6,7 +6,7 @@ use conclave_kernel::fields;
 use ipnet::IpNet;
 use serde_json::Value;
 
-use super::key::{Key, Type, repeated};
+use super::key::{Key, Type, quote_if_name};
 use super::principal::Principal;
 use super::text::{ArnPattern, Lookup, Text};
 use super::truth::Truth;
@@ -71,9 +71,9 @@ pub(super) fn parse(block: &Value) -> Result<Vec<Condition>, String> {
     let mut conditions = Vec::new();
     for (name, keys) in block.as_object().ok_or(SHAPE)? {
         let operator = Operator::parse(name)
-            .ok_or_else(|| format!("the operator{} is not supported", repeated(name)))?;
+            .ok_or_else(|| format!("the operator{} is not supported", quote_if_name(name)))?;
         for (key_name, values) in keys.as_object().filter(|keys| !keys.is_empty()).ok_or(SHAPE)? {
-            let shown = repeated(key_name);
+            let shown = quote_if_name(key_name);
             let key =
                 Key::parse(key_name).ok_or_else(|| format!("the condition key{shown} is not supported"))?;
             if !operator.test.compares(&key) {
@@ -132,7 +132,7 @@ impl Relation {
         })
     }
 
-    fn of(self, value: i64, bound: i64) -> bool {
+    fn holds(self, value: i64, bound: i64) -> bool {
         match self {
             Self::Equal => value == bound,
             Self::Less => value < bound,
@@ -210,7 +210,10 @@ impl Condition {
             let fits = Truth::any(self.operands.iter().map(|operand| operand.fits(test, value, lookup)));
             fits.min(*is_real).negated_if(is_negated)
         });
-        match qualifier.filter(|_| self.key.is_set()) {
+
+        // A qualifier applies only to a set. The values of any other key are several names of one thing.
+        let qualifier = if self.key.is_set() { qualifier } else { None };
+        match qualifier {
             Some(Qualifier::ForAllValues) => Truth::all(each),
             None if is_negated => Truth::all(each),
             Some(Qualifier::ForAnyValue) | None => Truth::any(each),
@@ -231,7 +234,10 @@ impl Condition {
 
     /// Whether the condition is met only by callers of accounts other than `own`.
     pub(super) fn excludes_account(&self, own: &str) -> bool {
-        let is_foreign = |principal: &Principal| matches!(principal, Principal::Named { account, .. } if !account.is_empty() && account != own);
+        let is_foreign = |principal: &Principal| match principal {
+            Principal::Named { account, .. } => !account.is_empty() && account != own,
+            Principal::Everybody | Principal::Account(_) => false,
+        };
         !self.operator.is_negated && self.principals().filter(is_foreign).count() == self.operands.len()
     }
 
@@ -255,9 +261,11 @@ impl Condition {
         };
 
         // Every token has the same account, so a condition on the account narrows nothing.
-        matches!(self.key, Key::PrincipalArn | Key::UserName | Key::UserId | Key::SourceIp)
-            && !(test == Test::Null || is_negated || if_exists || qualifier == Some(Qualifier::ForAllValues))
-            && self.operands.iter().all(is_fixed)
+        let is_about_caller =
+            matches!(self.key, Key::PrincipalArn | Key::UserName | Key::UserId | Key::SourceIp);
+        let may_hold_for_others =
+            test == Test::Null || is_negated || if_exists || qualifier == Some(Qualifier::ForAllValues);
+        is_about_caller && !may_hold_for_others && self.operands.iter().all(is_fixed)
     }
 }
 
@@ -271,10 +279,12 @@ impl Operand {
             (Self::Network(network), _) => {
                 value.parse().ok().map(|address: IpAddr| network.contains(&address))
             }
-            (Self::Number(bound), Test::Number(is)) => {
-                value.parse().ok().map(|value: i64| is.of(value, *bound))
+            (Self::Number(bound), Test::Number(relation)) => {
+                value.parse().ok().map(|value: i64| relation.holds(value, *bound))
             }
-            (Self::Number(bound), Test::Date(is)) => moment_ms(value).map(|value| is.of(value, *bound)),
+            (Self::Number(bound), Test::Date(relation)) => {
+                moment_ms(value).map(|value| relation.holds(value, *bound))
+            }
             (Self::Number(_), _) => None,
         };
         fits.map_or(Truth::Maybe, Truth::from)

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use super::action::Actions;
 use super::condition::{self, Condition};
 use super::foreign::{self, Element};
-use super::key::{ROTATOR_KEY, repeated};
+use super::key::{ROTATOR_KEY, quote_if_name};
 use super::principal::Principal;
 use super::text::{ArnPattern, Text};
 
@@ -72,7 +72,8 @@ impl Document {
         }
         let elements = strict_json::object(text.trim_start_matches('\u{feff}').as_bytes())
             .ok_or("the policy must be one JSON object, in which no object has a name twice")?;
-        only_known(&elements, &["Version", "Id", "Statement"])?;
+        refuse_unknown_elements(&elements, &["Version", "Id", "Statement"])?;
+
         let version = elements.get("Version").map_or(Some(OLD_VERSION), Value::as_str);
         if !matches!(version, Some(VERSION | OLD_VERSION)) {
             return Err(format!("Version must be \"{VERSION}\""));
@@ -82,7 +83,9 @@ impl Document {
         }
 
         let listed = elements.get("Statement").map(one_or_more).filter(|listed| !listed.is_empty());
-        let (mut statements, mut ignored, mut faults) = (Vec::new(), Vec::new(), Vec::new());
+        let mut statements = Vec::new();
+        let mut ignored = Vec::new();
+        let mut faults = Vec::new();
         let mut names_rotator = false;
         for (statement, number) in listed.ok_or("the policy has no Statement")?.iter().zip(1..) {
             let written = statement.to_string().to_lowercase();
@@ -129,7 +132,7 @@ impl Statement {
         if elements.contains_key("NotPrincipal") {
             return Err("NotPrincipal is not supported: use \"Principal\": \"*\" with ArnNotEquals on aws:PrincipalArn".into());
         }
-        only_known(elements, &STATEMENT_ELEMENTS)?;
+        refuse_unknown_elements(elements, &STATEMENT_ELEMENTS)?;
 
         let sid = match elements.get("Sid") {
             None => None,
@@ -156,18 +159,20 @@ impl Statement {
         };
 
         // Leave out the actions and resources of other services.
-        let (mut names, mut resources) = (either(elements, "Action")?, either(elements, "Resource")?);
+        let mut names = element_or_negation(elements, "Action")?;
+        let mut resources = element_or_negation(elements, "Resource")?;
         let guards_keys = effect == Effect::Deny && foreign::reaches_keys(&names, &resources);
         let other_action = names.0.iter().copied().find(|name| foreign::is_action(name));
-        // In a secret's policy they are errors instead: it is about that secret alone, and its API has no
-        // warnings.
+        // In a secret's policy, other services are errors instead, because that policy is about one secret
+        // alone, and its API has no warnings.
         let has_foreign = attachment == Attachment::Caller
             && (other_action.is_some() || resources.0.iter().copied().any(foreign::is_resource));
         if has_foreign {
             names.0.retain(|name| !foreign::is_action(name));
             resources.0.retain(|resource| !foreign::is_resource(resource));
         }
-        let ((actions, spelled_out), (resources, excludes_resources)) = (actions(names)?, resources);
+        let (actions, spelled_out) = actions(names)?;
+        let (resources, excludes_resources) = resources;
 
         // In AWS a denial of KMS keys guards secrets. It can be left out only if the rest of the statement
         // denies all secrets anyway.
@@ -175,15 +180,16 @@ impl Statement {
             // A condition on tags, or on a key of Secrets Manager, holds differently for keys and for secrets.
             let condition =
                 elements.get("Condition").map(|all| all.to_string().to_lowercase()).unwrap_or_default();
-            let is_alike = !condition.contains("resourcetag/") && !condition.contains("\"secretsmanager:");
+            let holds_alike_for_keys =
+                !condition.contains("resourcetag/") && !condition.contains("\"secretsmanager:");
             let is_everywhere =
                 if excludes_resources { resources.is_empty() } else { resources.contains(&"*") };
-            let denies_as_much = actions.has_all_of_secrets() && is_everywhere && is_alike;
+            let denies_as_much = actions.has_all_of_secrets() && is_everywhere && holds_alike_for_keys;
             if guards_keys && !denies_as_much {
                 return Err(foreign::GUARDS_SECRETS.to_owned());
             }
 
-            let example = other_action.map(repeated).filter(|name| !name.is_empty());
+            let example = other_action.map(quote_if_name).filter(|name| !name.is_empty());
             let example = example.map(|name| format!(", such as{name},")).unwrap_or_default();
             ignored.push(format!(
                 "statement {number}: what it says of other services{example} has no effect here"
@@ -224,11 +230,11 @@ impl Statement {
     }
 }
 
-fn only_known(elements: &Map<String, Value>, known: &[&str]) -> Result<(), String> {
+fn refuse_unknown_elements(elements: &Map<String, Value>, known: &[&str]) -> Result<(), String> {
     match elements.keys().find(|name| !known.contains(&name.as_str())) {
         None => Ok(()),
         Some(name) => {
-            Err(format!("unknown element{}: the elements are {}", repeated(name), known.join(", ")))
+            Err(format!("unknown element{}: the elements are {}", quote_if_name(name), known.join(", ")))
         }
     }
 }
@@ -238,7 +244,7 @@ fn one_or_more(value: &Value) -> &[Value] {
 }
 
 /// Returns the texts of the element `name` or of its negation, and whether it is the negation.
-fn either<'a>(elements: &'a Map<String, Value>, name: &str) -> Result<Element<'a>, String> {
+fn element_or_negation<'a>(elements: &'a Map<String, Value>, name: &str) -> Result<Element<'a>, String> {
     let (value, is_negated) = match (elements.get(name), elements.get(&format!("Not{name}"))) {
         (Some(value), None) => (value, false),
         (None, Some(value)) => (value, true),
@@ -251,12 +257,16 @@ fn either<'a>(elements: &'a Map<String, Value>, name: &str) -> Result<Element<'a
 
 /// Returns the actions that a statement applies to, and the subset that it names without a wildcard.
 fn actions((names, is_negated): Element<'_>) -> Result<(Actions, Actions), String> {
-    let (mut all, mut spelled_out) = (Actions::NONE, Actions::NONE);
+    let mut all = Actions::NONE;
+    let mut spelled_out = Actions::NONE;
     for name in names {
         let lower_case = name.to_ascii_lowercase();
         let service = lower_case.split_once(':').map(|(service, _)| service);
-        let pattern = Text::parse(&lower_case, true).ok().filter(|_| !name.contains('$'));
-        let pattern = pattern.filter(|_| name == "*" || matches!(service, Some("secretsmanager" | "lambda")));
+        let has_known_service = name == "*" || matches!(service, Some("secretsmanager" | "lambda"));
+        let has_variable = name.contains('$');
+        let pattern =
+            if has_known_service && !has_variable { Text::parse(&lower_case, true).ok() } else { None };
+
         let found = Actions::matching(|known| {
             pattern.as_ref().is_some_and(|pattern| pattern.may_match(&known.to_ascii_lowercase()))
         });
@@ -265,7 +275,7 @@ fn actions((names, is_negated): Element<'_>) -> Result<(Actions, Actions), Strin
                 Some("secretsmanager") => "Secrets Manager has no such action",
                 _ => "write secretsmanager:NAME. Only a caller's policy may name other services",
             };
-            return Err(format!("the action{} is not supported: {advice}", repeated(name)));
+            return Err(format!("the action{} is not supported: {advice}", quote_if_name(name)));
         }
 
         all = all.with(found);

@@ -70,36 +70,40 @@ impl Statement {
     /// Whether the statement would apply to the question if the resource had this ARN.
     pub(super) fn applies(&self, asker: Asker<'_>, question: &Question, arn: Option<&str>) -> Truth {
         let denies = self.effect == Effect::Deny;
-        let is_relevant = match denies {
-            true => self.actions.meets(question.needs.with(question.denied_with)),
-            false => self.actions.meets(question.needs) && !question.resource.region.is_empty(),
+        let is_relevant = if denies {
+            self.actions.meets(question.needs.with(question.denied_with))
+        } else {
+            self.actions.meets(question.needs) && !question.resource.region.is_empty()
         };
         if !is_relevant {
             return Truth::No;
         }
 
         // A resource policy sees the caller under the names that were theirs when it was written.
-        let is_of_secret = !self.principals.is_empty();
-        let bound = (is_of_secret && !asker.0.claims.is_empty())
-            .then(|| asker.0.bound(&self.principal_names(), &question.resource.bindings, denies));
-        let asker = (bound.as_ref().unwrap_or(asker.0), asker.1);
-        let lookup = |key: &_| question.values(asker, key);
+        let is_in_resource_policy = !self.principals.is_empty();
+        let (mut profile, now_ms) = asker;
+        let bound;
+        if is_in_resource_policy && !profile.claims.is_empty() {
+            bound = profile.bound(&self.principal_names(), &question.resource.bindings, denies);
+            profile = &bound;
+        }
+        let lookup = |key: &_| question.values((profile, now_ms), key);
 
         // A secret's own denial was about this secret when it was attached, and stays so under another name.
-        let resource = match denies && is_of_secret {
-            true => Truth::Yes,
-            false => Truth::any(self.resources.iter().map(|resource| resource.matches(arn, &lookup)))
-                .negated_if(self.excludes_resources),
+        let resource = if denies && is_in_resource_policy {
+            Truth::Yes
+        } else {
+            let matches = self.resources.iter().map(|resource| resource.matches(arn, &lookup));
+            Truth::any(matches).negated_if(self.excludes_resources)
         };
         if resource == Truth::No {
             return Truth::No;
         }
 
         let account = &question.resource.account;
-        let principals = self.principals.iter().map(|principal| principal.matches(asker.0, account, denies));
+        let principals = self.principals.iter().map(|principal| principal.matches(profile, account, denies));
         let principal = principals.max().unwrap_or(Truth::Yes);
-        resource
-            .min(principal)
-            .min(Truth::all(self.conditions.iter().map(|condition| condition.holds(&lookup))))
+        let conditions = Truth::all(self.conditions.iter().map(|condition| condition.holds(&lookup)));
+        resource.min(principal).min(conditions)
     }
 }

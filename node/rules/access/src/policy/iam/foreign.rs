@@ -41,15 +41,19 @@ pub(super) fn is_action(name: &str) -> bool {
         && !covers(name, "lambda:invokefunction")
 }
 
-fn service_of(resource: &str) -> Option<&str> {
+fn arn_service(resource: &str) -> Option<&str> {
     let (partition, rest) = resource.strip_prefix("arn:")?.split_once(':')?;
-    // A variable has a colon of its own.
-    Some(rest.split_once(':').filter(|_| !partition.contains('$'))?.0)
+    // A variable in the partition has a colon of its own, so the next field need not be the service.
+    if partition.contains('$') {
+        return None;
+    }
+    let (service, _) = rest.split_once(':')?;
+    Some(service)
 }
 
 /// Whether this is the ARN of another service's resource.
 pub(super) fn is_resource(resource: &str) -> bool {
-    service_of(resource).is_some_and(|service| service != "lambda" && is_other_service(service))
+    arn_service(resource).is_some_and(|service| service != "lambda" && is_other_service(service))
 }
 
 /// Whether a statement with these elements can apply to the use of a secret's KMS key.
@@ -58,7 +62,7 @@ pub(super) fn reaches_keys(
     (resources, but_resources): &Element<'_>,
 ) -> bool {
     let may_be_key = |resource: &&str| {
-        service_of(resource).is_none_or(|service| service.contains('$') || covers(service, "kms"))
+        arn_service(resource).is_none_or(|service| service.contains('$') || covers(service, "kms"))
     };
     KEY_ACTIONS.iter().any(|used| actions.iter().any(|name| covers(name, used)) != *but_actions)
         && (*but_resources || resources.iter().any(may_be_key))

@@ -132,7 +132,7 @@ impl Key {
 
 /// Quotes a name from a document for an error message, with a leading space. Returns an empty text unless it
 /// looks like a name, because a misplaced secret must not come back in an error.
-pub(super) fn repeated(name: &str) -> String {
+pub(super) fn quote_if_name(name: &str) -> String {
     const BYTES_MAX: usize = 64;
     let (service, own) = name.split_once(':').unwrap_or(("", name));
     let is_name = name.len() <= BYTES_MAX

@@ -42,9 +42,9 @@ impl Document {
             let is_for_all = statement.resources.iter().any(|resource| resource.fields.is_none());
             let idle = statement.spelled_out.iter().filter(|action| Actions::WITHOUT_RESOURCE.has(*action));
             if statement.effect == Effect::Allow && is_for_all == statement.excludes_resources {
-                idle.for_each(|action| {
-                    warn(format!("{} is allowed only with \"Resource\": \"*\"", action.name()))
-                });
+                for action in idle {
+                    warn(format!("{} is allowed only with \"Resource\": \"*\"", action.name()));
+                }
             }
         }
         warnings
@@ -119,8 +119,8 @@ impl Statement {
     /// Whether the statement can apply to any secret of a mount, judged by the region and the account in
     /// their ARNs.
     pub(crate) fn reaches(&self, settings: &CloudApis, mount: &Mount) -> bool {
-        let (region, account) =
-            (settings.region_of(mount.path()).unwrap_or_default(), &settings.aws_account_id);
+        let region = settings.region_of(mount.path()).unwrap_or_default();
+        let account = &settings.aws_account_id;
         let lookup = |key: &Key| match key {
             Key::Region => Some(vec![(region.to_owned(), Truth::Yes)]),
             Key::Account => Some(vec![(account.clone(), Truth::Yes)]),

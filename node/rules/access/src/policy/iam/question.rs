@@ -51,7 +51,7 @@ pub struct Resource {
 #[derive(Clone, Default)]
 pub struct Facts {
     /// Parameters that were not set count as unknown, rather than as absent.
-    is_open: bool,
+    unset_is_unknown: bool,
     parameters: Vec<(Parameter, Option<Vec<String>>)>,
     pub tags: Vec<(String, String)>,
     pub has_unknown_tags: bool,
@@ -59,7 +59,7 @@ pub struct Facts {
 
 impl Facts {
     pub fn unknown() -> Self {
-        Self { is_open: true, has_unknown_tags: true, ..Self::default() }
+        Self { unset_is_unknown: true, has_unknown_tags: true, ..Self::default() }
     }
 
     /// Sets the values of a parameter; `None`: they are not known.
@@ -74,6 +74,7 @@ impl Question {
     pub(super) fn values(&self, (profile, now_ms): Asker<'_>, key: &Key) -> Values {
         let Self { resource, facts, .. } = self;
         let entity = || profile.entity.as_ref().map(Option::as_deref);
+
         let texts = match key {
             Key::PrincipalArn => {
                 let mut arns = Vec::new();
@@ -89,7 +90,7 @@ impl Question {
             Key::UserName if profile.user_names.is_some() => return profile.user_names.clone(),
             Key::UserName => Vec::from_iter(entity()?.map(|entity| entity.name.clone())),
             Key::UserId => Vec::from_iter(entity()?.map(|entity| entity.id.clone())),
-            Key::PrincipalTag(name) => tag(name, entity()?.iter().flat_map(|entity| &entity.metadata))?,
+            Key::PrincipalTag(name) => tag_value(name, entity()?.iter().flat_map(|entity| &entity.metadata))?,
             Key::SourceIp => vec![profile.origin.address?.to_canonical().to_string()],
             Key::SecureTransport => vec![profile.origin.is_tls?.to_string()],
             Key::CurrentTime => vec![time_text(now_ms)],
@@ -99,23 +100,28 @@ impl Question {
             Key::RotatorArn => {
                 Vec::from_iter(Some(resource.rotator_arn.clone()?).filter(|arn| !arn.is_empty()))
             }
-            Key::ResourceTag(name) => tag(name, resource.tags.iter())?,
+            Key::ResourceTag(name) => tag_value(name, resource.tags.iter())?,
             Key::RequestTag(_) if facts.has_unknown_tags => return None,
-            Key::RequestTag(name) => tag(name, facts.tags.iter().map(|(name, value)| (name, value)))?,
+            Key::RequestTag(name) => tag_value(name, facts.tags.iter().map(|(name, value)| (name, value)))?,
             Key::Parameter(wanted) => {
                 match facts.parameters.iter().find(|(parameter, _)| parameter == wanted) {
                     Some((_, values)) => values.clone()?,
-                    None => (!facts.is_open).then(Vec::new)?,
+                    None if facts.unset_is_unknown => return None,
+                    None => Vec::new(),
                 }
             }
         };
+
         Some(texts.into_iter().map(|text| (text, Truth::Yes)).collect())
     }
 }
 
 /// Returns the value of the tag with this name in any case. Tags whose names differ only in case may
 /// contradict each other: then the value is not known, and the result is `None`.
-fn tag<'a>(lower_case: &str, tags: impl Iterator<Item = (&'a String, &'a String)>) -> Option<Vec<String>> {
+fn tag_value<'a>(
+    lower_case: &str,
+    tags: impl Iterator<Item = (&'a String, &'a String)>,
+) -> Option<Vec<String>> {
     let found = tags.filter(|(name, _)| name.to_lowercase() == lower_case);
     let mut values: Vec<String> = found.map(|(_, value)| value.clone()).collect();
     values.dedup();

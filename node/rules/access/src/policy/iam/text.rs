@@ -1,6 +1,6 @@
 //! Texts and ARNs with wildcards and policy variables. The value of a variable is data: it is never a wildcard.
 
-use super::key::{Key, Values, repeated};
+use super::key::{Key, Values, quote_if_name};
 use super::truth::Truth;
 
 /// `arn`, the partition, the service, the region, the account, and the resource.
@@ -27,7 +27,8 @@ enum Token {
 impl Text {
     /// Parses a text with policy variables. Without `has_wildcards`, `*` and `?` stand for themselves.
     pub(super) fn parse(text: &str, has_wildcards: bool) -> Result<Self, String> {
-        let (mut tokens, mut rest) = (Vec::new(), text);
+        let mut tokens = Vec::new();
+        let mut rest = text;
         while let Some(next) = rest.chars().next() {
             let token;
             (token, rest) = match (rest.strip_prefix("${"), next) {
@@ -39,6 +40,8 @@ impl Text {
                 (None, '?') if has_wildcards => (Token::One, &rest[1..]),
                 (None, _) => (Token::Literal(next.into()), &rest[next.len_utf8()..]),
             };
+
+            // Join neighbouring literals, and neighbouring stars.
             match (tokens.last_mut(), token) {
                 (Some(Token::Literal(before)), Token::Literal(more)) => before.push_str(&more),
                 (Some(Token::Any), Token::Any) => {}
@@ -60,7 +63,7 @@ impl Text {
     /// Whether this pattern matches `text`. A variable without a value may stand for anything, so the result
     /// is then `Maybe` at best.
     pub(super) fn matches(&self, text: &str, lookup: Lookup<'_>) -> Truth {
-        self.resolved(lookup, |tokens| matches(tokens, text))
+        self.match_with_variables(lookup, |tokens| matches(tokens, text))
     }
 
     pub(super) fn matches_in_any_case(&self, text: &str, lookup: Lookup<'_>) -> Truth {
@@ -68,7 +71,7 @@ impl Text {
             Token::Literal(text) => Token::Literal(text.to_lowercase()),
             other => other.clone(),
         };
-        self.resolved(lookup, |tokens| {
+        self.match_with_variables(lookup, |tokens| {
             matches(&Vec::from_iter(tokens.iter().map(lower)), &text.to_lowercase())
         })
     }
@@ -89,7 +92,9 @@ impl Text {
 
     /// Whether the end of this pattern leaves room for the suffix of a secret's ARN.
     pub(super) fn allows_for_suffix(&self) -> bool {
-        let (mut behind, mut is_spelled) = (0, false);
+        // Walk backwards over the six characters of the suffix, and then expect its hyphen.
+        let mut behind = 0;
+        let mut is_spelled = false;
         for token in self.0.iter().rev() {
             let characters: Vec<Option<char>> = match token {
                 Token::Any => return !is_spelled,
@@ -104,14 +109,15 @@ impl Text {
                 if character.is_some_and(|character| !character.is_ascii_alphanumeric()) {
                     return false;
                 }
-                (behind, is_spelled) = (behind + 1, is_spelled || character.is_some());
+                behind += 1;
+                is_spelled |= character.is_some();
             }
         }
         false
     }
 
     /// Replaces the variables with their values, and calls `matches` with the resulting tokens.
-    fn resolved(&self, lookup: Lookup<'_>, matches: impl Fn(&[Token]) -> bool) -> Truth {
+    fn match_with_variables(&self, lookup: Lookup<'_>, matches: impl Fn(&[Token]) -> bool) -> Truth {
         if !self.0.iter().any(|token| matches!(token, Token::Variable(..))) {
             return matches(&self.0).into();
         }
@@ -146,7 +152,7 @@ fn variable(inside: &str) -> Result<Token, String> {
     };
     let key = Key::parse(name.trim()).filter(|key| !key.is_set());
     Ok(Token::Variable(
-        key.ok_or_else(|| format!("the variable{} is not supported", repeated(name)))?,
+        key.ok_or_else(|| format!("the variable{} is not supported", quote_if_name(name)))?,
         default,
     ))
 }
@@ -155,7 +161,11 @@ fn variable(inside: &str) -> Result<Token, String> {
 /// most the product of both lengths.
 fn matches(tokens: &[Token], text: &str) -> bool {
     let after_one = |text: &str| text.chars().next().map(char::len_utf8);
-    let (mut at, mut rest, mut retry) = (0, text, None);
+    let mut at = 0;
+    let mut rest = text;
+    // The position after the last `*`, and the text that was left when the match went on from there.
+    let mut retry = None;
+
     loop {
         let further = match tokens.get(at) {
             None if rest.is_empty() => return true,

@@ -62,8 +62,8 @@ impl Policy {
         let mut only_paths = None;
         for entry in document::parse(text)? {
             match entry.name.as_str() {
-                "path" => paths(entry, &mut rules)?,
-                "only_paths" if only_paths.is_none() => only_paths = Some(patterns(entry)?),
+                "path" => parse_paths(entry, &mut rules)?,
+                "only_paths" if only_paths.is_none() => only_paths = Some(parse_only_paths(entry)?),
                 // Vault takes a name here and does not look at it.
                 "name" => {}
                 "Version" | "Statement" | "Id" => {
@@ -93,7 +93,7 @@ impl Policy {
     pub fn has_denials(&self) -> bool {
         let mut statements = self.document.iter().flat_map(|document| &document.statements);
         self.rules.iter().any(|rule| rule.capabilities.denies())
-            || statements.any(|one| one.effect == Effect::Deny)
+            || statements.any(|statement| statement.effect == Effect::Deny)
     }
 
     /// Returns the first storage format whose releases can read the policy; `None`: all can.
@@ -120,20 +120,20 @@ impl Policy {
 
 /// Parses the rules of a `path` entry: `path "x" {...}`, or in JSON an object of paths, or a list of such
 /// objects.
-fn paths(entry: Entry, rules: &mut Vec<Rule>) -> Result<(), DocumentError> {
+fn parse_paths(entry: Entry, rules: &mut Vec<Rule>) -> Result<(), DocumentError> {
     let refuse = |line| {
         DocumentError::at(line, "a rule must be written as path \"a/b\" { capabilities = [\"read\"] }")
     };
     match entry.node {
         Node::Map(paths) => {
             for path in paths {
-                rules.push(rule(path)?);
+                rules.push(parse_rule(path)?);
             }
         }
         Node::List(items) => {
             for node in items {
                 let Node::Map(_) = node else { return Err(refuse(entry.line)) };
-                paths(Entry { name: String::new(), line: entry.line, node }, rules)?;
+                parse_paths(Entry { name: String::new(), line: entry.line, node }, rules)?;
             }
         }
         Node::Scalar(_) => return Err(refuse(entry.line)),
@@ -142,7 +142,7 @@ fn paths(entry: Entry, rules: &mut Vec<Rule>) -> Result<(), DocumentError> {
 }
 
 /// Parses the patterns of `only_paths`.
-fn patterns(entry: Entry) -> Result<Arc<[Pattern]>, DocumentError> {
+fn parse_only_paths(entry: Entry) -> Result<Arc<[Pattern]>, DocumentError> {
     let line = entry.line;
     let pattern = |text: &String| PathTemplate::parse(text).ok()?.resolve(&Subject::default(), false).ok();
     let all: Option<Arc<[Pattern]>> = texts(entry)?.iter().map(pattern).collect();
@@ -151,7 +151,7 @@ fn patterns(entry: Entry) -> Result<Arc<[Pattern]>, DocumentError> {
     })
 }
 
-fn rule(entry: Entry) -> Result<Rule, DocumentError> {
+fn parse_rule(entry: Entry) -> Result<Rule, DocumentError> {
     let line = entry.line;
     let refuse = |message: &str| DocumentError::at(line, message);
     let Node::Map(settings) = entry.node else {
@@ -175,7 +175,7 @@ fn rule(entry: Entry) -> Result<Rule, DocumentError> {
             return Err(DocumentError::at(setting.line, "a rule has a duplicate key"));
         }
         seen.push(setting.name.clone());
-        apply(setting, &mut rule, &mut wrap)?;
+        apply_setting(setting, &mut rule, &mut wrap)?;
     }
 
     if matches!((wrap.min_s, wrap.max_s), (Some(min), Some(max)) if max < min) {
@@ -191,12 +191,15 @@ fn rule(entry: Entry) -> Result<Rule, DocumentError> {
     Ok(rule)
 }
 
-fn apply(setting: Entry, rule: &mut Rule, wrap: &mut WrapBounds) -> Result<(), DocumentError> {
+/// Applies one key of a rule. The wrapping bounds are collected apart, so that they can be checked together.
+fn apply_setting(setting: Entry, rule: &mut Rule, wrap: &mut WrapBounds) -> Result<(), DocumentError> {
     let line = setting.line;
     let constraints = &mut rule.constraints;
     match setting.name.as_str() {
         "capabilities" => capabilities(setting, &mut rule.capabilities)?,
-        "policy" => legacy(&setting)?.iter().for_each(|capability| rule.capabilities.insert(*capability)),
+        "policy" => {
+            legacy_capabilities(&setting)?.iter().for_each(|capability| rule.capabilities.insert(*capability))
+        }
         "allowed_parameters" => constraints.allowed = Some(parameters(setting)?),
         "denied_parameters" => constraints.denied = Some(parameters(setting)?),
         "required_parameters" => {
@@ -263,7 +266,7 @@ fn capabilities(setting: Entry, into: &mut Capabilities) -> Result<(), DocumentE
 }
 
 /// Returns the capabilities for the setting `policy` of Vault's first releases.
-fn legacy(setting: &Entry) -> Result<&'static [Capability], DocumentError> {
+fn legacy_capabilities(setting: &Entry) -> Result<&'static [Capability], DocumentError> {
     use Capability::{Create, Delete, Deny, List, Read, Sudo, Update};
     match setting.node.as_text() {
         Some("deny") => Ok(&[Deny]),

@@ -31,7 +31,7 @@ pub struct PasswordPolicy {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct CharsetRule {
     charset: Vec<char>,
-    least: usize,
+    min_chars: usize,
 }
 
 impl PasswordPolicy {
@@ -44,7 +44,7 @@ impl PasswordPolicy {
         let mut rules = Vec::new();
         for entry in document::parse(text)? {
             match entry.name.as_str() {
-                "length" => length = Some(whole(&entry)?),
+                "length" => length = Some(whole_number(&entry)?),
                 "rule" => read_rules(entry, &mut rules)?,
                 _ => return Err(DocumentError::at(entry.line, "invalid key; valid keys are: length, rule")),
             }
@@ -60,9 +60,11 @@ impl PasswordPolicy {
         if rules.len() > RULES_MAX {
             return refuse(format!("a password policy has at most {RULES_MAX} rules"));
         }
-        let least = rules.iter().fold(0_usize, |sum, rule| sum.saturating_add(rule.least));
-        if least > length {
-            return refuse(format!("the rules require at least {least} characters, but length is {length}"));
+        let min_chars = rules.iter().fold(0_usize, |sum, rule| sum.saturating_add(rule.min_chars));
+        if min_chars > length {
+            return refuse(format!(
+                "the rules require at least {min_chars} characters, but length is {length}"
+            ));
         }
 
         let mut alphabet: Vec<char> = rules.iter().flat_map(|rule| rule.charset.iter().copied()).collect();
@@ -85,9 +87,11 @@ impl PasswordPolicy {
         let mut password: Zeroizing<Vec<char>> = Zeroizing::new(Vec::with_capacity(self.length));
         for _ in 0..ATTEMPTS_MAX {
             password.clear();
-            password
-                .extend((0..self.length).map(|_| self.alphabet[rng.random_range(0..self.alphabet.len())]));
-            if self.rules.iter().all(|rule| rule.is_kept(&password)) {
+            for _ in 0..self.length {
+                password.push(self.alphabet[rng.random_range(0..self.alphabet.len())]);
+            }
+
+            if self.rules.iter().all(|rule| rule.is_satisfied_by(&password)) {
                 // Reserve the greatest possible length, so that no reallocation leaves a copy behind.
                 let mut text = Zeroizing::new(String::with_capacity(self.length * char::MAX.len_utf8()));
                 text.extend(password.iter());
@@ -102,13 +106,13 @@ impl PasswordPolicy {
 
 impl CharsetRule {
     /// Whether the password has enough characters from this set.
-    fn is_kept(&self, password: &[char]) -> bool {
-        password.iter().filter(|&character| self.charset.contains(character)).take(self.least).count()
-            == self.least
+    fn is_satisfied_by(&self, password: &[char]) -> bool {
+        password.iter().filter(|&character| self.charset.contains(character)).take(self.min_chars).count()
+            == self.min_chars
     }
 }
 
-fn whole(entry: &Entry) -> Result<usize, DocumentError> {
+fn whole_number(entry: &Entry) -> Result<usize, DocumentError> {
     let number = match &entry.node {
         Node::Scalar(Value::Number(number)) => {
             number.as_u64().and_then(|number| usize::try_from(number).ok())
@@ -136,13 +140,12 @@ fn read_rules(entry: Entry, rules: &mut Vec<CharsetRule>) -> Result<(), Document
         }
         Node::Map(kinds) => {
             for kind in kinds {
+                if kind.name != "charset" {
+                    let message = "invalid type of rule; the only valid type is: charset";
+                    return Err(DocumentError::at(kind.line, message));
+                }
+
                 let charsets = match kind.node {
-                    _ if kind.name != "charset" => {
-                        return Err(DocumentError::at(
-                            kind.line,
-                            "invalid type of rule; the only valid type is: charset",
-                        ));
-                    }
                     // OpenBao prints a policy as JSON with the settings in a list of one.
                     Node::List(items) => items,
                     node => vec![node],
@@ -159,7 +162,7 @@ fn read_rules(entry: Entry, rules: &mut Vec<CharsetRule>) -> Result<(), Document
 }
 
 fn charset_rule(settings: Vec<Entry>, line: u32) -> Result<CharsetRule, DocumentError> {
-    let mut rule = CharsetRule { charset: Vec::new(), least: 0 };
+    let mut rule = CharsetRule { charset: Vec::new(), min_chars: 0 };
     for setting in settings {
         match setting.name.as_str() {
             "charset" => {
@@ -168,11 +171,12 @@ fn charset_rule(settings: Vec<Entry>, line: u32) -> Result<CharsetRule, Document
                 if !text.chars().all(is_printable) {
                     return Err(DocumentError::at(setting.line, "charset has a non-printable character"));
                 }
+
                 rule.charset = text.chars().collect();
                 rule.charset.sort_unstable();
                 rule.charset.dedup();
             }
-            "min-chars" => rule.least = whole(&setting)?,
+            "min-chars" => rule.min_chars = whole_number(&setting)?,
             _ => {
                 return Err(DocumentError::at(
                     setting.line,
@@ -181,6 +185,7 @@ fn charset_rule(settings: Vec<Entry>, line: u32) -> Result<CharsetRule, Document
             }
         }
     }
+
     if rule.charset.is_empty() {
         return Err(DocumentError::at(line, "a rule needs a charset"));
     }

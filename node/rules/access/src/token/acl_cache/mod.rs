@@ -46,11 +46,11 @@ pub struct AclCache {
     clear_at_bytes: AtomicUsize,
 }
 
-/// A key of the cached ACLs, borrowed.
+/// The borrowed form of a key of `AclCache::callers`, so that a lookup allocates nothing.
 #[derive(Hash)]
-struct Holder<'a>(&'a [String], &'a str);
+struct CallerKey<'a>(&'a [String], &'a str);
 
-impl Equivalent<(Vec<String>, String)> for Holder<'_> {
+impl Equivalent<(Vec<String>, String)> for CallerKey<'_> {
     fn equivalent(&self, (own, entity): &(Vec<String>, String)) -> bool {
         self.0 == own && self.1 == entity
     }
@@ -64,14 +64,14 @@ struct CallerAcl {
     resolved: Option<Weak<ResolvedEntity>>,
     /// The ACL was compiled while a clock jump was pending. It lacks the rules that have expired by the
     /// jumped clocks, which may still be set back.
-    is_of_clock_jump: bool,
+    during_clock_jump: bool,
     /// The ACL, or the error message and the time until which that is cached.
     acl: Result<Arc<Acl>, (String, u64)>,
 }
 
 impl CallerAcl {
     /// Whether this entry is still valid: the policies and the entity are unchanged, and nothing has expired.
-    fn holds(&self, epoch: u64, resolved: Option<&Arc<ResolvedEntity>>, now_ms: u64) -> bool {
+    fn is_valid(&self, epoch: u64, resolved: Option<&Arc<ResolvedEntity>>, now_ms: u64) -> bool {
         let ends_ms = match &self.acl {
             Ok(acl) => acl.expires_ms(),
             Err((_, ends_ms)) => Some(*ends_ms),
@@ -139,12 +139,13 @@ impl AclCache {
 
         // Indexes grow with use, so the memory is also checked when nothing is added.
         self.make_room();
-        let key = Holder(own, resolved.map_or("", |resolved| &resolved.entity.id));
+
+        let key = CallerKey(own, resolved.map_or("", |resolved| &resolved.entity.id));
         let jump = view.clock_jump();
         let now_ms = now_ms.saturating_add(jump.ahead_ms);
         if let Some(cached) = self.callers.get(&key)
-            && cached.is_of_clock_jump == jump.is_pending()
-            && cached.holds(epoch, resolved, now_ms)
+            && cached.during_clock_jump == jump.is_pending()
+            && cached.is_valid(epoch, resolved, now_ms)
         {
             return Ok((cached.acl()?, precondition));
         }
@@ -163,7 +164,7 @@ impl AclCache {
         let compiled = Arc::new(CallerAcl {
             epoch,
             resolved: resolved.map(Arc::downgrade),
-            is_of_clock_jump: jump.is_pending(),
+            during_clock_jump: jump.is_pending(),
             acl,
         });
         // A view that has changed meanwhile may have shown a new epoch together with an old policy.
@@ -181,7 +182,7 @@ impl AclCache {
         epoch: u64,
         names: &BTreeSet<&str>,
     ) -> Result<Arc<RuleIndex>, Error> {
-        let key = hash_of(names);
+        let key = combination_key(names);
         let cached = self.combinations.get(&key);
         if let Some(cached) = &cached
             && cached.epoch == epoch
@@ -201,6 +202,7 @@ impl AclCache {
                 }
             }
         }
+
         let index = match cached {
             Some(cached) if is_unchanged => Arc::clone(&cached.index),
             _ => {
@@ -249,7 +251,8 @@ impl AclCache {
     }
 }
 
-fn hash_of(names: &BTreeSet<&str>) -> [u8; 32] {
+/// Hashes the names of policies, each with its length, so that no two sets give the same bytes.
+fn combination_key(names: &BTreeSet<&str>) -> [u8; 32] {
     let mut hash = Sha256::new();
     for name in names {
         hash.update(name.len().to_be_bytes());
@@ -296,11 +299,11 @@ pub fn acl_of(
 ///
 /// # Errors
 /// [`Error::Invalid`]: the policies have too many rules, or an import has held the caller back.
-pub fn check_rules(ctx: &Context<'_>, own: &[String], further: &[String]) -> Result<(), Error> {
-    refuse_held_back(own, further)?;
+pub fn check_rules(ctx: &Context<'_>, own: &[String], from_entity: &[String]) -> Result<(), Error> {
+    refuse_held_back(own, from_entity)?;
 
     // A few policies cannot exceed the limit together, so they need not be loaded.
-    let names: BTreeSet<_> = own.iter().chain(further).filter(|name| is_counted(name)).collect();
+    let names: BTreeSet<_> = own.iter().chain(from_entity).filter(|name| is_counted(name)).collect();
     if names.len() * RULES_MAX <= CALLER_RULES_MAX {
         return Ok(());
     }
@@ -317,8 +320,8 @@ pub fn check_rules(ctx: &Context<'_>, own: &[String], further: &[String]) -> Res
     )))
 }
 
-fn refuse_held_back(own: &[String], further: &[String]) -> Result<(), Error> {
-    if own.iter().chain(further).any(|name| name == HELD_BACK) {
+fn refuse_held_back(own: &[String], from_entity: &[String]) -> Result<(), Error> {
+    if own.iter().chain(from_entity).any(|name| name == HELD_BACK) {
         return Err(Error::invalid(format!(
             "this user, or one of their groups, was imported without a restriction, and so has the policy {HELD_BACK:?}: \
              ask an operator to correct what the import has reported, and to import again"
@@ -335,9 +338,9 @@ fn held_names<'a>(
     own: &'a [String],
     resolved: Option<&'a ResolvedEntity>,
 ) -> Result<BTreeSet<&'a str>, Error> {
-    let further = resolved.map_or(&[][..], |resolved| &resolved.policies);
-    refuse_held_back(own, further)?;
-    Ok(own.iter().chain(further).map(String::as_str).collect())
+    let from_entity = resolved.map_or(&[][..], |resolved| &resolved.policies);
+    refuse_held_back(own, from_entity)?;
+    Ok(own.iter().chain(from_entity).map(String::as_str).collect())
 }
 
 /// Loads the policies that an entity has for a limited time. A missing policy is skipped.
@@ -349,7 +352,7 @@ fn timed_policies(
 ) -> Result<Vec<TimedPolicy>, Error> {
     let mut timed = Vec::new();
     for access in resolved.iter().flat_map(|resolved| &resolved.timed) {
-        let access = access.by_the_clocks(view, barrier)?;
+        let access = access.adjust_for_clock_jump(view, barrier)?;
         timed.extend(load(&access.policy)?.map(|policy| (policy, access.ends_ms)));
     }
     Ok(timed)
