@@ -27,7 +27,7 @@ impl Behind {
     }
 
     /// Waits until a request suspects that this node is behind.
-    pub async fn suspected(&self) {
+    pub async fn wait_for_suspicion(&self) {
         self.suspicion.notified().await;
     }
 

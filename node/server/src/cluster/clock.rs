@@ -16,13 +16,18 @@ use crate::failure::Failure;
 const KEY: &[u8] = &[Kind::RestoreMarker as u8, b't'];
 /// Running time after which the cluster follows the clocks without an operator.
 pub const ACCEPTED_AFTER_MS: u64 = DAY_MS;
+/// How long a jump stays in the record after the clocks were set right.
 const REPORTED_FOR_MS: u64 = DAY_MS;
 pub const ACCEPT_COMMAND: &str = "conclave write -f sys/clock/accept";
 
+/// A jump of the clocks that the cluster's time has not followed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordedJump {
+    /// How far the clocks were ahead of the cluster's time when the jump was recorded.
     pub ahead_ms: u64,
+    /// The cluster's time when the jump was recorded.
     pub since_ms: u64,
+    /// The state's revision when the jump was recorded.
     revision: u64,
     /// When the clocks were set right.
     pub ended_ms: Option<u64>,
@@ -40,6 +45,7 @@ impl RecordedJump {
         reader.read_optimistic(|view| matches!(view.stamp(KEY), Ok(Some(_))))
     }
 
+    /// Returns the transaction that writes the record. `None` records that there is no jump.
     pub fn txn(jump: Option<Self>) -> Txn {
         let mut txn = Txn::default();
         txn.put(KEY, serde_json::to_vec(&jump).expect("numbers always become JSON"));
@@ -70,7 +76,7 @@ impl RecordedJump {
 
 /// Describes the current jump for the rules. Until the leader has recorded the jump, all credentials count as
 /// older than it.
-pub(super) fn for_rules(view: &dyn View, ahead_ms: u64) -> ClockJump {
+pub(super) fn jump_for_rules(view: &dyn View, ahead_ms: u64) -> ClockJump {
     match RecordedJump::load(view) {
         Ok(Some(RecordedJump { since_ms, revision, ended_ms: None, .. })) => {
             ClockJump { ahead_ms, since_ms, revision }

@@ -55,8 +55,8 @@ pub struct Contact {
 }
 
 impl Contact {
-    fn begun(now: Instant) -> Self {
-        let version = String::new();
+    /// Creates the contact of a member that this node begins to probe at `now`.
+    fn new(now: Instant) -> Self {
         Self {
             last: now,
             was_heard: false,
@@ -65,7 +65,7 @@ impl Contact {
             sealed: false,
             heavy_callers: Vec::new(),
             reasons: Vec::new(),
-            version,
+            version: String::new(),
             applied: None,
             clock_ahead_ms: None,
             sync_latency: None,
@@ -78,7 +78,10 @@ impl Contact {
     /// Returns the round trip from this node to the member. Returns `None` until enough probes were answered,
     /// and while the member is not reached.
     pub fn round_trip(&self) -> Option<Duration> {
-        self.probes.iter().min().copied().filter(|_| self.probes.len() == PROBES_KEPT && self.is_reached())
+        if self.probes.len() < PROBES_KEPT || !self.is_reached() {
+            return None;
+        }
+        self.probes.iter().min().copied()
     }
 
     /// Whether no node has heard from the member for so long that it counts as dead.
@@ -121,7 +124,7 @@ impl Contacts {
         let mut known = self.others.lock();
         known.retain(|node_id, _| members.contains(node_id));
         for node_id in members {
-            known.entry(*node_id).or_insert_with(|| Contact::begun(Instant::now()));
+            known.entry(*node_id).or_insert_with(|| Contact::new(Instant::now()));
         }
     }
 
@@ -142,7 +145,11 @@ impl Contacts {
                 Some(answer.wall_clock_ms.cast_signed().wrapping_sub(own_ms.cast_signed()));
         }
 
-        (contact.last, contact.here, contact.was_heard, contact.missed) = (now, Some(now), true, false);
+        contact.last = now;
+        contact.here = Some(now);
+        contact.was_heard = true;
+        contact.missed = false;
+
         contact.heavy_callers.clone_from(&answer.heavy_callers);
         contact.disk_space = answer.disk_space;
         contact.sealed = answer.sealed;
@@ -159,9 +166,10 @@ impl Contacts {
         // Take over what the member has heard from others, unless this node has more recent news.
         for reported in &answer.contacts {
             let Some(other) = known.get_mut(&reported.node_id) else { continue };
-            let heard = now.checked_sub(Duration::from_millis(reported.silent_ms));
-            if let Some(heard) = heard.filter(|heard| !other.was_heard || *heard > other.last) {
-                (other.last, other.was_heard) = (heard, true);
+            let Some(heard) = now.checked_sub(Duration::from_millis(reported.silent_ms)) else { continue };
+            if !other.was_heard || heard > other.last {
+                other.last = heard;
+                other.was_heard = true;
             }
         }
     }
@@ -195,6 +203,7 @@ impl Contacts {
         self.own_reasons.lock().clone()
     }
 
+    /// Returns a copy of the last known status of another member.
     pub fn of(&self, node_id: u64) -> Option<Contact> {
         self.others.lock().get(&node_id).cloned()
     }

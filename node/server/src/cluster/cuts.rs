@@ -37,10 +37,12 @@ impl Cuts {
         Ok(Self { cuts, revision: record.revision })
     }
 
+    /// Returns the epoch that the newest settled promotion has begun, or 0 if there is none.
     pub fn epoch(&self) -> u64 {
         self.cuts.last().map_or(0, |cut| cut.to_epoch)
     }
 
+    /// Records in `txn` that `epoch` continues the present epoch after its entry `index`.
     pub fn add(&mut self, txn: &mut Txn, epoch: u64, index: u64) {
         self.cuts.push(Cut { from_epoch: self.epoch(), to_epoch: epoch, index });
         self.cuts.drain(..self.cuts.len().saturating_sub(CUTS_MAX));
@@ -59,7 +61,7 @@ pub fn public_index(epoch: u64, index: u64) -> u64 {
     (epoch << INDEX_BITS) | index
 }
 
-/// The epoch and the log index in a [`public_index`].
+/// Splits a [`public_index`] into its epoch and its log index.
 pub fn split_index(public: u64) -> (u64, u64) {
     (public >> INDEX_BITS, public & ((1 << INDEX_BITS) - 1))
 }

@@ -14,10 +14,11 @@ const UNREADABLE: &str = "Input/output error";
 /// The C library's text for ENOSPC, which misleads if a disk has free bytes and no inodes.
 const NO_SPACE: &str = "No space left on device";
 
+/// An error after which the node cannot continue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
     pub message: String,
-    /// Restarting with the same data would fail again.
+    /// Whether the data is damaged, so that a restart with the same data would fail again.
     pub is_damage: bool,
 }
 

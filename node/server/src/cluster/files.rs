@@ -15,6 +15,7 @@ use crate::disk::Space;
 use crate::raft::roster::fence::FENCE_FILE;
 use crate::raft::roster::peer_book::PEER_BOOK_FILE;
 
+/// How long a file that had to be restored is reported.
 const REPORTED_FOR: Duration = Duration::from_secs(24 * 3_600);
 /// How many rounds must fail in a row before that is reported. A single failure means little, because RocksDB
 /// may remove a file in the middle of a round.
@@ -38,7 +39,8 @@ impl Failures {
         self.rounds == FAILURES_REPORTED
     }
 
-    fn reported(&self) -> Option<String> {
+    /// Returns the last error, if enough rounds in a row have failed for it to be reported.
+    fn persistent_error(&self) -> Option<String> {
         (self.rounds >= FAILURES_REPORTED).then(|| self.error.clone())
     }
 }
@@ -47,6 +49,7 @@ pub struct DataFiles {
     data_dir: PathBuf,
     /// `None` once the node has stopped.
     upkeep: Mutex<Option<Upkeep>>,
+    /// The last file that had to be restored, and when that was.
     restored: Mutex<Option<(Instant, PathBuf)>>,
     /// Rounds that could not restore a lost file.
     losses: Mutex<Failures>,
@@ -93,12 +96,14 @@ impl DataFiles {
         Space::of(&self.data_dir).ok().flatten().is_none_or(Space::allows_flush)
     }
 
+    /// Records and logs the outcome of a round: the files that it has restored, or its error.
     pub fn report(&self, outcome: Result<Vec<PathBuf>, UpkeepError>) {
         let (loss, hindrance) = match &outcome {
             Ok(_) => (None, None),
             Err(UpkeepError::Lost(error)) => (Some(error), None),
             Err(UpkeepError::Hindered(error)) => (None, Some(error)),
         };
+
         if self.losses.lock().note(loss) {
             tracing::error!(
                 error = self.loss(),
@@ -125,11 +130,11 @@ impl DataFiles {
 
     /// Returns why a file cannot be restored, once several rounds in a row have failed.
     pub fn loss(&self) -> Option<String> {
-        self.losses.lock().reported()
+        self.losses.lock().persistent_error()
     }
 
     /// Returns why the files cannot be checked or flushed, once several rounds in a row have failed.
     pub fn hindrance(&self) -> Option<String> {
-        self.hindrances.lock().reported()
+        self.hindrances.lock().persistent_error()
     }
 }

@@ -24,6 +24,7 @@ pub(super) struct AdoptedFormat {
     allowed: u32,
     /// The data directory. The lock is held while the directory is being marked.
     directory: Mutex<PathBuf>,
+    /// Set once [`Cluster::learn_format`] has asked the members.
     first_inquiry: OnceCell<()>,
     /// Why the last attempt to mark the directory has failed.
     error: parking_lot::Mutex<Option<String>>,
@@ -52,6 +53,7 @@ impl AdoptedFormat {
         self.allowed.max(self.get())
     }
 
+    /// Marks the data directory with the format `number`. A failure is kept for [`Cluster::format_error`].
     async fn adopt(&self, number: u32) {
         let locked = self.directory.lock().await;
         let directory = locked.clone();
@@ -134,9 +136,10 @@ impl Cluster {
         // release.
         let is_current = members.iter().any(|member| member.node_id == self.node_id);
         let mut common = if is_current { NEWEST } else { OLDEST };
+
         for member in &members {
             let status = self.status_of(member.node_id, Instant::now() + TIMEOUT).await.unwrap_or_default();
-            // That member has already heard from all members, so the others need not be asked.
+            // This member has already heard from all members, so the others need not be asked.
             if status.adopted_format >= NEWEST {
                 common = NEWEST;
                 break;

@@ -75,7 +75,9 @@ pub fn timeline_of(reader: &StateReader, log: &LogReader) -> Result<Timeline, St
 
     // While a snapshot replaces the log, the log's entries may belong to a deposed leader.
     let mut end = log.last().filter(|last| Some(*last) >= applied);
-    let newest_recorded = known.tenures.last().map(leader_of);
+    let newest_recorded = known.tenures.last().map(leader_id);
+
+    // Walk back through the log, one leader at a time, until a recorded leader is reached.
     for _ in 0..UNRECORDED_MAX {
         let Some(last) = end else { break };
         if Some(last.leader_id) <= newest_recorded {
@@ -85,7 +87,10 @@ pub fn timeline_of(reader: &StateReader, log: &LogReader) -> Result<Timeline, St
 
         let first_index = first_index_of_leader(log, last)?;
         timeline::extend(&mut known, tenure(last, first_index));
-        end = first_index.checked_sub(1).map(|before| id_at(log, before)).transpose()?.flatten();
+        end = match first_index.checked_sub(1) {
+            Some(before) => id_at(log, before)?,
+            None => None,
+        };
     }
 
     if let Some(applied) = applied {
@@ -97,7 +102,7 @@ pub fn timeline_of(reader: &StateReader, log: &LogReader) -> Result<Timeline, St
 /// Whether the state has the tenure of `leader`.
 pub fn is_recorded(reader: &StateReader, leader: LeaderId) -> Result<bool, StorageError> {
     let (recorded, _) = load(reader)?;
-    Ok(recorded.tenures.last().map(leader_of) >= Some(leader))
+    Ok(recorded.tenures.last().map(leader_id) >= Some(leader))
 }
 
 /// Plans the record of the tenure that `leader`, which is this node, has begun. Returns `None` if the log
@@ -110,9 +115,10 @@ pub fn plan_tenure(
 ) -> Result<Option<Txn>, StorageError> {
     let (_, revision) = load(reader)?;
     let mut known = timeline_of(reader, log)?;
-    let Some(own) = known.tenures.last_mut().filter(|own| leader_of(own) == leader && own.nonce == 0) else {
+    let Some(own) = known.tenures.last_mut().filter(|own| leader_id(own) == leader && own.nonce == 0) else {
         return Ok(None);
     };
+
     own.nonce = rand::random_range(1..=u64::MAX);
     own.began_ms = now_ms;
     // A later leader may replace this node's uncommitted entries, and still commit this record.
@@ -164,16 +170,18 @@ fn first_index_of_leader(log: &LogReader, last: LogId) -> Result<u64, StorageErr
     Ok(first)
 }
 
+/// Returns the ID of the entry at `index`, if the log has that entry or has purged it last.
 fn id_at(log: &LogReader, index: u64) -> Result<Option<LogId>, StorageError> {
     let purged = log.purged().filter(|purged| purged.index() == index);
     Ok(log.entry(index)?.map(|entry| entry.log_id).or(purged))
 }
 
+/// Returns the tenure of the leader who wrote the entries from `first_index` to `last`.
 fn tenure(last: LogId, first_index: u64) -> Tenure {
     let LeaderId { term, node_id } = last.leader_id;
     Tenure { term, node_id, first_index, last_index: last.index(), ..Tenure::default() }
 }
 
-fn leader_of(tenure: &Tenure) -> LeaderId {
+fn leader_id(tenure: &Tenure) -> LeaderId {
     LeaderId { term: tenure.term, node_id: tenure.node_id }
 }

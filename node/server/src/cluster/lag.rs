@@ -31,15 +31,19 @@ pub struct Lags {
 }
 
 impl Lags {
+    /// Computes and stores the lag of a member that has applied the log up to the index `applied`.
     fn measure(&mut self, round: Instant, node_id: u64, applied: u64) {
         let lacking = &self.marks[self.marks.partition_point(|(index, _)| *index <= applied)..];
-        let lag = lacking.first().zip(lacking.last()).map(|((_, since), (newest, _))| Lag {
-            entries: newest - applied,
-            time: round.duration_since(*since),
-        });
-        self.members.insert(node_id, (applied, lag.unwrap_or_default()));
+        let lag = match (lacking.first(), lacking.last()) {
+            (Some((_, since)), Some((newest, _))) => {
+                Lag { entries: newest - applied, time: round.duration_since(*since) }
+            }
+            _ => Lag::default(),
+        };
+        self.members.insert(node_id, (applied, lag));
     }
 
+    /// Records that the round which began at `round` has found the index `committed` to be committed.
     fn mark(&mut self, round: Instant, committed: u64) {
         // A promoted site goes on from an earlier index.
         self.marks.retain(|(index, _)| *index <= committed);
@@ -75,6 +79,8 @@ impl Cluster {
                 lags.members.remove(&node_id);
                 continue;
             };
+
+            // A member applies only committed entries, so it may know of more than this node does.
             if contact.is_reached() {
                 committed = committed.max(applied);
             }
@@ -93,7 +99,10 @@ impl Cluster {
     /// member has not answered this node, or if this node is cut off and so cannot know what is committed.
     pub fn lag_of(&self, node_id: u64) -> Option<Lag> {
         let (_, lag) = *self.contacts.lags.lock().members.get(&node_id)?;
-        (!self.is_cut_off()).then_some(lag)
+        if self.is_cut_off() {
+            return None;
+        }
+        Some(lag)
     }
 }
 

@@ -38,8 +38,10 @@ struct Gathered {
 }
 
 impl LastReads {
+    /// Queues a read of a secret for the next commit, unless this processor has noted one in the same hour.
     pub fn note(&self, mount_uuid: &str, path: &str, now_ms: u64) {
-        let (hour_ms, mut gathered) = (now_ms - now_ms % HOUR_MS, self.gathered.local().lock());
+        let hour_ms = now_ms - now_ms % HOUR_MS;
+        let mut gathered = self.gathered.local().lock();
         if gathered.hour_ms != hour_ms || gathered.noted.len() >= NOTED_MAX {
             gathered.hour_ms = hour_ms;
             gathered.noted.clear();
@@ -61,6 +63,7 @@ impl Cluster {
                 reads.extend(std::mem::take(&mut gathered.lock().pending));
             }
         }
+
         if reads.is_empty() || self.is_cut_off() || !self.all_support_format(trash::SINCE_FORMAT).await {
             return Ok(());
         }
@@ -68,6 +71,7 @@ impl Cluster {
         // Of two reads of a secret, a later hour must be written last.
         run_blocking(|| reads.sort_unstable());
         reads.dedup();
+
         while !reads.is_empty() {
             let first = reads.len().saturating_sub(BATCH);
             if !self.commit_batch(&reads[first..]).await? {

@@ -53,9 +53,10 @@ impl<'a> StepLimitedView<'a> {
         self.excess.get()
     }
 
-    fn take(&self, steps: usize, of: Resource) -> Result<(), ViewError> {
+    /// Counts `steps` against the limit. Beyond it, fails and records that the decision needs `resource`.
+    fn take(&self, steps: usize, resource: Resource) -> Result<(), ViewError> {
         let Some(left) = self.steps_left.get().checked_sub(steps) else {
-            self.excess.set(Some(of));
+            self.excess.set(Some(resource));
             return Err(ViewError("this read has too many steps to run here".to_owned()));
         };
         self.steps_left.set(left);

@@ -63,9 +63,9 @@ use crate::version;
 const PROPOSE_PAUSE: Duration = Duration::from_millis(20);
 /// How long a request that timed out may take to find out whether there is a leader: the error message
 /// depends on it.
-const LAST_LOOK: Duration = Duration::from_millis(200);
+const LEADER_CHECK_TIMEOUT: Duration = Duration::from_millis(200);
 /// If the last proof of leadership is not older than this, there is a leader.
-const FRESH: Duration = Duration::from_secs(1);
+const PROOF_AGE_MAX: Duration = Duration::from_secs(1);
 /// How long a node that stops waits for its disk.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -137,6 +137,7 @@ impl Cluster {
         if let Some(given) = &environment {
             options.entries_kept = given.entries_kept;
         }
+
         let wall_clock = environment.as_ref().map_or_else(system_clock, |given| given.clock.clone());
         let raft_config = RaftNodeConfig {
             data_dir: config.data_dir.clone(),
@@ -151,6 +152,7 @@ impl Cluster {
         let log = storage.log.reader();
         let raft = RaftNode::start(raft_config, storage).await?;
 
+        // A failure of Raft is a fault of the node, and so ends the process.
         tokio::spawn({
             let failure = raft.failure();
             let faults = faults.clone();
@@ -212,22 +214,23 @@ impl Cluster {
         self.reader.disk_latency().sustained()
     }
 
+    /// Stops Raft and flushes the data, unless the disk is too slow for that.
     pub async fn stop(&self) {
         self.raft.stop().await;
 
         let files = Arc::clone(&self.files);
-        if tokio::time::timeout(FLUSH_TIMEOUT, conclave_storage::blocking(move || files.close()))
-            .await
-            .is_err()
-        {
+        let flush = conclave_storage::blocking(move || files.close());
+        if tokio::time::timeout(FLUSH_TIMEOUT, flush).await.is_err() {
             tracing::warn!("the disk is too slow to flush the data, which stays in the write-ahead logs");
         }
     }
 
     /// Why this node is about to give up its data, although no operator has removed it.
     pub fn parting_reason(&self) -> Option<String> {
-        let rejection = self.raft.roster().incarnations.rejection().map(|rejection| rejection.to_string());
-        rejection.or_else(|| Some(self.epochs().departure()?.reason()))
+        if let Some(rejection) = self.raft.roster().incarnations.rejection() {
+            return Some(rejection.to_string());
+        }
+        self.epochs().departure().map(|departure| departure.reason())
     }
 
     /// Returns the cluster's display name, which is the same on all nodes.
@@ -458,7 +461,10 @@ impl Cluster {
     }
 
     fn are_writes_paused(&self) -> bool {
-        self.optimistic_now(|view, now_ms| matches!(view.stamp(slot::PAUSE_KEY), Ok(Some(pause)) if pause.expires_at_ms > now_ms))
+        self.optimistic_now(|view, now_ms| {
+            let pause = view.stamp(slot::PAUSE_KEY);
+            matches!(pause, Ok(Some(pause)) if pause.expires_at_ms > now_ms)
+        })
     }
 
     /// At the leader: accepts the transactions that another node proposes.
@@ -495,11 +501,16 @@ impl Cluster {
     /// whether a leader was missing.
     pub async fn out_of_time(&self, waited: Duration) -> Failure {
         // The hard timeout keeps this short: the request has already had its grace period.
-        let look = tokio::time::timeout(LAST_LOOK, self.read_index.catch_up(Instant::now() + LAST_LOOK));
+        let look = tokio::time::timeout(
+            LEADER_CHECK_TIMEOUT,
+            self.read_index.catch_up(Instant::now() + LEADER_CHECK_TIMEOUT),
+        );
         match look.await.unwrap_or(Err(ReadIndexError::Timeout)) {
             Err(ReadIndexError::Fenced) => Failure::Fenced,
-            // A busy node may need longer than `LAST_LOOK` for a proof, so a recent one counts as well.
-            Err(_) if self.read_index.age().is_none_or(|age| age > FRESH) => Failure::NoLeader { waited },
+            // A busy node may need longer than `LEADER_CHECK_TIMEOUT` for a proof, so a recent one counts as well.
+            Err(_) if self.read_index.age().is_none_or(|age| age > PROOF_AGE_MAX) => {
+                Failure::NoLeader { waited }
+            }
             _ => Failure::OutOfTime { waited },
         }
     }
@@ -507,9 +518,9 @@ impl Cluster {
     /// Whether this node has been without a leader for longer than an election takes, so that it cannot serve
     /// linearizable requests.
     pub fn is_cut_off(&self) -> bool {
-        self.read_index
-            .age()
-            .is_none_or(|age| age > SILENCE_MAX && age > SILENCE_MAX + self.raft.roster().health.call_grace())
+        let Some(age) = self.read_index.age() else { return true };
+        // The first comparison saves looking up the grace period while all is well.
+        age > SILENCE_MAX && age > SILENCE_MAX + self.raft.roster().health.call_grace()
     }
 
     /// Returns the node that this node believes to be the leader. Use it to choose which node to ask, never
@@ -579,7 +590,7 @@ impl Cluster {
     /// This node's own status.
     pub fn own_status(&self) -> Result<StatusResponse, StorageError> {
         let raft = self.raft_metrics();
-        let hash = self.reader.state_hashes()?.pop();
+        let recorded = self.reader.state_hashes()?.pop();
         let latest = self.reader.state_hash()?;
 
         Ok(StatusResponse {
@@ -592,8 +603,8 @@ impl Cluster {
             applied_index: self.reader.durable_index(),
             leader_id: self.leader().unwrap_or(0),
             version: version::current().to_owned(),
-            hash_index: hash.as_ref().map_or(0, |hash| hash.index),
-            state_hash: hash.map_or_else(Default::default, |hash| hash.hash.to_vec().into()),
+            hash_index: recorded.as_ref().map_or(0, |hash| hash.index),
+            state_hash: recorded.map_or_else(Default::default, |hash| hash.hash.to_vec().into()),
             last_log_index: raft.last_log_index.unwrap_or(0),
             heavy_callers: self.heavy_callers_of(self.node_id),
             wall_clock_ms: (self.wall_clock)(),
@@ -614,7 +625,7 @@ impl Cluster {
         }
     }
 
-    /// A member's own status; `None` if it cannot be asked.
+    /// Asks a member for its own status. Returns `None` if it does not answer by `deadline`.
     pub async fn status_of(&self, node_id: u64, deadline: Instant) -> Option<StatusResponse> {
         if node_id == self.node_id {
             return self.own_status().ok();

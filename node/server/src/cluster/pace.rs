@@ -21,7 +21,7 @@ fn next_tick(origin: Instant, period: Duration) -> Instant {
     latest - Duration::from_nanos(((latest - origin).as_nanos() % period.as_nanos()) as u64)
 }
 
-/// The pauses of a task whose work follows from the state, the leader and the seal.
+/// Paces a task whose work depends only on the state, the leader and the seal.
 pub struct Pace<'a> {
     cluster: &'a Cluster,
     pause: Duration,
@@ -30,6 +30,7 @@ pub struct Pace<'a> {
     sealed: watch::Receiver<bool>,
     /// The applied index, the leader, and whether the node was sealed, as of the last wait.
     seen: Option<(u64, Option<u64>, bool)>,
+    /// When the task stops using its short pause, unless something changes before.
     idle_from: Instant,
 }
 

@@ -31,6 +31,7 @@ pub(super) struct Replica<'a> {
 }
 
 impl Replica<'_> {
+    /// Returns the key under which the record `key` is stored in the slot that is read.
     fn stored_key<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, ViewError> {
         if !slot::has_slots(key) {
             return Ok(Cow::Borrowed(key));
@@ -62,11 +63,16 @@ impl View for Replica<'_> {
     }
 
     fn clock_jump(&self) -> ClockJump {
-        let ahead_ms = self.clock.excessive_jump_ms(self.view.time_ms());
+        let Some(ahead_ms) = self.clock.excessive_jump_ms(self.view.time_ms()) else {
+            return ClockJump::default();
+        };
+
         // Only a promotion reads at its own time without a leader. It asks for the rights that held in the
         // past, so the jump is ignored.
-        let ahead_ms = ahead_ms.filter(|_| !self.has_own_time || self.clock.led_ms().is_some());
-        ahead_ms.map(|ahead_ms| super::clock::for_rules(self, ahead_ms)).unwrap_or_default()
+        if self.has_own_time && self.clock.led_ms().is_none() {
+            return ClockJump::default();
+        }
+        super::clock::jump_for_rules(self, ahead_ms)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {

@@ -16,6 +16,7 @@ pub const WHAT: &str = "raising alerts";
 pub struct Reported(Mutex<Vec<Activity>>);
 
 impl Reported {
+    /// Queues activities. Any that exceed [`WAITING_MAX`] are dropped.
     pub fn add(&self, activities: Vec<Activity>) {
         let mut waiting = self.0.lock();
         let room = WAITING_MAX.saturating_sub(waiting.len());

@@ -11,6 +11,7 @@ const ROUND_TRIP_LONG: Duration = Duration::from_millis(50);
 /// A lag of this duration is long. The shipped alert rules have this threshold too.
 const LAG_LONG: Duration = Duration::from_secs(10);
 
+/// One reason why a member is slow, and what an operator can do about it.
 pub struct Warning {
     pub code: &'static str,
     pub message: String,
@@ -42,20 +43,23 @@ impl Cluster {
             .collect()
     }
 
+    /// Returns the reasons why a member is slow.
     pub fn warnings_of(&self, node_id: u64) -> Vec<Warning> {
-        let disk = self.sync_latency_of(node_id).and_then(of_disk);
+        let disk = self.sync_latency_of(node_id).and_then(disk_warning);
 
         // Long links between zones are intended, so they cause no warning.
-        let (mut links, remote) = (self.round_trips_of(node_id), self.remote_from(node_id));
+        let mut links = self.round_trips_of(node_id);
+        let remote = self.remote_from(node_id);
         links.retain(|(name, _)| !remote.contains(name));
 
-        let answers = node_id == self.node_id || self.contacts.is_reached(node_id);
-        let lag = self.lag_of(node_id).filter(|_| answers).and_then(of_lag);
-        [disk, of_links(&links), lag].into_iter().flatten().collect()
+        let is_reached = node_id == self.node_id || self.contacts.is_reached(node_id);
+        let lag = if is_reached { self.lag_of(node_id).and_then(lag_warning) } else { None };
+
+        [disk, link_warning(&links), lag].into_iter().flatten().collect()
     }
 }
 
-fn of_disk(sync: Duration) -> Option<Warning> {
+fn disk_warning(sync: Duration) -> Option<Warning> {
     if sync >= SYNC_HUNG {
         return Some(Warning {
             code: "hung_disk",
@@ -63,25 +67,37 @@ fn of_disk(sync: Duration) -> Option<Warning> {
             remedy: "Repair the volume of data_dir, or replace the node. Until then it does not count for the majority",
         });
     }
-    (sync >= SYNC_SLOW).then(|| Warning {
+    if sync < SYNC_SLOW {
+        return None;
+    }
+
+    Some(Warning {
         code: "slow_disk",
         message: format!("slow disk: a sync takes {} ms", sync.as_millis()),
         remedy: "Give data_dir a quicker volume, or one of its own. Each write waits for the disks of a majority",
     })
 }
 
-fn of_links(round_trips: &[(String, Duration)]) -> Option<Warning> {
+fn link_warning(round_trips: &[(String, Duration)]) -> Option<Warning> {
     let long = round_trips.iter().filter(|(_, took)| *took >= ROUND_TRIP_LONG);
     let long: Vec<_> = long.map(|(name, took)| format!("{} ms to {name}", took.as_millis())).collect();
-    (!long.is_empty()).then(|| Warning {
+    if long.is_empty() {
+        return None;
+    }
+
+    Some(Warning {
         code: "long_link",
         message: format!("long link: a round trip takes {}", long.join(", ")),
         remedy: "Check the network: requests wait for round trips. If the distance is intended, give the nodes zones",
     })
 }
 
-fn of_lag(lag: Lag) -> Option<Warning> {
-    (lag.time >= LAG_LONG).then(|| Warning {
+fn lag_warning(lag: Lag) -> Option<Warning> {
+    if lag.time < LAG_LONG {
+        return None;
+    }
+
+    Some(Warning {
         code: "lag",
         message: format!("lag of {} s", lag.time.as_secs()),
         remedy: "Check its disk and its link to the leader. Reads at this node wait until it has caught up",

@@ -79,6 +79,7 @@ impl SpaceLimits {
 }
 
 impl Cluster {
+    /// Returns how short of space the cluster is, or `None` if there is room for all writes.
     pub fn shortage(&self) -> Option<Shortage> {
         let appended = self.reader.log_size().appended_bytes();
         if appended >= self.space.full_at.load(Ordering::Relaxed) {
@@ -93,42 +94,65 @@ impl Cluster {
     pub fn note_space(&self, own: DiskSpace, exhausted: Option<Unit>) {
         let limits = &self.space;
         *limits.own.lock() = Some(own);
+
         let mut positions = limits.positions.lock();
         positions.push_front((own.applied_index, self.reader.log_size().appended_bytes()));
         positions.truncate(POSITIONS_MAX);
 
+        // The highest limit that a majority can meet counts. If less than a majority has reported, the lowest
+        // limit counts.
         let voters = self.membership.voters();
-        let report_of = |voter: &u64| match self.contacts.of(*voter) {
-            _ if *voter == self.node_id => Some(Some(own)),
-            contact => contact.filter(|contact| contact.is_reached()).map(|contact| contact.disk_space),
-        };
-        // A report is `None` if the voter runs an earlier release, which does not report its space.
-        let reports: Vec<Option<DiskSpace>> = voters.iter().filter_map(report_of).collect();
-
-        // Each report gives a limit: the bytes that had been appended when it was made, plus what fits into
-        // the space that was left. The highest limit that a majority can meet counts. If less than a majority
-        // has reported, the lowest limit counts.
-        let limit = |left: fn(&DiskSpace) -> i64| {
-            let of_report = |report: &DiskSpace| {
-                let then =
-                    positions.iter().find(|(index, _)| *index <= report.applied_index).or(positions.back());
-                then.map_or(0, |(_, appended)| *appended).saturating_add_signed(left(report) / AMPLIFICATION)
+        let reports = self.space_reports(&voters, own);
+        let majority_limit = |bytes_left: fn(&DiskSpace) -> i64| {
+            let limit = |report: &Option<DiskSpace>| match report {
+                Some(disk) => append_limit(&positions, disk.applied_index, bytes_left(disk)),
+                None => u64::MAX,
             };
-            let mut all: Vec<u64> =
-                reports.iter().map(|report| report.as_ref().map_or(u64::MAX, of_report)).collect();
-            all.sort_unstable_by(|one, other| other.cmp(one));
-            all.get(voters.len() / 2).or(all.last()).copied().unwrap_or(u64::MAX)
+            let mut highest_first: Vec<u64> = reports.iter().map(limit).collect();
+            highest_first.sort_unstable_by(|one, other| other.cmp(one));
+            highest_first.get(voters.len() / 2).or(highest_first.last()).copied().unwrap_or(u64::MAX)
         };
-        let by_inodes = limit(|disk| if disk.headroom_bytes == NO_INODES { NO_INODES } else { i64::MAX });
+
+        // Here a disk without inodes has the limit 0, and any other disk has practically none.
+        let by_inodes =
+            majority_limit(|disk| if disk.headroom_bytes == NO_INODES { NO_INODES } else { i64::MAX });
+        let low_at = majority_limit(|disk| disk.headroom_bytes.saturating_sub(disk.margin_bytes));
+        let full_at = majority_limit(|disk| disk.headroom_bytes);
         limits.lacks_inodes.store(by_inodes == 0, Ordering::Relaxed);
-        limits
-            .low_at
-            .store(limit(|disk| disk.headroom_bytes.saturating_sub(disk.margin_bytes)), Ordering::Relaxed);
-        limits.full_at.store(limit(|disk| disk.headroom_bytes), Ordering::Relaxed);
+        limits.low_at.store(low_at, Ordering::Relaxed);
+        limits.full_at.store(full_at, Ordering::Relaxed);
 
         limits.majority_has_room.store(self.shortage().is_none(), Ordering::Relaxed);
         let mut known = limits.exhausted.lock();
         let rounds = known.map_or(0, |(_, rounds)| rounds);
         *known = exhausted.map(|unit| (unit, rounds + 1));
     }
+
+    /// Returns the last report of each voter that this node reaches, and `own` if this node is a voter. A
+    /// report is `None` if the voter runs an earlier release, which does not report its space.
+    fn space_reports<'v>(
+        &self,
+        voters: impl IntoIterator<Item = &'v u64>,
+        own: DiskSpace,
+    ) -> Vec<Option<DiskSpace>> {
+        let mut reports = Vec::new();
+        for &voter in voters {
+            if voter == self.node_id {
+                reports.push(Some(own));
+            } else if let Some(contact) = self.contacts.of(voter)
+                && contact.is_reached()
+            {
+                reports.push(contact.disk_space);
+            }
+        }
+        reports
+    }
+}
+
+/// Turns a report of `bytes_left` at `applied_index` into a limit on the log's appended bytes: the bytes that
+/// had been appended when the report was made, plus what fits into the space that was left.
+fn append_limit(positions: &VecDeque<(u64, u64)>, applied_index: u64, bytes_left: i64) -> u64 {
+    let position = positions.iter().find(|(index, _)| *index <= applied_index).or(positions.back());
+    let appended = position.map_or(0, |(_, appended)| *appended);
+    appended.saturating_add_signed(bytes_left / AMPLIFICATION)
 }

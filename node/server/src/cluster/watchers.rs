@@ -1,7 +1,7 @@
 //! The subscriptions to events at this node, and the task that dispatches events to them.
 //!
 //! ```text
-//! applied changes -> one task opens each, once -> the watchers that asked for it -> each judges by the rights of its caller
+//! applied changes -> one task decrypts each, once -> the watchers that asked for it -> each checks its caller's rights
 //! ```
 //!
 //! The task runs while there are watchers. A watcher that starts at an earlier position first catches up by
@@ -34,7 +34,7 @@ pub const WATCHED_KINDS: &[u8] = &{
 
 /// Most watchers at one node.
 pub const WATCHERS_MAX: usize = 10_000;
-/// Changes that are opened in one go.
+/// The most changes that are decrypted in one batch.
 const CHANGES_AT_ONCE: usize = 64;
 /// How many events may wait for one watcher. A watcher that falls further behind is dropped and has to
 /// resume.
@@ -50,10 +50,15 @@ pub struct Filter {
 impl Filter {
     fn wants(&self, notification: &Notification) -> bool {
         let Notification::Event { event, of_referrers } = notification else { return true };
-        self.matches(event) || of_referrers.as_ref().is_none_or(|events| self.among(events).next().is_some())
+        if self.matches(event) {
+            return true;
+        }
+
+        // If the referrers are too many to list, any of them may match.
+        of_referrers.as_ref().is_none_or(|events| self.among(events).next().is_some())
     }
 
-    /// Returns the matching ones of `events`, which must be sorted by path.
+    /// Returns the events that match this filter. `events` must be sorted by path.
     pub fn among<'e>(&'e self, events: &'e [Event]) -> impl Iterator<Item = &'e Event> {
         let path = self.path.as_deref().unwrap_or_default();
         let later = events[events.partition_point(|event| event.data_path.as_str() < path)..].iter();
@@ -82,13 +87,13 @@ pub enum Notification {
 
 pub type Message = (Position, Arc<Notification>);
 
-/// Decrypts a change into the event that it stands for; `None`: it concerns no watcher.
+/// Decrypts a change into the event that it stands for, or returns `None` if it concerns no watcher.
 pub type Decode = fn(&Cluster, &Change) -> Result<Option<Notification>, Failure>;
 
 struct Watcher {
     filter: Filter,
     /// The watcher already has the events up to this position.
-    behind: Position,
+    seen_until: Position,
     sender: mpsc::Sender<Message>,
 }
 
@@ -140,13 +145,13 @@ impl Watchers {
         });
 
         let Ok((changes, end)) = feed.after(position, CHANGES_AT_ONCE) else { return Ok(Step::TooOld) };
+
+        // The task has already passed these changes, so the watcher must decrypt them itself.
         if changes.first().is_some_and(|change| change.at <= dispatched) {
             drop(inner);
-            let opened = opened(cluster, &changes, decode)?.into_iter();
-            return Ok(Step::CatchUp(
-                opened.filter(|(_, notification)| filter.wants(notification)).collect(),
-                end,
-            ));
+            let mut messages = decode_changes(cluster, &changes, decode)?;
+            messages.retain(|(_, notification)| filter.wants(notification));
+            return Ok(Step::CatchUp(messages, end));
         }
 
         if inner.watchers.len() >= WATCHERS_MAX {
@@ -157,7 +162,7 @@ impl Watchers {
         }
 
         let (sender, receiver) = mpsc::channel(EVENTS_WAITING);
-        inner.watchers.push(Watcher { filter: filter.clone(), behind: position, sender });
+        inner.watchers.push(Watcher { filter: filter.clone(), seen_until: position, sender });
         Ok(Step::Follow(receiver))
     }
 
@@ -176,14 +181,15 @@ impl Watchers {
     }
 }
 
-fn opened(cluster: &Cluster, changes: &[Change], decode: Decode) -> Result<Vec<Message>, Failure> {
-    let mut opened = Vec::new();
+/// Decrypts the changes, and leaves out those that concern no watcher.
+fn decode_changes(cluster: &Cluster, changes: &[Change], decode: Decode) -> Result<Vec<Message>, Failure> {
+    let mut messages = Vec::new();
     for change in changes {
         if let Some(notification) = decode(cluster, change)? {
-            opened.push((change.at, Arc::new(notification)));
+            messages.push((change.at, Arc::new(notification)));
         }
     }
-    Ok(opened)
+    Ok(messages)
 }
 
 /// Dispatches new changes until no watcher is left.
@@ -201,30 +207,33 @@ async fn dispatch(cluster: Weak<Cluster>, decode: Decode) {
     }
 }
 
-/// Dispatches one batch of changes, and returns whether there may be more. `None`: no watcher is left.
+/// Dispatches one batch of changes, and returns whether there may be more. Returns `None` if the task must
+/// end, because no watcher is left or the changes cannot be read.
 fn dispatch_some(cluster: &Cluster, decode: Decode) -> Option<bool> {
     let mut inner = cluster.watchers.0.lock();
     let Inner { watchers, dispatched, .. } = &mut *inner;
     watchers.retain(|watcher| !watcher.sender.is_closed());
 
-    let end = dispatched.filter(|_| !watchers.is_empty()).and_then(|position| {
-        let (changes, end) = cluster.reader.changes().after(position, CHANGES_AT_ONCE).ok()?;
-        let opened = opened(cluster, &changes, decode).ok()?;
-        for (at, notification) in opened {
+    if !watchers.is_empty()
+        && let Some(position) = *dispatched
+        && let Ok((changes, end)) = cluster.reader.changes().after(position, CHANGES_AT_ONCE)
+        && let Ok(messages) = decode_changes(cluster, &changes, decode)
+    {
+        for (at, notification) in messages {
+            // A watcher whose channel is full is dropped.
             watchers.retain(|watcher| {
-                let is_wanted = at > watcher.behind && watcher.filter.wants(&notification);
+                let is_wanted = at > watcher.seen_until && watcher.filter.wants(&notification);
                 !is_wanted || watcher.sender.try_send((at, Arc::clone(&notification))).is_ok()
             });
         }
-        Some((end, !changes.is_empty()))
-    });
-
-    *dispatched = end.map(|(end, _)| end);
-    if end.is_none() {
-        // Close all streams. Each watcher finds out by itself whether it can resume at this node.
-        watchers.clear();
+        *dispatched = Some(end);
+        return Some(!changes.is_empty());
     }
-    end.map(|(_, has_more)| has_more)
+
+    // Close all streams. Each watcher finds out by itself whether it can resume at this node.
+    *dispatched = None;
+    watchers.clear();
+    None
 }
 
 /// Returns the ID of the event at a position. An event has the same ID at every node.

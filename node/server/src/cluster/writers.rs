@@ -1,5 +1,5 @@
-//! Who has lately written how much to which mount at this node, from samples. Refused writes count too, so that a client that keeps
-//! trying stays a heavy writer.
+//! Estimates from samples how much each caller has lately written to each mount at this node. Refused writes
+//! count too, so that a client that keeps trying stays a heavy writer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,7 +32,7 @@ pub struct Volume {
 }
 
 impl Volume {
-    fn is_of(&self, writer: &Writer) -> bool {
+    fn belongs_to(&self, writer: &Writer) -> bool {
         self.writer.caller.label == writer.caller.label && self.writer.mount == writer.mount
     }
 
@@ -46,14 +46,16 @@ impl Volume {
 
 #[derive(Default)]
 pub struct Writers {
+    /// The bytes of all writes, from which the samples are picked.
     written: AtomicU64,
     volumes: Mutex<Vec<Volume>>,
 }
 
 impl Writers {
+    /// Counts a write of `bytes`. `writer` is called only if the write is sampled.
     pub fn note(&self, bytes: u64, writer: impl FnOnce() -> Writer) {
-        let samples =
-            (self.written.fetch_add(bytes, Ordering::Relaxed) % SAMPLE_BYTES + bytes) / SAMPLE_BYTES;
+        let since_last_sample = self.written.fetch_add(bytes, Ordering::Relaxed) % SAMPLE_BYTES;
+        let samples = (since_last_sample + bytes) / SAMPLE_BYTES;
         if samples == 0 {
             return;
         }
@@ -61,30 +63,37 @@ impl Writers {
         let writer = writer();
         let sampled = (samples * SAMPLE_BYTES) as f64;
         let writes = sampled / bytes as f64;
-        let mut volumes = self.current();
-        if let Some(known) = volumes.iter_mut().find(|known| known.is_of(&writer)) {
+
+        let mut volumes = self.lock_decayed();
+        if let Some(known) = volumes.iter_mut().find(|known| known.belongs_to(&writer)) {
             known.bytes += sampled;
             known.writes += writes;
         } else {
+            // If the list is full, the lightest writer makes room.
             volumes.truncate(WRITERS_MAX - 1);
             volumes.push(Volume { writer, bytes: sampled, writes, as_of: Instant::now() });
         }
     }
 
     pub fn bytes_of(&self, writer: &Writer) -> u64 {
-        self.current().iter().find(|known| known.is_of(writer)).map_or(0, |known| known.bytes as u64)
+        self.lock_decayed()
+            .iter()
+            .find(|known| known.belongs_to(writer))
+            .map_or(0, |known| known.bytes as u64)
     }
 
     /// Returns the writers' volumes, the heaviest first.
     pub fn list(&self) -> Vec<Volume> {
-        self.current().clone()
+        self.lock_decayed().clone()
     }
 
     /// Locks the volumes, decays them to the present, and sorts the heaviest first.
-    fn current(&self) -> parking_lot::MutexGuard<'_, Vec<Volume>> {
+    fn lock_decayed(&self) -> parking_lot::MutexGuard<'_, Vec<Volume>> {
         let mut volumes = self.volumes.lock();
         let now = Instant::now();
-        volumes.iter_mut().for_each(|volume| volume.decay(now));
+        for volume in volumes.iter_mut() {
+            volume.decay(now);
+        }
         volumes.sort_by(|one, other| other.bytes.total_cmp(&one.bytes));
         volumes
     }

@@ -15,7 +15,7 @@ impl Cluster {
             self.contacts.of(node_id).is_none_or(|contact| !contact.is_dead())
                 && self.sync_latency_of(node_id) < Some(SYNC_HUNG)
         };
-        zones_of(&self.members(), &self.membership.quorum_sets(), works)
+        group_by_zone(&self.members(), &self.membership.quorum_sets(), works)
     }
 
     /// Returns the names of the members that are known to be in another zone than the member `node_id`.
@@ -26,7 +26,13 @@ impl Cluster {
     }
 }
 
-fn zones_of(members: &[Member], quorum_sets: &[BTreeSet<u64>], works: impl Fn(u64) -> bool) -> Vec<Zone> {
+/// Groups the members by zone. A zone's loss is survived if the working members outside it are a majority of
+/// each quorum set.
+fn group_by_zone(
+    members: &[Member],
+    quorum_sets: &[BTreeSet<u64>],
+    works: impl Fn(u64) -> bool,
+) -> Vec<Zone> {
     let survives_loss = |zone: &str| {
         let left = members.iter().filter(|member| member.node.zone != zone && works(member.node_id));
         let left: BTreeSet<_> = left.map(|member| member.node_id).collect();
@@ -64,7 +70,7 @@ mod tests {
         };
         let members: Vec<_> = zones.split(',').zip(1..).map(member).collect();
         let sets: Vec<_> = quorum_sets.iter().map(|set| set.iter().copied().collect()).collect();
-        let zones = zones_of(&members, &sets, |node_id| !dead.contains(&node_id));
+        let zones = group_by_zone(&members, &sets, |node_id| !dead.contains(&node_id));
         zones.into_iter().filter(|zone| !zone.survives_loss).map(|zone| zone.name).collect()
     }
 

@@ -24,7 +24,7 @@ pub struct Activity {
     /// Counts each begin and end of a request, and each part of an answer that the client has taken.
     steps: AtomicU64,
     /// Whether bytes have arrived since the last request that are not a complete request yet.
-    is_begun: AtomicBool,
+    has_partial_head: AtomicBool,
     /// Notified when the client of an HTTP/2 connection should go to another node.
     pub dismissed: Notify,
     /// Each answer that is still streaming holds a clone, so the reference count shows whether there is one.
@@ -36,10 +36,11 @@ pub struct Activity {
 
 impl Evictable for Activity {
     fn usage(&self) -> Usage {
-        let streams = Arc::strong_count(&self.streams) > 1 || self.is_websocket.load(Ordering::Relaxed);
-        if streams || self.running.load(Ordering::Relaxed) > 0 {
+        let is_streaming = Arc::strong_count(&self.streams) > 1 || self.is_websocket.load(Ordering::Relaxed);
+        if is_streaming || self.running.load(Ordering::Relaxed) > 0 {
             return Usage::Busy;
         }
+
         // A connection without a request may still be in its handshake. It counts as one request, so that it
         // is not evicted before older connections.
         Usage::Idle { requests: (self.steps.load(Ordering::Relaxed) / 2).max(1) }
@@ -53,7 +54,7 @@ impl Evictable for Activity {
 
 impl Activity {
     /// Resolves when nothing has happened for `period`, or for up to twice as long.
-    pub async fn ceased(&self, period: Duration) {
+    pub async fn wait_until_idle(&self, period: Duration) {
         let mut seen = self.steps.load(Ordering::Relaxed);
         loop {
             tokio::time::sleep(period).await;
@@ -67,15 +68,21 @@ impl Activity {
 
     /// Resolves when the head of a request has begun to arrive and is still incomplete after `limit`, or up
     /// to twice as long. Only for HTTP/1.1, where a client sends nothing else between requests.
-    pub async fn stalled(&self, limit: Duration) {
-        let mut seen = None;
+    pub async fn wait_until_stalled(&self, limit: Duration) {
+        // The count of steps at the last check, if a head was incomplete then.
+        let mut partial_at = None;
         loop {
             tokio::time::sleep(limit).await;
-            let begun = self.is_begun.load(Ordering::Relaxed).then(|| self.steps.load(Ordering::Relaxed));
-            if begun.is_some() && begun == seen {
+            if !self.has_partial_head.load(Ordering::Relaxed) {
+                partial_at = None;
+                continue;
+            }
+
+            let steps = self.steps.load(Ordering::Relaxed);
+            if partial_at == Some(steps) {
                 return;
             }
-            seen = begun;
+            partial_at = Some(steps);
         }
     }
 
@@ -85,9 +92,9 @@ impl Activity {
     }
 
     /// Notes that bytes have arrived from the client.
-    pub fn receive(&self) {
+    pub fn note_received_bytes(&self) {
         if self.running.load(Ordering::Relaxed) == 0 {
-            self.is_begun.store(true, Ordering::Relaxed);
+            self.has_partial_head.store(true, Ordering::Relaxed);
         }
     }
 
@@ -102,7 +109,7 @@ pub struct RunningRequest(Arc<Activity>);
 impl RunningRequest {
     pub fn begin(activity: &Arc<Activity>) -> Self {
         activity.running.fetch_add(1, Ordering::Relaxed);
-        activity.is_begun.store(false, Ordering::Relaxed);
+        activity.has_partial_head.store(false, Ordering::Relaxed);
         activity.step();
         Self(Arc::clone(activity))
     }
@@ -127,6 +134,7 @@ impl RunningRequest {
         if response.status() == hyper::StatusCode::SWITCHING_PROTOCOLS {
             activity.is_websocket.store(true, Ordering::Relaxed);
         }
+
         response.map(|payload| match payload {
             Either::Left(whole) => Either::Left(whole),
             Either::Right(parts) => {

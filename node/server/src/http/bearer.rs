@@ -41,7 +41,7 @@ impl Refused {
     }
 
     /// Converts the failure of a call, which the service has already audited.
-    fn answered(failure: &Failure) -> Self {
+    fn from_audited(failure: &Failure) -> Self {
         let messages = failure.messages();
         let refusal = messages.first().and_then(|first| Refusal::parse(first)).unwrap_or_else(|| {
             let status = match failure.status() {
@@ -61,13 +61,13 @@ impl Refused {
 
     /// Writes the refusal's audit records, if it has none yet. A rate limit or the audit log may replace it
     /// with their own refusal.
-    pub async fn recorded(self, exchange: &Exchange, api: &str) -> Self {
+    pub async fn audit(self, exchange: &Exchange, api: &str) -> Self {
         let Some(failure) = &self.unrecorded else { return self };
         let operation = request_syntax::operation(exchange.head.method.as_str()).unwrap_or(Operation::Read);
-        exchange
-            .record_refusal(operation, api, failure)
-            .await
-            .map_or(self, |instead| Self::answered(&instead))
+        match exchange.record_refusal(operation, api, failure).await {
+            Some(replacement) => Self::from_audited(&replacement),
+            None => self,
+        }
     }
 
     pub fn respond(&self, exchange: &Exchange, status: u16, body: &serde_json::Value) -> Response<Payload> {
@@ -81,7 +81,7 @@ impl Refused {
 
 impl From<Failure> for Refused {
     fn from(failure: Failure) -> Self {
-        let refused = Self::answered(&failure);
+        let refused = Self::from_audited(&failure);
         Self { unrecorded: Some(failure), ..refused }
     }
 }
@@ -92,9 +92,14 @@ impl From<conclave_kernel::Error> for Refused {
     }
 }
 
+/// Returns the request's bearer token, if it has one.
 pub fn token(exchange: &Exchange) -> Option<&str> {
     let (scheme, token) = exchange.header(AUTHORIZATION.as_str())?.split_once(' ')?;
-    Some(token.trim()).filter(|token| scheme.eq_ignore_ascii_case("bearer") && !token.is_empty())
+    let token = token.trim();
+    if !scheme.eq_ignore_ascii_case("bearer") || token.is_empty() {
+        return None;
+    }
+    Some(token)
 }
 
 /// Returns the host and port by which the client has reached this node.
@@ -123,7 +128,7 @@ pub async fn answer(exchange: &Exchange, call: &mut Call, body: Vec<u8>) -> Resu
     if !body.is_empty() {
         call.body = Body::received(body.into(), exchange.service.body_budget())?;
     }
-    exchange.answer(call).await.map_err(|failure| Refused::answered(&failure))
+    exchange.answer(call).await.map_err(|failure| Refused::from_audited(&failure))
 }
 
 /// Makes a response whose body is the JSON of a handler's reply.

@@ -33,13 +33,13 @@ pub async fn receive(call: &mut Call, bytes_max: usize, service: &Service) -> Re
     if TABLE.takes_upload(call.operation, &call.path) {
         return Ok(());
     }
-    if let Some(body) = call.take_unread().filter(|body| !body.is_end_stream()) {
-        // Boxed, so that the future stays small for requests without a body, which are most.
-        let body =
-            Box::pin(read(body, bytes_max, service, call.token().unwrap_or_default(), call.client)).await?;
-        let budget = service.body_budget();
-        call.body = if is_form(&call.headers.sent, &body) { fields_of_form(&body, budget)? } else { body };
-    }
+    let Some(unread) = call.take_unread().filter(|body| !body.is_end_stream()) else { return Ok(()) };
+
+    // Boxed, so that the future stays small for requests without a body, which are most.
+    let body =
+        Box::pin(read(unread, bytes_max, service, call.token().unwrap_or_default(), call.client)).await?;
+    let budget = service.body_budget();
+    call.body = if is_form(&call.headers.sent, &body) { fields_of_form(&body, budget)? } else { body };
     Ok(())
 }
 
@@ -82,8 +82,10 @@ fn fields_of_form(form: &[u8], budget: &Arc<Budget>) -> Result<Body, Failure> {
         if number == FORM_FIELDS_MAX {
             return Err(Failure::invalid(format!("a form has at most {FORM_FIELDS_MAX} fields: send JSON")));
         }
+
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let (name, value) = (decode_form(name)?, decode_form(value)?);
+        let name = decode_form(name)?;
+        let value = decode_form(value)?;
         match fields.get_mut(&name) {
             Some(Value::String(listed)) => {
                 listed.push(',');
@@ -138,10 +140,15 @@ where
 
     let mut whole = BytesMut::new();
     let mut reservation = Reservation::of(budget);
-    let (announced, mut ask, mut turn) = (announced as usize, Some(turn), None);
+    let announced = announced as usize;
+    let mut ask_for_turn = Some(turn);
+    let mut turn = None;
     let mut slice_end = None;
     loop {
-        if let Some(ask) = ask.take_if(|_| announced.max(whole.len()) > SMALL_BYTES_MAX) {
+        // Wait for a turn once, as soon as the body is known to be large.
+        if announced.max(whole.len()) > SMALL_BYTES_MAX
+            && let Some(ask) = ask_for_turn.take()
+        {
             // A body of unknown length counts as the largest.
             turn = ask(if announced > 0 { announced } else { bytes_max }).await?;
             whole.reserve(announced.min(wire::RECORD_BYTES_MAX));
@@ -166,6 +173,8 @@ where
             return Err(too_large());
         }
         reservation.grow(chunk.len())?;
+
+        // A body that arrives in one chunk needs no copy.
         if whole.is_empty() && body.is_end_stream() {
             return Ok(Body::new(chunk, reservation).holding(turn));
         }

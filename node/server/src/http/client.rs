@@ -39,7 +39,11 @@ pub fn address(peer: SocketAddr, headers: &HeaderMap, proxies: &Proxies) -> Resu
     for header in headers.get_all(FORWARDED_FOR).iter().rev() {
         for named in header.to_str().map_err(|_| unreadable())?.rsplit(',') {
             client = parse(named.trim()).ok_or_else(unreadable)?;
-            if proxies.hop_skips.map_or_else(|| !is_proxy(client, proxies), |skips| hops == skips) {
+            let is_client = match proxies.hop_skips {
+                Some(skips) => hops == skips,
+                None => !is_proxy(client, proxies),
+            };
+            if is_client {
                 return Ok(SocketAddr::new(client, peer.port()));
             }
             hops += 1;
@@ -70,7 +74,7 @@ fn warn_of_untrusted_proxy(sender: IpAddr) {
 /// Whether this is the address of a trusted proxy.
 pub fn is_proxy(address: IpAddr, proxies: &Proxies) -> bool {
     let address = address.to_canonical();
-    proxies.trusted.iter().any(|proxies| proxies.contains(&address))
+    proxies.trusted.iter().any(|network| network.contains(&address))
 }
 
 /// Parses an address in `X-Forwarded-For`, to which some proxies add the port.

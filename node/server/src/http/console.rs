@@ -34,13 +34,17 @@ struct Files {
 }
 
 static FILES: LazyLock<Option<Files>> =
-    LazyLock::new(|| Files::of(Bytes::from_static(conclave_console::SCRIPT_GZIP)));
+    LazyLock::new(|| Files::from_gzip(Bytes::from_static(conclave_console::SCRIPT_GZIP)));
 
 impl Files {
     /// Builds the files from the compressed script. Returns `None` if there is no script.
-    fn of(script_gzip: Bytes) -> Option<Self> {
+    fn from_gzip(script_gzip: Bytes) -> Option<Self> {
         let mut script = Vec::new();
-        GzDecoder::new(&script_gzip[..]).read_to_end(&mut script).ok().filter(|length| *length > 0)?;
+        GzDecoder::new(&script_gzip[..]).read_to_end(&mut script).ok()?;
+        if script.is_empty() {
+            return None;
+        }
+
         let hash = hex::encode(Sha256::digest(&script_gzip[..]));
         let script_path = format!("{ASSETS}console-{}.js", &hash[..16]);
         let page = Bytes::from(conclave_console::PAGE.replace("SCRIPT", &script_path));
@@ -63,6 +67,7 @@ pub fn answer<B>(request: &Request<B>) -> Response<Payload> {
         .map(|body| Either::Left(Full::new(if is_head { Bytes::new() } else { body })))
 }
 
+/// Returns the response for a path of the console: a redirect to its home, the page, or the script.
 fn choose<B>(files: Option<&Files>, request: &Request<B>) -> Response<Bytes> {
     let path = request.uri().path();
     if !path.starts_with(HOME) {
@@ -85,6 +90,7 @@ fn choose<B>(files: Option<&Files>, request: &Request<B>) -> Response<Bytes> {
     if is_gzip {
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
+
     // Behind a load balancer, the page may have come from a node of another release. This script works with
     // that page, but must not be cached under the hash of the other script.
     if path == files.script_path {
@@ -129,7 +135,7 @@ mod tests {
     fn files(script: &str) -> Files {
         let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::default());
         encoder.write_all(script.as_bytes()).unwrap();
-        Files::of(Bytes::from(encoder.finish().unwrap())).unwrap()
+        Files::from_gzip(Bytes::from(encoder.finish().unwrap())).unwrap()
     }
 
     fn get(path: &str, header: HeaderName, value: &str) -> Request<()> {
@@ -176,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_program_without_the_console_says_how_to_get_it() {
-        assert!(Files::of(Bytes::new()).is_none());
+        assert!(Files::from_gzip(Bytes::new()).is_none());
         let response = choose(None, &get(HOME, ACCEPT, "text/html"));
         assert_eq!(response.status(), StatusCode::NOT_FOUND);
         assert!(String::from_utf8_lossy(response.body()).contains("make build"));

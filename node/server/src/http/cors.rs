@@ -27,13 +27,16 @@ pub enum CrossOrigin {
 impl CrossOrigin {
     /// Classifies a request, or returns `None` if CORS does not concern it. Uses this node's own state
     /// without a read index, because a browser caches a preflight for minutes anyway.
-    pub fn of<B>(request: &Request<B>, service: &Service) -> Option<Box<Self>> {
+    pub fn classify<B>(request: &Request<B>, service: &Service) -> Option<Box<Self>> {
         let origin = request.headers().get(ORIGIN)?;
+
         // Browsers also send `Origin` with the writes of this node's own pages, which are not cross-origin.
         let host = request.uri().authority().map(|authority| authority.as_str().as_bytes());
         let host = host.or_else(|| request.headers().get(HOST).map(HeaderValue::as_bytes));
         let origin_text = origin.to_str().unwrap_or_default();
-        if origin_text.split_once("://").is_some_and(|(_, authority)| Some(authority.as_bytes()) == host) {
+        let is_same_origin =
+            origin_text.split_once("://").is_some_and(|(_, authority)| Some(authority.as_bytes()) == host);
+        if is_same_origin {
             return None;
         }
 

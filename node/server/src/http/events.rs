@@ -37,11 +37,14 @@ pub struct WebSocketRequest {
 
 impl WebSocketRequest {
     /// Returns `None` if the request does not ask for a WebSocket.
-    pub fn of(request: &mut Request<Incoming>) -> Option<Self> {
+    pub fn parse(request: &mut Request<Incoming>) -> Option<Self> {
         let headers = request.headers();
-        let wants = headers.get(UPGRADE)?.as_bytes().eq_ignore_ascii_case(b"websocket");
+        if !headers.get(UPGRADE)?.as_bytes().eq_ignore_ascii_case(b"websocket") {
+            return None;
+        }
+
         let accept_key = derive_accept_key(headers.get(SEC_WEBSOCKET_KEY)?.as_bytes());
-        wants.then(|| Self { on_upgrade: hyper::upgrade::on(request), accept_key })
+        Some(Self { on_upgrade: hyper::upgrade::on(request), accept_key })
     }
 }
 
@@ -54,7 +57,7 @@ pub fn send(
 ) -> Response<Payload> {
     let Some(WebSocketRequest { on_upgrade, accept_key }) = websocket else {
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-        *response.body_mut() = as_body(events);
+        *response.body_mut() = server_sent_events(events);
         return response;
     };
 
@@ -63,7 +66,9 @@ pub fn send(
     headers.remove(CONTENT_TYPE);
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
-    headers.extend(HeaderValue::from_str(&accept_key).map(|key| (SEC_WEBSOCKET_ACCEPT, key)));
+    if let Ok(key) = HeaderValue::from_str(&accept_key) {
+        headers.insert(SEC_WEBSOCKET_ACCEPT, key);
+    }
 
     tokio::spawn(async move {
         // The upgrade fails if the client has gone.
@@ -74,13 +79,14 @@ pub fn send(
                 .read_buffer_size(RECEIVED_AT_ONCE_BYTES)
                 .write_buffer_size(0);
             let socket = WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config));
-            serve(socket.await, events).await;
+            serve_websocket(socket.await, events).await;
         }
     });
     response
 }
 
-fn as_body(events: mpsc::Receiver<Streamed>) -> Payload {
+/// Returns a body that streams the events, with a comment line as its keepalive.
+fn server_sent_events(events: mpsc::Receiver<Streamed>) -> Payload {
     let frames = stream::unfold(events, |mut events| async move {
         let text = tokio::select! {
             event = events.recv() => {
@@ -98,7 +104,8 @@ fn as_body(events: mpsc::Receiver<Streamed>) -> Payload {
     Payload::Right(BodyExt::boxed(StreamBody::new(begun.chain(frames))))
 }
 
-async fn serve(
+/// Sends the events until they end, or until the client closes the socket or misses a ping.
+async fn serve_websocket(
     mut socket: WebSocketStream<TokioIo<hyper::upgrade::Upgraded>>,
     mut events: mpsc::Receiver<Streamed>,
 ) {

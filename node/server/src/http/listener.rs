@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_rustls::TlsAcceptor;
 
 use super::activity::Activity;
-use super::connection::{Bounds, Server, stopped};
+use super::connection::{Bounds, Server, wait_for_stop};
 use super::cors::CrossOrigin;
 use super::mounted::is_mounted;
 use super::request::{self, MalformedRequest};
@@ -63,11 +63,11 @@ impl Listener {
         let server = Arc::new(Server::new(Bounds::default()));
         loop {
             let descriptor = tokio::select! {
-                () = stopped(&mut stop) => break,
+                () = wait_for_stop(&mut stop) => break,
                 descriptor = connections.descriptor() => descriptor,
             };
             let (stream, client) = tokio::select! {
-                () = stopped(&mut stop) => break,
+                () = wait_for_stop(&mut stop) => break,
                 accepted = self.tcp.accept() => match accepted {
                     Ok(accepted) => accepted,
                     Err(error) => {
@@ -131,23 +131,26 @@ impl Connection {
     async fn handshake_and_serve(self, stream: Socket, tls: TlsAcceptor) {
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
             Ok(Ok(stream)) => {
-                let shown = stream.get_ref().1.peer_certificates().unwrap_or_default();
-                let shown = shown.iter().map(|one| Bytes::copy_from_slice(one)).collect();
-                tokio::spawn(self.serve(stream, Some(shown)));
+                let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+                let certificates = chain.iter().map(|der| Bytes::copy_from_slice(der)).collect();
+                tokio::spawn(self.serve(stream, Some(certificates)));
             }
             Ok(Err(error)) => tracing::debug!(client = %self.client, %error, "a TLS handshake failed"),
             Err(_) => tracing::debug!(client = %self.client, "a TLS handshake took too long"),
         }
     }
 
+    /// Serves the connection's requests. `certificates` are the client's, and are `None` without TLS.
     async fn serve(
         self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        shown: Option<Arc<[Bytes]>>,
+        certificates: Option<Arc<[Bytes]>>,
     ) {
         let client = self.client;
         let session =
-            Arc::new(Session { service: self.service, settings: self.settings, peer: client, shown });
+            Arc::new(Session { service: self.service, settings: self.settings, peer: client, certificates });
+
+        // Each branch has its own type of future. `Either` joins them without another allocation.
         let handler = move |request: hyper::Request<Incoming>| {
             let path = request.uri().path();
             if login_page::is_requested(request.method(), path)
@@ -161,9 +164,9 @@ impl Connection {
                 let page = with_custom_headers(console::answer(&request), &session.settings);
                 Either::Left(Either::Right(Box::pin(std::future::ready(page))))
             } else if let Some(api) = cloud_api(&request, &session.service) {
-                let Session { service, settings, peer, shown } = &*session;
-                let answer =
-                    api(Exchange::new(Arc::clone(service), settings, *peer, shown.is_some(), request));
+                let Session { service, settings, peer, certificates } = &*session;
+                let is_tls = certificates.is_some();
+                let answer = api(Exchange::new(Arc::clone(service), settings, *peer, is_tls, request));
                 let settings = Arc::clone(settings);
                 Either::Right(Either::Left(answer.map(move |answer| with_custom_headers(answer, &settings))))
             } else {
@@ -197,7 +200,7 @@ struct Session {
     settings: Arc<ListenerSettings>,
     peer: SocketAddr,
     /// The client's certificates, if there was a handshake.
-    shown: Option<Arc<[Bytes]>>,
+    certificates: Option<Arc<[Bytes]>>,
 }
 
 /// Answers a request to Vault's API. The head is parsed before the future is created, to keep the future
@@ -207,8 +210,8 @@ fn handle(
     mut request: hyper::Request<Incoming>,
 ) -> Pin<Box<impl Future<Output = hyper::Response<response::Payload>>>> {
     let peer = session.peer;
-    let cross_origin = CrossOrigin::of(&request, &session.service);
-    let websocket = events::WebSocketRequest::of(&mut request);
+    let cross_origin = CrossOrigin::classify(&request, &session.service);
+    let websocket = events::WebSocketRequest::parse(&mut request);
     let proxies = &session.settings.proxies;
     if let Some(alias) = &session.service.node().config.namespace_alias {
         request::remove_namespace(&mut request, alias, |path| is_mounted(path, &session.service));
@@ -218,13 +221,14 @@ fn handle(
     if let Ok(call) = &mut parsed {
         call.opens_metrics = session.settings.unauthenticated_metrics_access;
         // A trusted proxy speaks for others: its client certificate must not authenticate the clients behind it.
-        let is_proxys = client::is_proxy(peer.ip(), proxies);
-        call.certificates = session.shown.clone().map(|shown| if is_proxys { Arc::default() } else { shown });
+        let is_from_proxy = client::is_proxy(peer.ip(), proxies);
+        call.certificates =
+            session.certificates.clone().map(|chain| if is_from_proxy { Arc::default() } else { chain });
     }
 
     Box::pin(async move {
         let service = &session.service;
-        let (mut answer, head, id) = match (&mut parsed, cross_origin.as_deref()) {
+        let (mut answer, is_head, id) = match (&mut parsed, cross_origin.as_deref()) {
             (Ok(call), Some(CrossOrigin::Refused(failure))) => {
                 let answer = Box::pin(service.refuse(&RejectedRequest::from(&*call), failure)).await;
                 (answer, call.head, &call.request_id)
@@ -247,11 +251,13 @@ fn handle(
             }
         };
 
+        // Take out a stream of events, because `events::send` sends it and `response::write` does not.
         let events = match &mut answer.body {
-            AnswerBody::Events(events) if !head => Some(std::mem::replace(events, mpsc::channel(1).1)),
+            AnswerBody::Events(events) if !is_head => Some(std::mem::replace(events, mpsc::channel(1).1)),
             _ => None,
         };
-        let mut response = response::write(answer, head, id, service.node_name());
+
+        let mut response = response::write(answer, is_head, id, service.node_name());
         if let Some(CrossOrigin::Preflight(headers) | CrossOrigin::Allowed(headers)) =
             cross_origin.map(|found| *found)
         {
@@ -272,10 +278,10 @@ fn with_custom_headers<B>(
     settings: &ListenerSettings,
 ) -> hyper::Response<B> {
     let status = response.status().as_u16();
-    for (_, name, value) in
-        settings.response_headers.iter().filter(|(statuses, ..)| statuses.contains(&status))
-    {
-        response.headers_mut().entry(name).or_insert_with(|| value.clone());
+    for (statuses, name, value) in &settings.response_headers {
+        if statuses.contains(&status) {
+            response.headers_mut().entry(name).or_insert_with(|| value.clone());
+        }
     }
     response
 }

@@ -1,7 +1,7 @@
-//! The first bytes of a connection, read before it is served: they say which HTTP it speaks.
+//! Reads the first bytes of a connection before it is served, because they say which HTTP version it speaks.
 //!
-//! The server would wait for them without a bound. Read here, they can be waited for under a timeout, and are then
-//! given back in front of the rest.
+//! hyper would wait for these bytes for ever. Here they can be awaited under a timeout, and are then handed to
+//! hyper in front of the rest of the stream.
 
 use std::io;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 use super::activity::Activity;
 
-/// The preface of every HTTP/2 connection, with which no HTTP/1.1 one begins.
+/// The preface of every HTTP/2 connection. No HTTP/1.1 request begins with it.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Parts up to this total size are joined and written as one, because copying them costs less than a vectored
@@ -60,12 +60,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Opened<S> {
             let before = buffer.filled().len();
             let read = Pin::new(&mut self.rest).poll_read(context, buffer);
             if buffer.filled().len() > before {
-                self.activity.receive();
+                self.activity.note_received_bytes();
             }
             return read;
         }
 
-        self.activity.receive();
+        self.activity.note_received_bytes();
         let length = self.first.len().min(buffer.remaining());
         buffer.put_slice(&self.first[..length]);
         self.first.advance(length);

@@ -174,14 +174,10 @@ fn flag(query: &Query, name: &str) -> Result<bool, Failure> {
 
 fn parse_headers(headers: &HeaderMap) -> Result<CallHeaders, Failure> {
     let text = |name: HeaderName| -> Result<Option<&str>, Failure> {
-        headers
-            .get(&name)
-            .map(|value| {
-                value.to_str().map_err(|_| Failure::invalid(format!("the header {name} is not plain text")))
-            })
-            .transpose()
+        let Some(value) = headers.get(&name) else { return Ok(None) };
+        value.to_str().map(Some).map_err(|_| Failure::invalid(format!("the header {name} is not plain text")))
     };
-    refuse_unfinished(text(NAMESPACE)?, text(WRAP_FORMAT)?)?;
+    refuse_unsupported_headers(text(NAMESPACE)?, text(WRAP_FORMAT)?)?;
 
     let authorization = text(AUTHORIZATION)?;
     let bearer = authorization.and_then(|value| value.strip_prefix("Bearer "));
@@ -191,9 +187,7 @@ fn parse_headers(headers: &HeaderMap) -> Result<CallHeaders, Failure> {
         token: token.map(|token| Secret::new(token.to_owned())),
         consistency: consistency(text(CONSISTENCY)?, text(MAX_STALE)?)?,
         idempotency_key: text(IDEMPOTENCY_KEY)?.map(idempotency_key).transpose()?,
-        merge_patch: text(CONTENT_TYPE)?
-            .and_then(|value| value.split(';').next())
-            .is_some_and(|mime| mime.trim().eq_ignore_ascii_case("application/merge-patch+json")),
+        merge_patch: text(CONTENT_TYPE)?.is_some_and(is_merge_patch),
         refuse: text(REFUSE)?.map(request_syntax::refused_warning).transpose()?,
         is_import: headers.contains_key(IMPORT),
         all_warnings: text(WARNINGS)? == Some(wire::WARNINGS_ALL),
@@ -202,6 +196,11 @@ fn parse_headers(headers: &HeaderMap) -> Result<CallHeaders, Failure> {
         client: authorization.and_then(oauth_client),
         sent: HeaderMap::new(),
     })
+}
+
+fn is_merge_patch(content_type: &str) -> bool {
+    let mime = content_type.split(';').next().unwrap_or_default();
+    mime.trim().eq_ignore_ascii_case("application/merge-patch+json")
 }
 
 /// Decodes Basic authorization into the ID and the secret of an OAuth client, with a colon between them.
@@ -235,15 +234,16 @@ pub fn remove_namespace<B>(request: &mut Request<B>, alias: &str, is_mounted: im
     }
 }
 
+/// Returns `/v1/REST` for the URI `/v1/FOLDER/REST`, and `None` for any other URI.
 fn without_folder(uri: &Uri, folder: &str) -> Option<Uri> {
     let rest =
         uri.path_and_query()?.as_str().strip_prefix("/v1/")?.strip_prefix(folder)?.strip_prefix('/')?;
     format!("/v1/{rest}").parse().ok()
 }
 
-/// A request for a namespace or another format of wrapping tokens must fail: ignoring the header would do
-/// something else than the client asked for.
-fn refuse_unfinished(namespace: Option<&str>, wrap_format: Option<&str>) -> Result<(), Failure> {
+/// Refuses a request for a namespace or for another format of wrapping tokens, because ignoring either header
+/// would do something other than the client asked for.
+fn refuse_unsupported_headers(namespace: Option<&str>, wrap_format: Option<&str>) -> Result<(), Failure> {
     if namespace.is_some_and(|name| !matches!(name.trim_matches('/'), "" | "root")) {
         return Err(Failure::invalid(
             "namespaces are not supported: remove the header X-Vault-Namespace, or set the servers' namespace_alias to it",
@@ -258,23 +258,25 @@ fn refuse_unfinished(namespace: Option<&str>, wrap_format: Option<&str>) -> Resu
     Ok(())
 }
 
+/// Parses the headers `X-Conclave-Consistency` and `X-Conclave-Max-Stale`.
 pub(super) fn consistency(mode: Option<&str>, bound: Option<&str>) -> Result<Consistency, Failure> {
     match mode {
         None | Some("") => Ok(Consistency::Unspecified),
         Some("linearizable") => Ok(Consistency::Linearizable),
-        Some("stale") => Ok(Consistency::Stale {
-            bound: match bound {
-                // The node applies a limit of its own.
-                None => Duration::MAX,
-                Some(text) => conclave_proto::duration::parse_s(text)
-                    .ok()
-                    .and_then(|seconds| u64::try_from(seconds).ok())
-                    .map(Duration::from_secs)
-                    .ok_or_else(|| Failure::invalid("X-Conclave-Max-Stale must be a duration such as 30s"))?,
-            },
-        }),
+        Some("stale") => Ok(Consistency::Stale { bound: max_stale(bound)? }),
         Some(_) => Err(Failure::invalid("X-Conclave-Consistency must be 'linearizable' or 'stale'")),
     }
+}
+
+fn max_stale(header: Option<&str>) -> Result<Duration, Failure> {
+    // Without the header, only the node's own limit applies.
+    let Some(text) = header else { return Ok(Duration::MAX) };
+
+    let seconds =
+        conclave_proto::duration::parse_s(text).ok().and_then(|seconds| u64::try_from(seconds).ok());
+    seconds
+        .map(Duration::from_secs)
+        .ok_or_else(|| Failure::invalid("X-Conclave-Max-Stale must be a duration such as 30s"))
 }
 
 #[cfg(test)]

@@ -30,7 +30,8 @@ const RATE_RESET: HeaderName = HeaderName::from_static("x-ratelimit-reset");
 /// The body of a response. Most answers are whole and cost no allocation, while downloads stream.
 pub type Payload = Either<Full<Bytes>, http_body_util::combinators::BoxBody<Bytes, std::io::Error>>;
 
-pub fn write(answer: Answer, head: bool, request_id: &str, node_name: &str) -> Response<Payload> {
+/// Builds the response for an answer. The response to a HEAD request has no body.
+pub fn write(answer: Answer, is_head: bool, request_id: &str, node_name: &str) -> Response<Payload> {
     let mut response = Response::new(Either::Left(Full::default()));
     *response.status_mut() =
         hyper::StatusCode::from_u16(answer.status).unwrap_or(hyper::StatusCode::INTERNAL_SERVER_ERROR);
@@ -45,6 +46,7 @@ pub fn write(answer: Answer, head: bool, request_id: &str, node_name: &str) -> R
         Cow::Borrowed(text) => drop(headers.insert(CONTENT_TYPE, HeaderValue::from_static(text))),
         Cow::Owned(text) => insert(headers, CONTENT_TYPE, &text),
     }
+
     for (name, value) in answer.headers.into_iter().filter(|(name, _)| name != TARGETS_HEADER) {
         if let Ok(name) = HeaderName::try_from(name) {
             insert(headers, name, &value);
@@ -74,7 +76,7 @@ pub fn write(answer: Answer, head: bool, request_id: &str, node_name: &str) -> R
         insert(headers, CONTENT_DISPOSITION, &format!("attachment; filename=\"{name}\""));
     }
 
-    if !head {
+    if !is_head {
         *response.body_mut() = match answer.body {
             AnswerBody::Stream(chunks) => {
                 let frames =
@@ -88,6 +90,7 @@ pub fn write(answer: Answer, head: bool, request_id: &str, node_name: &str) -> R
     response
 }
 
+/// Sets a header, unless `value` is not valid in a header.
 fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::try_from(value) {
         headers.insert(name, value);

@@ -23,6 +23,7 @@ impl Socket {
         Self { stream, activity, _admission: admission }
     }
 
+    /// Polls an operation on the stream. If it would wait and the connection is evicted, it fails instead.
     fn poll<T>(
         &mut self,
         context: &mut Context<'_>,

@@ -1,4 +1,5 @@
-//! What the clouds' wire APIs share: one request with its way to the service, to the credentials and to the audit log.
+//! The request type that the clouds' wire APIs share. It gives them access to the service, the credentials and
+//! the audit log.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -74,8 +75,9 @@ impl Exchange {
 
     /// Receives the body, within the listener's limit and `bytes_max`. A second call returns an empty body.
     pub async fn body(&mut self, bytes_max: usize) -> Result<Body, Failure> {
-        self.check()?;
+        self.refuse_if_malformed()?;
         let Some(unread) = self.unread.take() else { return Ok(Body::default()) };
+
         // Identify the sender for the fair queue by the bearer token, or by the key ID in AWS's
         // `Credential=ID/...`. AWS's signature cannot be checked yet, because that needs the body.
         let credential =
@@ -84,14 +86,17 @@ impl Exchange {
             .await
     }
 
-    fn check(&self) -> Result<(), Failure> {
-        self.malformed.clone().map_or(Ok(()), Err)
+    fn refuse_if_malformed(&self) -> Result<(), Failure> {
+        match &self.malformed {
+            Some(failure) => Err(failure.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Creates a call of this client. The API adds the token and the body, and passes it to
     /// [`Exchange::answer`].
     pub fn call(&self, operation: Operation, path: String, query: Query) -> Result<Call, Failure> {
-        self.check()?;
+        self.refuse_if_malformed()?;
         let mut call = Call::new(operation, path, query, self.request_id.clone())?;
         call.client = Some(self.client);
         // No cloud's API logs in by a certificate, but policies can ask whether there is TLS.
@@ -107,6 +112,7 @@ impl Exchange {
         let answer = self.service.answer(call).await;
         let mut oldest = self.stale_for.lock();
         *oldest = (*oldest).max(answer.stale_for);
+
         let reply = answer.into_reply()?;
         if let Some(ttl_ms) = reply.access_ttl_ms {
             let mut shortest = self.access_ttl_ms.lock();
@@ -153,6 +159,7 @@ impl Exchange {
         } else if let Some(found) = Box::pin(remote_view::read(&cluster, &read)).await {
             return Ok(found);
         } else {
+            // The leader's state could not be read, so wait for this node's state after all.
             barrier.await?;
         }
         self.read_state(read)
@@ -193,9 +200,10 @@ impl Exchange {
     /// Makes a response with the headers that all answers of this node have.
     pub fn respond(&self, status: u16, content_type: &'static str, body: Bytes) -> Response<Payload> {
         let stale_for = *self.stale_for.lock();
-        let headers = Vec::from_iter(
-            self.access_ttl_ms().map(|ttl_ms| (HEADER_ACCESS_TTL.to_owned(), ttl_ms.to_string())),
-        );
+        let mut headers = Vec::new();
+        if let Some(ttl_ms) = self.access_ttl_ms() {
+            headers.push((HEADER_ACCESS_TTL.to_owned(), ttl_ms.to_string()));
+        }
         let answer =
             Answer { content_type: content_type.into(), stale_for, headers, ..Answer::new(status, body) };
         response::write(answer.with_inferred_code(), false, &self.request_id, self.service.node_name())

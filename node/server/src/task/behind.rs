@@ -17,13 +17,15 @@ pub async fn run(cluster: Arc<Cluster>) {
     if planted::is(Bug::ApplyWaitsForDisk) {
         return;
     }
+
     loop {
-        cluster.behind.suspected().await;
+        cluster.behind.wait_for_suspicion().await;
         while is_behind(&cluster).await {
             if cluster.behind.set(true) {
                 tracing::info!("this node is behind: it relays requests to the leader");
             }
         }
+
         if cluster.behind.set(false) {
             tracing::info!("this node relays no more requests to the leader");
         }

@@ -30,7 +30,9 @@ pub async fn answer(exchange: &Exchange) -> Result<Vec<u8>, AwsError> {
     let given = |name: &str| Some((name.to_owned(), query.first(name)?.into()));
     let mut fields: Map<_, _> =
         ["SecretId", "VersionId", "VersionStage"].into_iter().filter_map(given).collect();
-    let caller = Caller::from_token(exchange, exchange.header(HEADER_TOKEN).ok_or(Failure::NoToken)?).await?;
+
+    let token = exchange.header(HEADER_TOKEN).ok_or(Failure::NoToken)?;
+    let caller = Caller::from_token(exchange, token).await?;
     let no_body = Body::default();
     let mut request = Signed::new(exchange, &no_body, caller);
     request.own_mount = query.first("mount").map(with_slash);
@@ -40,6 +42,7 @@ pub async fn answer(exchange: &Exchange) -> Result<Vec<u8>, AwsError> {
     if !request.own_mount.as_deref().is_none_or(is_plain_mount) {
         return Err(AwsError::new(Reason::Invalid, "mount must be the path of a KV version 2 mount."));
     }
+
     if let Some(id) = request.look_up(&target, Target::renamed_version).await? {
         fields.insert("VersionId".to_owned(), id.into());
     }
@@ -60,10 +63,14 @@ pub async fn answer(exchange: &Exchange) -> Result<Vec<u8>, AwsError> {
         body.push(format!(",\"{FIELD_ACCESS_TTL}\":{ttl_ms},\"warnings\":").as_bytes());
         body.push_json(&[end_warning(ttl_ms)]);
     }
-    [b",\"data\":".as_slice(), &value, b"}"].into_iter().for_each(|piece| body.push(piece));
+
+    body.push(b",\"data\":");
+    body.push(&value);
+    body.push(b"}");
     Ok(std::mem::take(&mut *body.into_bytes()))
 }
 
+/// Whether `mount` is a valid path outside the built-in mounts.
 fn is_plain_mount(mount: &str) -> bool {
     let path = conclave_proto::path::SecretPath::parse(mount.strip_suffix('/').unwrap_or(mount));
     path.is_ok_and(|path| !matches!(path.segments().next(), Some("sys" | "auth" | "identity" | "cubbyhole")))

@@ -9,17 +9,20 @@ use crate::failure::Failure;
 pub const ACTION: &str = "BatchGetSecretValue";
 const SECRETS_MAX: u64 = 20;
 
+/// Performs the action, and returns AWS's JSON.
 pub async fn values(request: &mut Signed<'_>, fields: &Map<String, Value>) -> Result<Vec<u8>, AwsError> {
     let given = |name: &str| fields.get(name).filter(|value| !value.is_null());
-    let invalid = |message| Err(AwsError::coded("InvalidParameterException", message));
+    let invalid = |message| Err(AwsError::with_code("InvalidParameterException", message));
     let (ids, next_token) = match (given("SecretIdList"), given("Filters")) {
         (Some(_), None) if given("MaxResults").or(given("NextToken")).is_some() => {
             return invalid(
                 "'Filters' not specified. 'Filters' must also be specified when 'MaxResults' or 'NextToken' is provided.",
             );
         }
-        (Some(ids), None) => (listed(ids)?, Value::Null),
-        (None, Some(filters)) => filtered(request, filters, given("MaxResults"), given("NextToken")).await?,
+        (Some(ids), None) => (parse_id_list(ids)?, Value::Null),
+        (None, Some(filters)) => {
+            list_matching(request, filters, given("MaxResults"), given("NextToken")).await?
+        }
         (Some(_), Some(_)) => {
             return invalid("Either 'SecretIdList' or 'Filters' must be provided, but not both.");
         }
@@ -27,10 +30,11 @@ pub async fn values(request: &mut Signed<'_>, fields: &Map<String, Value>) -> Re
     };
 
     request.is_batch = true;
-    let (mut values, mut errors) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut errors = Vec::new();
     for id in ids {
-        match request.perform("GetSecretValue", &Map::from_iter([("SecretId".to_owned(), id.clone())])).await
-        {
+        let secret = Map::from_iter([("SecretId".to_owned(), id.clone())]);
+        match request.perform("GetSecretValue", &secret).await {
             Ok(value) => values.push(value),
             Err(error) if matches!(error.reason, Reason::Denied | Reason::Invalid) => {
                 let (_, code) = error.status_and_code(Api::SecretsManager);
@@ -42,17 +46,18 @@ pub async fn values(request: &mut Signed<'_>, fields: &Map<String, Value>) -> Re
         }
     }
 
+    // The values are JSON already, so the response is joined from pieces of text.
     let next = if next_token.is_null() { String::new() } else { format!(",\"NextToken\":{next_token}") };
     let end = format!("],\"Errors\":{}{next}}}", Value::from(errors));
     Ok([b"{\"SecretValues\":[", values.join(&b',').as_slice(), end.as_bytes()].concat())
 }
 
-fn listed(ids: &Value) -> Result<Vec<Value>, AwsError> {
+fn parse_id_list(ids: &Value) -> Result<Vec<Value>, AwsError> {
     match ids.as_array() {
         Some(ids) if (1..=SECRETS_MAX).contains(&(ids.len() as u64)) && ids.iter().all(Value::is_string) => {
             Ok(ids.clone())
         }
-        _ => Err(AwsError::coded(
+        _ => Err(AwsError::with_code(
             "ValidationException",
             format!("'SecretIdList' must have 1 to {SECRETS_MAX} texts."),
         )),
@@ -60,7 +65,7 @@ fn listed(ids: &Value) -> Result<Vec<Value>, AwsError> {
 }
 
 /// Returns the ARNs on one page of `ListSecrets`, and its `NextToken`.
-async fn filtered(
+async fn list_matching(
     request: &mut Signed<'_>,
     filters: &Value,
     max_results: Option<&Value>,
@@ -69,13 +74,16 @@ async fn filtered(
     let size =
         max_results.map_or(Some(SECRETS_MAX), Value::as_u64).filter(|size| (1..=SECRETS_MAX).contains(size));
     let size = size.ok_or_else(|| {
-        AwsError::coded("ValidationException", format!("'MaxResults' must be from 1 to {SECRETS_MAX}."))
+        AwsError::with_code("ValidationException", format!("'MaxResults' must be from 1 to {SECRETS_MAX}."))
     })?;
 
-    let mut asked =
+    let mut fields =
         Map::from_iter([("Filters".to_owned(), filters.clone()), ("MaxResults".to_owned(), size.into())]);
-    asked.extend(next_token.map(|token| ("NextToken".to_owned(), token.clone())));
-    let page = request.perform("ListSecrets", &asked).await?;
+    if let Some(token) = next_token {
+        fields.insert("NextToken".to_owned(), token.clone());
+    }
+
+    let page = request.perform("ListSecrets", &fields).await?;
     let mut page: Value = serde_json::from_slice(&page).map_err(Failure::internal)?;
     let secrets = page["SecretList"].as_array().into_iter().flatten();
     let ids = secrets.map(|secret| secret.get("ARN").unwrap_or(&secret["Name"]).clone()).collect();

@@ -43,7 +43,7 @@ pub struct Principal {
 }
 
 impl Principal {
-    pub fn of_session(session: &Session, account: &str) -> Self {
+    pub fn from_session(session: &Session, account: &str) -> Self {
         let Session { role, name, .. } = session;
         Self {
             arn: format!("arn:aws:sts::{account}:assumed-role/{role}/{name}"),
@@ -52,13 +52,14 @@ impl Principal {
     }
 }
 
-struct Sent<'a>(&'a Parts);
+/// A request's headers as its signature covers them.
+struct SentHeaders<'a>(&'a Parts);
 
-impl Headers for Sent<'_> {
+impl Headers for SentHeaders<'_> {
     fn values(&self, name: &str) -> impl Iterator<Item = &[u8]> {
         // HTTP/2 sends the host apart from the headers.
-        let authority =
-            self.0.uri.authority().filter(|_| name == "host" && !self.0.headers.contains_key(name));
+        let lacks_host = name == "host" && !self.0.headers.contains_key(name);
+        let authority = if lacks_host { self.0.uri.authority() } else { None };
         let sent = self.0.headers.get_all(name).into_iter().map(|value| value.as_bytes());
         sent.chain(authority.map(|authority| authority.as_str().as_bytes()))
     }
@@ -72,6 +73,7 @@ impl Caller {
         Ok(Self { signer, signature: [0; 32], region: String::new(), settings: exchange.settings().await? })
     }
 
+    /// Verifies a request's signature for `api`, and returns who has signed it.
     pub async fn verify(exchange: &Exchange, api: Api, body: &[u8]) -> Result<Self, AwsError> {
         let missing = || AwsError::new(Reason::NotSigned, "Missing Authentication Token");
         let authorization = Authorization::parse(exchange.header("authorization").ok_or_else(missing)?)?;
@@ -92,7 +94,8 @@ impl Caller {
             };
             Ok((signer, CloudApis::load(ctx.view, ctx.barrier)?.value, ctx.now_ms, ctx.agreed_ms))
         })?;
-        let signed = authorization.string_to_sign(api.name(), &Sent(&exchange.head), body, agreed_ms)?;
+        let string_to_sign =
+            authorization.string_to_sign(api.name(), &SentHeaders(&exchange.head), body, agreed_ms)?;
 
         // This node's state may not have a new access key yet.
         let signer = match signer {
@@ -111,9 +114,12 @@ impl Caller {
                 Credential::PublicKey(_) => return Err(AwsError::unknown_key()),
             },
         };
+
         let cluster = exchange.service.unsealed_cluster()?;
         match &*cluster.seal.borrow_unsealed() {
-            Some(unsealed) => unsealed.caches.signing_keys.local().verify(&authorization, secret, &signed)?,
+            Some(unsealed) => {
+                unsealed.caches.signing_keys.local().verify(&authorization, secret, &string_to_sign)?
+            }
             None => return Err(Failure::Sealed.into()),
         }
 
@@ -161,7 +167,7 @@ impl Caller {
     pub fn principal(&self, ctx: &Context<'_>) -> Result<Option<Principal>, Error> {
         let account = &self.settings.aws_account_id;
         let key = match &self.signer {
-            Signer::Session(session) => return Ok(Some(Principal::of_session(session, account))),
+            Signer::Session(session) => return Ok(Some(Principal::from_session(session, account))),
             Signer::Agent(_) => return Ok(None),
             Signer::Key(key) => key,
         };

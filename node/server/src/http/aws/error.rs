@@ -30,7 +30,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Secrets Manager answers every error of a client with 400.
+    /// Returns Secrets Manager's status and code. That service answers every error of a client with 400.
     fn at_secrets_manager(self) -> (u16, &'static str) {
         match self {
             Self::NotSigned => (400, "MissingAuthenticationTokenException"),
@@ -97,8 +97,8 @@ impl AwsError {
         Self { reason, code: None, message: message.into(), is_recorded: false, retry_after: None }
     }
 
-    /// An error of the client, with status 400.
-    pub fn coded(code: &str, message: impl Into<String>) -> Self {
+    /// Creates an error with the status 400, and a code that is specific to one service.
+    pub fn with_code(code: &str, message: impl Into<String>) -> Self {
         Self { code: Some(code.to_owned()), ..Self::new(Reason::Invalid, message) }
     }
 
@@ -107,8 +107,9 @@ impl AwsError {
         Self::new(Reason::UnknownKey, "The security token included in the request is invalid.")
     }
 
+    /// Marks the error as one whose audit records the request pipeline has written.
     #[must_use]
-    pub fn recorded(self) -> Self {
+    pub fn mark_recorded(self) -> Self {
         Self { is_recorded: true, ..self }
     }
 
@@ -155,7 +156,7 @@ impl From<Failure> for AwsError {
         let messages = failure.messages();
         if let Some(Refusal { code, message, .. }) = messages.first().and_then(|first| Refusal::parse(first))
         {
-            return Self::coded(&code, message);
+            return Self::with_code(&code, message);
         }
 
         let message = messages.join(": ");

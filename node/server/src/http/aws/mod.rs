@@ -25,28 +25,32 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const REPLAY_PAUSE: Duration = Duration::from_secs(1);
 
 pub fn is_requested<B>(request: &Request<B>) -> bool {
-    let begins =
-        |name, with: &[u8]| request.headers().get(name).is_some_and(|sent| sent.as_bytes().starts_with(with));
     if agent::is_requested(request.method(), request.uri()) {
         return true;
     }
-    request.uri().path() == "/"
-        && request.method() == Method::POST
-        && (request.headers().contains_key(secrets_manager::TARGET)
-            || begins(AUTHORIZATION, b"AWS4-")
-            || begins(CONTENT_TYPE, b"application/x-www-form-urlencoded"))
+    if request.uri().path() != "/" || request.method() != Method::POST {
+        return false;
+    }
+
+    let headers = request.headers();
+    let starts_with =
+        |name, prefix: &[u8]| headers.get(name).is_some_and(|sent| sent.as_bytes().starts_with(prefix));
+    headers.contains_key(secrets_manager::TARGET)
+        || starts_with(AUTHORIZATION, b"AWS4-")
+        || starts_with(CONTENT_TYPE, b"application/x-www-form-urlencoded")
 }
 
 pub fn answer(mut exchange: Exchange) -> Responding {
     Box::pin(async move {
-        let (api, answered) = match exchange.head.headers.contains_key(secrets_manager::TARGET) {
-            _ if agent::is_requested(&exchange.head.method, &exchange.head.uri) => {
-                (Api::SecretsManager, Box::pin(agent::answer(&exchange)).await)
-            }
-            true => (Api::SecretsManager, secrets_manager_answer(&mut exchange).await),
-            false => (Api::Sts, Box::pin(sts::answer(&mut exchange)).await),
+        let (api, outcome) = if agent::is_requested(&exchange.head.method, &exchange.head.uri) {
+            (Api::SecretsManager, Box::pin(agent::answer(&exchange)).await)
+        } else if exchange.head.headers.contains_key(secrets_manager::TARGET) {
+            (Api::SecretsManager, secrets_manager_answer(&mut exchange).await)
+        } else {
+            (Api::Sts, Box::pin(sts::answer(&mut exchange)).await)
         };
-        match answered {
+
+        match outcome {
             Ok(body) => respond(&exchange, api, 200, body),
             Err(error) => Box::pin(refuse(&exchange, api, error)).await,
         }
@@ -63,6 +67,7 @@ async fn secrets_manager_answer(exchange: &mut Exchange) -> Result<Vec<u8>, AwsE
     }
 }
 
+/// Writes the audit records of a failed request if it has none yet, and returns its response.
 async fn refuse(exchange: &Exchange, api: Api, mut error: AwsError) -> Response<Payload> {
     if !error.is_recorded {
         let path = format!("aws:{}", api.name());
@@ -80,6 +85,7 @@ async fn refuse(exchange: &Exchange, api: Api, mut error: AwsError) -> Response<
         Api::SecretsManager => (status, secrets_manager::render_error(code, &error.message)),
         Api::Sts => (status, sts::render_error(status, code, &error.message, &exchange.request_id)),
     };
+
     let mut response = respond(exchange, api, status, body);
     if let Some(pause) = error.retry_after {
         response.headers_mut().insert(RETRY_AFTER, pause.as_secs().into());

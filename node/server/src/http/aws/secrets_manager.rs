@@ -36,6 +36,7 @@ pub struct Signed<'a> {
     pub renamed_paths: Vec<PathNames>,
 }
 
+/// Parses a request's body as a JSON object.
 pub fn fields(body: &Body) -> Result<&Map<String, Value>, AwsError> {
     body.json().map_err(|failure| match AwsError::from(failure) {
         AwsError { reason: Reason::Invalid, message, .. } => AwsError::new(Reason::Malformed, message),
@@ -82,7 +83,7 @@ impl<'a> Signed<'a> {
             None => self.call_at_mount(&target).await,
             Some(fallback) => Box::pin(self.call_either(&target, fallback)).await,
         };
-        outcome.map_err(|error| self.explained(error, action, fields))
+        outcome.map_err(|error| self.explain_denial(error, action, fields))
     }
 
     /// Calls one of the two readings of an ARN. An ARN may lack its suffix, and then the end of its name
@@ -90,14 +91,13 @@ impl<'a> Signed<'a> {
     /// A denial is always that of the first reading, because it must not reveal which secrets exist.
     async fn call_either(&mut self, target: &Target, fallback: &Target) -> Result<Vec<u8>, AwsError> {
         let is_elsewhere = |error: &AwsError| error.reason == Reason::Denied || error.has_code(NOT_FOUND);
+
         // This node's state may lag before a call but not after one, so the reading is checked again
         // afterwards.
         if self.means_fallback(target).await? {
             return match self.call_at_mount(fallback).await {
-                Err(error)
-                    if error.reason == Reason::Denied
-                        || (is_elsewhere(&error) && !self.means_fallback(target).await?) =>
-                {
+                Err(error) if error.reason == Reason::Denied => self.call_at_mount(target).await,
+                Err(error) if error.has_code(NOT_FOUND) && !self.means_fallback(target).await? => {
                     self.call_at_mount(target).await
                 }
                 outcome => outcome,
@@ -130,7 +130,8 @@ impl<'a> Signed<'a> {
         let cluster = self.exchange.service.unsealed_cluster()?;
         let cached =
             cluster.seal.borrow_unsealed().as_ref().and_then(|unsealed| unsealed.caches.mounts.load_full());
-        let cached = cached.filter(|_| !self.exchange.is_behind());
+        let cached = if self.exchange.is_behind() { None } else { cached };
+
         self.exchange
             .read_recent(|ctx| match &cached {
                 Some(table) => ask(target, ctx, table, self.mount(target)),
@@ -139,14 +140,18 @@ impl<'a> Signed<'a> {
             .await
     }
 
+    /// Returns the mount of a target: the mount of its ARN's region, or else `own_mount`, or else the mount of
+    /// the caller's region.
     fn mount(&self, target: &Target) -> &str {
-        let settings = &self.caller.settings;
-        match (&target.region, &self.own_mount) {
-            (None, Some(own)) => own,
-            (region, _) => settings
-                .mount_of(region.as_ref().unwrap_or(&self.caller.region))
-                .unwrap_or(&settings.aws_mount),
+        if target.region.is_none()
+            && let Some(own) = &self.own_mount
+        {
+            return own;
         }
+
+        let settings = &self.caller.settings;
+        let region = target.region.as_ref().unwrap_or(&self.caller.region);
+        settings.mount_of(region).unwrap_or(&settings.aws_mount)
     }
 
     /// Calls a target in the mount of its region. The region may have been given another mount a moment ago,
@@ -161,18 +166,20 @@ impl<'a> Signed<'a> {
                 Ok(now) if now != self.caller.settings => now,
                 // If the node was sealed meanwhile, the outcome already says so.
                 Ok(_) | Err(Failure::Sealed) => return outcome,
-                Err(failure) => return outcome.and(Err(AwsError::from(failure).recorded())),
+                Err(failure) => return outcome.and(Err(AwsError::from(failure).mark_recorded())),
             }
         };
         Box::pin(self.call(target)).await
     }
 
     async fn call(&mut self, target: &Target) -> Result<Vec<u8>, AwsError> {
-        let (service, mount) = (&self.exchange.service, self.mount(target));
+        let service = &self.exchange.service;
+        let mount = self.mount(target);
         let mut query = target.query_in(&self.caller.region, &self.caller.settings);
         if self.is_batch {
             query.0.push(("batch".to_owned(), "true".to_owned()));
         }
+
         let mut call =
             self.caller.call(self.exchange, target.operation, [mount, &target.path].concat(), query)?;
         call.set_cloud(target.cloud);
@@ -189,7 +196,7 @@ impl<'a> Signed<'a> {
                 )),
                 _ => failure,
             };
-            AwsError::from(failure).recorded()
+            AwsError::from(failure).mark_recorded()
         })?;
 
         self.path = std::mem::take(&mut call.path);
@@ -199,7 +206,7 @@ impl<'a> Signed<'a> {
     }
 
     /// Prefixes a denial with AWS's wording, which names the caller.
-    fn explained(&self, mut error: AwsError, action: &str, fields: &Map<String, Value>) -> AwsError {
+    fn explain_denial(&self, mut error: AwsError, action: &str, fields: &Map<String, Value>) -> AwsError {
         if error.reason == Reason::Denied
             && let Ok(Some(caller)) = self.exchange.read_state(|ctx| self.caller.principal(ctx))
         {

@@ -61,6 +61,7 @@ fn parse_form(body: &[u8]) -> Result<Query, Failure> {
         .map(Query)
 }
 
+/// Writes an XML element for each pair of a name and a text, and escapes the texts.
 fn elements(all: &[(&str, &str)]) -> String {
     let mut xml = String::new();
     for (name, text) in all {
@@ -81,7 +82,7 @@ async fn caller_identity(exchange: &Exchange, body: &[u8]) -> Result<String, Aws
     match exchange.answer(&mut call).await.map_err(AwsError::from) {
         // A denial still shows that the token is valid, and AWS requires no more than that.
         Ok(_) | Err(AwsError { reason: Reason::Denied, .. }) => {}
-        Err(error) => return Err(error.recorded()),
+        Err(error) => return Err(error.mark_recorded()),
     }
 
     caller.settings = exchange.settings().await?;
@@ -92,7 +93,7 @@ async fn caller_identity(exchange: &Exchange, body: &[u8]) -> Result<String, Aws
 
 /// The part of a login's answer that a session needs. The token is empty while a second factor is missing.
 #[derive(Deserialize)]
-struct LoggedIn {
+struct LoginAuth {
     client_token: Zeroizing<String>,
     lease_duration: u64,
 }
@@ -102,21 +103,25 @@ struct LoggedIn {
 async fn assume_role(exchange: &Exchange, form: &Query) -> Result<String, AwsError> {
     let settings = exchange.current_settings().await?;
     let asked = WebIdentity::parse(form, &settings)?;
+
     let mut call = exchange.call(Operation::Write, asked.login_path.clone(), Query::default())?;
     call.body = json!({ "role": asked.role, "jwt": asked.jwt }).to_string().into();
     let reply = exchange.answer(&mut call).await.map_err(|failure| {
         let error = match failure.status() {
-            400 | 403..=405 => AwsError::coded("InvalidIdentityToken", refusal_of_login(&failure, &asked)),
+            400 | 403..=405 => {
+                AwsError::with_code("InvalidIdentityToken", explain_refused_login(&failure, &asked))
+            }
             // The provider of the JWT, or Kubernetes' API server, has failed.
-            502 => AwsError::coded("IDPCommunicationError", failure.messages().join(": ")),
+            502 => AwsError::with_code("IDPCommunicationError", failure.messages().join(": ")),
             _ => failure.into(),
         };
-        error.recorded()
+        error.mark_recorded()
     })?;
 
-    let login = reply.auth.as_deref().and_then(|auth| serde_json::from_slice::<LoggedIn>(auth).ok());
+    let login = reply.auth.as_deref().and_then(|auth| serde_json::from_slice::<LoginAuth>(auth).ok());
     let login = login.filter(|login| !login.client_token.is_empty()).ok_or_else(|| {
-        AwsError::new(Reason::Denied, "The login needs a second factor, which STS cannot take.").recorded()
+        AwsError::new(Reason::Denied, "The login needs a second factor, which STS cannot take.")
+            .mark_recorded()
     })?;
 
     let lasts_ms = asked.duration_s.min(login.lease_duration) * 1_000;
@@ -129,15 +134,15 @@ async fn assume_role(exchange: &Exchange, form: &Query) -> Result<String, AwsErr
             ("SessionToken", &session.seal(ctx.barrier, ctx.rng)),
             ("Expiration", &agreed_time_text(ctx, session.expires_at_ms)),
         ]);
-        let Principal { arn, user_id } = Principal::of_session(&session, &settings.aws_account_id);
+        let Principal { arn, user_id } = Principal::from_session(&session, &settings.aws_account_id);
         let user = elements(&[("Arn", &arn), ("AssumedRoleId", &user_id)]);
         Ok(format!("<Credentials>{credentials}</Credentials><AssumedRoleUser>{user}</AssumedRoleUser>"))
     })?)
 }
 
-fn refusal_of_login(failure: &Failure, asked: &WebIdentity<'_>) -> String {
+fn explain_refused_login(failure: &Failure, asked: &WebIdentity<'_>) -> String {
     let path = &asked.login_path;
-    // The missing token was refused, so the path is not a login.
+    // A login needs no token, so a path that asks for one is not a login.
     if failure.messages() == Failure::NoToken.messages() {
         return format!(
             "There is no login at {path}: enable a kubernetes or jwt method there, name its mount in the role's ARN \

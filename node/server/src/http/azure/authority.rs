@@ -44,14 +44,14 @@ pub fn challenge(exchange: &Exchange) -> Option<String> {
 }
 
 pub async fn answer(mut exchange: Exchange) -> Response<Payload> {
-    let answered = match (&exchange.head.method, exchange.head.uri.path()) {
+    let outcome = match (&exchange.head.method, exchange.head.uri.path()) {
         (&Method::GET, DISCOVERY) => discovery(&exchange),
-        (&Method::POST, TOKEN) => token(&mut exchange).await,
+        (&Method::POST, TOKEN) => issue_token(&mut exchange).await,
         _ => Err(Failure::Unsupported.into()),
     };
-    let refused = match answered {
+    let refused = match outcome {
         Ok(json) => return exchange.respond(200, JSON, json.to_string().into()),
-        Err(refused) => refused.recorded(&exchange, API).await,
+        Err(refused) => refused.audit(&exchange, API).await,
     };
 
     let refusal = &refused.refusal;
@@ -81,10 +81,12 @@ fn discovery(exchange: &Exchange) -> Result<Value, Refused> {
     }))
 }
 
-async fn token(exchange: &mut Exchange) -> Result<Value, Refused> {
+/// Exchanges client credentials for a token, by a login at the AppRole mount.
+async fn issue_token(exchange: &mut Exchange) -> Result<Value, Refused> {
     let body = exchange.body(FORM_BYTES_MAX).await?;
-    let form =
-        parse_query(str::from_utf8(&body).map_err(|_| Failure::invalid("the form is not valid UTF-8"))?)?;
+    let text = str::from_utf8(&body).map_err(|_| Failure::invalid("the form is not valid UTF-8"))?;
+    let form = parse_query(text)?;
+
     if form.first("grant_type") != Some("client_credentials") {
         return Err(
             Refusal::error(400, UNSUPPORTED_GRANT, "only client_credentials are granted a token").into()

@@ -28,7 +28,7 @@ pub fn answer(mut exchange: Exchange) -> Responding {
         }
         match reply(&mut exchange).await {
             Ok(reply) => bearer::respond(&exchange, reply),
-            Err(refused) => refuse(&exchange, &Box::pin(refused.recorded(&exchange, API)).await),
+            Err(refused) => refuse(&exchange, &Box::pin(refused.audit(&exchange, API)).await),
         }
     })
 }
@@ -37,6 +37,7 @@ async fn reply(exchange: &mut Exchange) -> Result<Reply, Refused> {
     let body = exchange.body(BODY_BYTES_MAX).await?;
     let token =
         bearer::token(exchange).ok_or_else(|| Refused::no_token("Request is missing a Bearer token."))?;
+
     let head = &exchange.head;
     let query = parse_query(head.uri.query().unwrap_or_default())?;
     let request =
@@ -63,6 +64,8 @@ fn refuse(exchange: &Exchange, refused: &Refused) -> Response<Payload> {
         ("", _) => "BadParameter",
         (code, _) => code,
     };
+
+    // A code of the form `OUTER/INNER` has an inner error.
     let error = match code.split_once('/') {
         Some((code, inner)) => {
             json!({ "code": code, "message": refusal.message, "innererror": { "code": inner } })

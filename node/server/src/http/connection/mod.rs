@@ -105,7 +105,7 @@ impl Server {
         F: Future<Output = Response<Payload>> + Send + 'static,
     {
         let opened = tokio::select! {
-            () = stopped(&mut stop) => return Ok(()),
+            () = wait_for_stop(&mut stop) => return Ok(()),
             opened = timeout(self.bounds.head, Opened::read(stream)) => opened.map_err(|_| Ended::Silent)?,
         };
         let opened = opened.map_err(|error| Ended::Broken(error.into()))?;
@@ -127,13 +127,13 @@ impl Server {
         let mut connection = pin!(self.http.serve_connection_with_upgrades(stream, service));
 
         // Inside a `FuturesUnordered`, the watchdog is polled only when it is woken itself, and not at each
-        // step of each request.
+        // step of each request. It yields how long closing the connection may take, or `None` for no limit.
         let mut watchdog = FuturesUnordered::from_iter([async {
             tokio::select! {
-                () = stopped(&mut stop) => Ok(None),
-                () = activity.stalled(self.bounds.head), if is_http1 => Err(Ended::Stalled),
+                () = wait_for_stop(&mut stop) => Ok(None),
+                () = activity.wait_until_stalled(self.bounds.head), if is_http1 => Err(Ended::Stalled),
                 () = activity.dismissed.notified() => Ok(Some(self.bounds.close)),
-                () = activity.ceased(self.bounds.idle) => Ok(Some(self.bounds.close)),
+                () = activity.wait_until_idle(self.bounds.idle) => Ok(Some(self.bounds.close)),
             }
         }]);
         let close_within = tokio::select! {
@@ -153,7 +153,7 @@ impl Server {
 }
 
 /// Resolves when the node is told to stop. The guard of `wait_for` is not `Send`, so it must end here.
-pub async fn stopped(stop: &mut watch::Receiver<bool>) {
+pub async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 

@@ -25,7 +25,8 @@ const SDK_HEADER: &str = "x-goog-api-client";
 /// Returns whether a request is for Google's API. Its REST paths collide with a mount named `projects`. If
 /// there is such a mount, only requests from Google's SDKs count.
 pub fn is_requested<B>(request: &Request<B>, service: &Service) -> bool {
-    let (path, headers) = (request.uri().path(), request.headers());
+    let path = request.uri().path();
+    let headers = request.headers();
     if wire::is_rest_path(path) {
         return headers.contains_key(SDK_HEADER)
             || !(headers.contains_key(HEADER_TOKEN) || is_mounted(path, service));
@@ -36,11 +37,13 @@ pub fn is_requested<B>(request: &Request<B>, service: &Service) -> bool {
 pub fn answer(mut exchange: Exchange) -> Responding {
     Box::pin(async move {
         let method = exchange.head.uri.path().strip_prefix(wire::SERVICE).map(str::to_owned);
-        let answered = match reply(&mut exchange, method.as_deref()).await {
+        let outcome = match reply(&mut exchange, method.as_deref()).await {
             Ok(reply) => Ok(reply),
-            Err(refused) => Err(Box::pin(refused.recorded(&exchange, API)).await),
+            Err(refused) => Err(Box::pin(refused.audit(&exchange, API)).await),
         };
-        match (answered, method) {
+
+        // Only a request by gRPC has a method.
+        match (outcome, method) {
             (Ok(reply), None) => bearer::respond(&exchange, reply),
             (Ok(reply), Some(method)) => grpc::respond(&exchange, &method, &reply),
             (Err(refused), None) => {
@@ -59,7 +62,7 @@ pub fn answer(mut exchange: Exchange) -> Responding {
 async fn reply(exchange: &mut Exchange, method: Option<&str>) -> Result<Reply, Refused> {
     let body = exchange.body(BODY_BYTES_MAX).await?;
     let token = match bearer::token(exchange) {
-        Some(jwt) if service_account::is_jwt(jwt) => service_account::token_of(exchange, jwt).await?,
+        Some(jwt) if service_account::is_jwt(jwt) => service_account::verify(exchange, jwt).await?,
         Some(token) => Secret::new(token.to_owned()),
         None => {
             return Err(Refused::no_token(

@@ -32,7 +32,7 @@ pub fn is_jwt(bearer: &str) -> bool {
 }
 
 /// Verifies `jwt`, and returns the token of the access key that has signed it.
-pub async fn token_of(exchange: &Exchange, jwt: &str) -> Result<Secret<String>, Refused> {
+pub async fn verify(exchange: &Exchange, jwt: &str) -> Result<Secret<String>, Refused> {
     let refuse = |why: &str| Refused::unauthorized(format!("The JWT is not valid: {why}."));
     let unknown = || refuse("no key of 'conclave access-key list' has signed it");
     if jwt.len() > JWT_BYTES_MAX {
@@ -41,21 +41,27 @@ pub async fn token_of(exchange: &Exchange, jwt: &str) -> Result<Secret<String>, 
 
     let hash: [u8; 32] = Sha256::digest(jwt).into();
     let now_s = (wall_clock_ms() / 1_000).cast_signed();
+
+    // A JWT that was verified before needs only its key to exist still.
     let known = VERIFIED.read().get(&hash).filter(|(_, ends_s)| now_s < *ends_s).map(|(id, _)| id.clone());
     if let Some(id) = known {
-        return Ok(Secret::new(exchange.access_key(&id).await?.ok_or_else(unknown)?.token.to_string()));
+        let key = exchange.access_key(&id).await?.ok_or_else(unknown)?;
+        return Ok(Secret::new(key.token.to_string()));
     }
 
     let compact = Compact::parse(jwt).map_err(refuse)?;
-    let key =
-        exchange.access_key(compact.key_id.as_deref().ok_or_else(unknown)?).await?.ok_or_else(unknown)?;
+    let key_id = compact.key_id.as_deref().ok_or_else(unknown)?;
+    let key = exchange.access_key(key_id).await?.ok_or_else(unknown)?;
     let Credential::PublicKey(pem) = &key.credential else { return Err(unknown()) };
-    if !Key::of_pem(pem).is_ok_and(|key| key.verifies(compact.algorithm, compact.signed, &compact.signature))
-    {
+    let is_signed =
+        Key::of_pem(pem).is_ok_and(|key| key.verifies(compact.algorithm, compact.signed, &compact.signature));
+    if !is_signed {
         return Err(unknown());
     }
-    let (algorithm, claims) = (compact.algorithm, compact.unproven_claims());
-    let ends_s = check(algorithm, &claims, bearer::authority(exchange), now_s).map_err(refuse)?;
+
+    let algorithm = compact.algorithm;
+    let claims = compact.unproven_claims();
+    let ends_s = check_claims(algorithm, &claims, bearer::authority(exchange), now_s).map_err(refuse)?;
 
     let mut verified = VERIFIED.write();
     if verified.len() == VERIFIED_MAX {
@@ -66,7 +72,7 @@ pub async fn token_of(exchange: &Exchange, jwt: &str) -> Result<Secret<String>, 
 }
 
 /// Checks the claims of a JWT, and returns its expiry in Unix seconds.
-fn check(
+fn check_claims(
     algorithm: Algorithm,
     claims: &Map<String, Value>,
     authority: Option<&str>,

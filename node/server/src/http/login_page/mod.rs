@@ -23,10 +23,10 @@ use super::response::Payload;
 
 const STYLE: &str = include_str!("style.css");
 const SCRIPT: &str = include_str!("script.js");
-/// The page's path is `BEFORE_NAME`, the provider's name, and `BEHIND_NAME`. This is the path that OpenBao's
+/// The page's path is `BEFORE_NAME`, the provider's name, and `AFTER_NAME`. This is the path that OpenBao's
 /// discovery documents name.
 const BEFORE_NAME: &str = "/ui/vault/identity/oidc/provider/";
-const BEHIND_NAME: &str = "/authorize";
+const AFTER_NAME: &str = "/authorize";
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 /// The maximum size of a form. It is the limit of a query, because the form becomes one.
 const FORM_BYTES_MAX: usize = 8 * 1024;
@@ -51,9 +51,9 @@ static PAGE: LazyLock<Page> = LazyLock::new(|| {
 
 /// Whether a request is for the page.
 pub fn is_requested(method: &Method, path: &str) -> bool {
-    let name = path.strip_prefix(BEFORE_NAME).and_then(|rest| rest.strip_suffix(BEHIND_NAME));
-    name.is_some_and(|name| !name.is_empty() && !name.contains('/'))
-        && matches!(*method, Method::GET | Method::POST)
+    let name = path.strip_prefix(BEFORE_NAME).and_then(|rest| rest.strip_suffix(AFTER_NAME));
+    let names_provider = name.is_some_and(|name| !name.is_empty() && !name.contains('/'));
+    names_provider && matches!(*method, Method::GET | Method::POST)
 }
 
 /// Returns whether a browser is coming back from single sign-on. If the console is enabled, it serves that
@@ -91,6 +91,7 @@ where
     let (head, body) = request.into_parts();
     let read = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, FORM_BYTES_MAX).collect());
     let form = read.await.ok()?.ok()?.to_bytes();
+
     let media_type = head.headers.get(CONTENT_TYPE)?.to_str().ok()?.split(';').next()?;
     if !media_type.trim().eq_ignore_ascii_case("application/x-www-form-urlencoded") {
         return None;
