@@ -174,6 +174,7 @@ impl Disk {
 /// How the headroom of one supply has changed over the last day.
 #[derive(Default)]
 pub struct Trend {
+    /// The time and the headroom of each sample, the newest first.
     samples: Mutex<VecDeque<(Instant, i64)>>,
 }
 
@@ -192,13 +193,20 @@ impl Trend {
     /// import is no trend.
     pub fn time_until_full(&self) -> Option<Duration> {
         let samples = self.samples.lock();
-        let [newest, middle, oldest] = [samples.front()?, samples.get(samples.len() / 2)?, samples.back()?];
-        let at_rate = |from: &(Instant, i64), to: &(Instant, i64)| {
-            let used = Some(from.1 - to.1).filter(|used| *used > 0)?;
-            Duration::try_from_secs_f64((to.0 - from.0).as_secs_f64() * newest.1.max(0) as f64 / used as f64)
-                .ok()
+        let newest = *samples.front()?;
+        let middle = *samples.get(samples.len() / 2)?;
+        let oldest = *samples.back()?;
+        let (_, headroom) = newest;
+
+        let at_rate_between = |(began, before): (Instant, i64), (ended, after): (Instant, i64)| {
+            let used = before - after;
+            if used <= 0 {
+                return None;
+            }
+            let seconds = (ended - began).as_secs_f64() * headroom.max(0) as f64 / used as f64;
+            Duration::try_from_secs_f64(seconds).ok()
         };
-        Some(at_rate(oldest, middle)?.max(at_rate(middle, newest)?))
+        Some(at_rate_between(oldest, middle)?.max(at_rate_between(middle, newest)?))
     }
 }
 

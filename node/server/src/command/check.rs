@@ -29,35 +29,38 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    pub fn of(loaded: Result<Config, ConfigError>) -> Self {
+    /// Checks a configuration. If it could not be loaded, that error is the only finding.
+    pub fn check(loaded: Result<Config, ConfigError>) -> Self {
         let config = match loaded {
             Ok(config) => config,
             Err(error) => return Self { errors: vec![error.to_string()], ..Self::default() },
         };
 
         let mut verdict = Self { warnings: config.warnings.clone(), ..Self::default() };
-        let is_member = verdict.data_dir(&config.data_dir);
-        verdict.addresses(&config);
+        let is_member = verdict.check_data_dir(&config.data_dir);
+        verdict.check_addresses(&config);
 
         // The host of `api_addr` is unknown here if it comes from the node's `retry_join` entry, because only
         // a running node finds that entry.
         let knows_host = !config.formation.gives_api_addr || config.formation.entries().next().is_none();
         for (index, listener) in config.listeners.iter().enumerate() {
-            verdict.certificate(listener, Some(config.api_host()).filter(|_| index == 0 && knows_host));
+            // `api_addr` leads to the first listener.
+            let host = if index == 0 && knows_host { Some(config.api_host()) } else { None };
+            verdict.check_certificate(listener, host);
         }
 
         if let Some(file) = &config.pid_file {
             verdict.require("pid_file", writable_file(file));
         }
-        verdict.join(&config, is_member);
+        verdict.check_join(&config, is_member);
         verdict.require("timeouts", config.raft_options().config(config.node_name.as_str()));
 
         for seal in &config.seals {
             let setting =
                 if seal.is_key_file() { "seal_key_file".to_owned() } else { format!("seal {}", seal.name()) };
-            for (file, judged) in seal.files() {
-                verdict.require(&setting, judged);
-                verdict.private(&setting, file);
+            for (file, outcome) in seal.files() {
+                verdict.require(&setting, outcome);
+                verdict.warn_if_public(&setting, file);
             }
         }
 
@@ -65,10 +68,10 @@ impl Verdict {
         // at any time.
         match writable_folder(&config.audit.folder) {
             Err(reason) if config.audit.devices.is_empty() => verdict.warn("audit_dir", reason),
-            judged => drop(verdict.require("audit_dir", judged)),
+            outcome => drop(verdict.require("audit_dir", outcome)),
         }
         for device in &config.audit.devices {
-            verdict.audit_device(device, &config.audit.folder);
+            verdict.check_audit_device(device, &config.audit.folder);
         }
 
         if let Some(backup) = config.backup.filter(|backup| matches!(backup.place, Destination::Local { .. }))
@@ -107,13 +110,13 @@ impl Verdict {
         self.warnings.push(format!("{setting}: {reason}"));
     }
 
-    /// Returns the value of `judged`, or records its error under `setting`.
-    fn require<T>(&mut self, setting: &str, judged: Result<T, impl Display>) -> Option<T> {
-        judged.map_err(|reason| self.fail(setting, reason)).ok()
+    /// Returns the value of `outcome`, or records its error under `setting`.
+    fn require<T>(&mut self, setting: &str, outcome: Result<T, impl Display>) -> Option<T> {
+        outcome.map_err(|reason| self.fail(setting, reason)).ok()
     }
 
     /// Warns if every user may read the key in `file`.
-    fn private(&mut self, setting: &str, file: &Path) {
+    fn warn_if_public(&mut self, setting: &str, file: &Path) {
         if fs::metadata(file).is_ok_and(|status| status.permissions().mode() & 0o004 != 0) {
             self.warn(setting, format!("every user may read this key: chmod o-r {}", file.display()));
         }
@@ -121,7 +124,7 @@ impl Verdict {
 
     /// Checks the data directory. Returns whether the node is a member of a cluster, or `None` if that is
     /// unknown.
-    fn data_dir(&mut self, data_dir: &Path) -> Option<bool> {
+    fn check_data_dir(&mut self, data_dir: &Path) -> Option<bool> {
         if fs::metadata(data_dir).is_ok_and(|status| status.uid() != rustix::process::geteuid().as_raw()) {
             let reason = "belongs to another user: permissions are judged rightly only for the server's own";
             self.warn("data_dir", format!("{} {reason}", data_dir.display()));
@@ -132,7 +135,7 @@ impl Verdict {
         Some(identity.is_some_and(|identity| identity.peer().is_some()))
     }
 
-    fn addresses(&mut self, config: &Config) {
+    fn check_addresses(&mut self, config: &Config) {
         let collide = |one: SocketAddr, other: SocketAddr| {
             let covers = |all: SocketAddr, one: SocketAddr| {
                 all.ip().is_unspecified() && (all.is_ipv6() || one.is_ipv4())
@@ -165,7 +168,7 @@ impl Verdict {
 
     /// Checks a listener's TLS files. `host` is the host of `api_addr`, if that address leads to this
     /// listener.
-    fn certificate(&mut self, listener: &ListenerSettings, host: Option<&str>) {
+    fn check_certificate(&mut self, listener: &ListenerSettings, host: Option<&str>) {
         self.require("tls_client_ca_file", listener.handshake.verifier());
         let ApiTls::Files { certificate, key } = &listener.tls else { return };
         let Some(loaded) = self.require("tls_cert_file", FileCertificate::load(certificate, key)) else {
@@ -184,12 +187,16 @@ impl Verdict {
             self.warn("tls_cert_file", reason);
         }
 
-        self.private("tls_key_file", key);
+        self.warn_if_public("tls_key_file", key);
     }
 
     /// Checks the settings for joining, if the node is new. A member does not need them to start.
-    fn join(&mut self, config: &Config, is_member: Option<bool>) {
-        let Some(join) = config.join.as_ref().filter(|_| is_member == Some(false)) else { return };
+    fn check_join(&mut self, config: &Config, is_member: Option<bool>) {
+        let Some(join) = &config.join else { return };
+        if is_member != Some(false) {
+            return;
+        }
+
         match &join.token {
             Some(token) => drop(self.require("join_token", JoinToken::parse(token.expose()))),
             None => self.warn("join_token", "it is not set, so this new node waits for 'conclave join'"),
@@ -199,7 +206,7 @@ impl Verdict {
         }
     }
 
-    fn audit_device(&mut self, device: &DeviceSettings, folder: &Path) {
+    fn check_audit_device(&mut self, device: &DeviceSettings, folder: &Path) {
         let setting = format!("audit device \"{}\"", device.name);
         if let Some(extra) = device.target.extra_folder() {
             self.require(&setting, writable_folder(extra));
@@ -207,12 +214,12 @@ impl Verdict {
         let folder = device.target.extra_folder().unwrap_or(folder);
         self.require(&setting, writable_file(&folder.join(format!("{}.head", device.name))));
 
-        let judged = match &device.target {
+        let outcome = match &device.target {
             Target::File { name, .. } => writable_file(&folder.join(name)),
             Target::Stream(_) => Ok(()),
-            Target::Http { authorities, .. } => authorities.as_ref().map_or(Ok(()), usable),
+            Target::Http { authorities, .. } => authorities.as_ref().map_or(Ok(()), check_authorities),
             Target::Syslog { endpoint, .. } | Target::Socket { endpoint } => match endpoint {
-                Endpoint::Tls { authorities, .. } => usable(authorities),
+                Endpoint::Tls { authorities, .. } => check_authorities(authorities),
                 // The socket's daemon may start later.
                 Endpoint::Unix(path) if !path.exists() => {
                     return self.warn(&setting, format!("there is no socket at {}", path.display()));
@@ -220,21 +227,21 @@ impl Verdict {
                 Endpoint::Unix(_) | Endpoint::Udp(_) | Endpoint::Tcp(_) => Ok(()),
             },
         };
-        self.require(&setting, judged);
+        self.require(&setting, outcome);
     }
 }
 
-fn usable(authorities: &Authorities) -> Result<(), String> {
+fn check_authorities(authorities: &Authorities) -> Result<(), String> {
     authorities.roots().map(drop).map_err(|error| format!("ca_file: {error}"))
 }
 
 /// Checks that `file` can be written. A missing file passes and a symbolic link fails, because audit devices
 /// create their files and follow no links.
 fn writable_file(file: &Path) -> Result<(), String> {
-    let judged = match file.symlink_metadata() {
+    let outcome = match file.symlink_metadata() {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
         Ok(status) if !status.is_file() => return Err(format!("{} is not a regular file", file.display())),
         _ => rustix::fs::access(file, Access::READ_OK | Access::WRITE_OK),
     };
-    judged.map_err(|error| format!("cannot write to {}: {error}", file.display()))
+    outcome.map_err(|error| format!("cannot write to {}: {error}", file.display()))
 }

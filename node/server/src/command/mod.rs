@@ -51,7 +51,7 @@ const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const JOIN_RETRY: Duration = Duration::from_secs(1);
 
 /// How long a node that was removed while it was stopped may take after its start to learn of that.
-const REMOVAL_HEARD: Duration = Duration::from_secs(10);
+const REMOVAL_NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a node until a signal stops it.
 pub fn main(args: Vec<OsString>) -> ExitCode {
@@ -74,56 +74,58 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     }
     if args.check {
         let format = args.format.unwrap_or_default();
-        let verdict = Verdict::of(Config::load(args));
+        let verdict = Verdict::check(Config::load(args));
         print!("{}", verdict.render(format));
         return ExitCode::from(if verdict.is_valid() { 0 } else { EXIT_USAGE });
     }
 
-    let run = || -> Result<(), Box<dyn std::error::Error>> {
-        let mut temporary = TemporaryFolder::default();
-        let dev = if args.dev.is_on() { Some(Dev::prepare(&args.dev, &temporary.path()?)?) } else { None };
-        let config =
-            Config::load_with(args, dev.as_ref().map(Dev::tls), &mut || Ok(temporary.path()?.join("data")))?;
-        let data_dir = config.data_dir.clone();
-
-        let _armed = failpoint::arm()?;
-        let planted = planted::active()?;
-        logging::start(&config.log_level, config.log_format)?;
-        if let Some(bug) = planted {
-            tracing::warn!(?bug, "this server has a planted bug: it loses and shows secrets");
-        }
-        for warning in &config.warnings {
-            tracing::warn!("{warning}");
-        }
-
-        protect_memory();
-        restrict_file_modes();
-
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .thread_name("api")
-            .enable_all()
-            .on_thread_park(audit::before_sleep)
-            .build()?;
-        let served = runtime.block_on(serve(config, dev.as_ref()));
-        runtime.shutdown_timeout(Duration::from_secs(1));
-
-        match served {
-            Ok(()) | Err(StartError::Fault(_)) => Ok(served?),
-            Err(error) => match audit::writable_folder(&data_dir) {
-                Ok(()) => Err(error.into()),
-                Err(reason) => Err(format!("{error}. data_dir: {reason}").into()),
-            },
-        }
-    };
-
-    match run() {
+    match run(args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(%error, "the node cannot run");
             eprintln!("conclave server: {error}");
-            let failed = matches!(error.downcast_ref(), Some(StartError::Fault(_)));
-            ExitCode::from(if failed { EXIT_FAULT } else { exit_usage })
+            let is_fault = matches!(error.downcast_ref(), Some(StartError::Fault(_)));
+            ExitCode::from(if is_fault { EXIT_FAULT } else { exit_usage })
         }
+    }
+}
+
+/// Loads the configuration, prepares the process, and serves until the node stops.
+fn run(args: ServerArgs) -> Result<(), Box<dyn std::error::Error>> {
+    let mut temporary = TemporaryFolder::default();
+    let dev = if args.dev.is_on() { Some(Dev::prepare(&args.dev, &temporary.path()?)?) } else { None };
+    let config =
+        Config::load_with(args, dev.as_ref().map(Dev::tls), &mut || Ok(temporary.path()?.join("data")))?;
+    let data_dir = config.data_dir.clone();
+
+    let _armed = failpoint::arm()?;
+    let planted = planted::active()?;
+    logging::start(&config.log_level, config.log_format)?;
+    if let Some(bug) = planted {
+        tracing::warn!(?bug, "this server has a planted bug: it loses and shows secrets");
+    }
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
+
+    protect_memory();
+    restrict_file_modes();
+
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .thread_name("api")
+        .enable_all()
+        .on_thread_park(audit::before_sleep)
+        .build()?;
+    let served = runtime.block_on(serve(config, dev.as_ref()));
+    runtime.shutdown_timeout(Duration::from_secs(1));
+
+    match served {
+        Ok(()) | Err(StartError::Fault(_)) => Ok(served?),
+        // A data directory that cannot be written is the likely cause of any other error, so it is named too.
+        Err(error) => match audit::writable_folder(&data_dir) {
+            Ok(()) => Err(error.into()),
+            Err(reason) => Err(format!("{error}. data_dir: {reason}").into()),
+        },
     }
 }
 
@@ -163,20 +165,21 @@ fn protect_memory() {
 async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     // Install the handlers first. Until then a signal ends the process, or is lost if this is a container's
     // first process.
-    let (stop_signal, hangup) = (wait_for_signal(), listen_for(SignalKind::hangup()));
+    let stop_signal = wait_for_signal();
+    let hangup = listen_for(SignalKind::hangup());
     // Vault writes a profile of itself on these signals. Here they are ignored, so that they do not end the
     // node.
     let _ignored = [SignalKind::user_defined1(), SignalKind::user_defined2()].map(listen_for);
 
-    // For any library that takes the default provider of the process.
+    // Some libraries use the process's default provider of cryptography.
     conclave_tls::install();
-    let recorded = metrics::install()?;
-    tokio::spawn(metrics::keep_up(recorded.clone()));
+    let prometheus = metrics::install()?;
+    tokio::spawn(metrics::keep_up(prometheus.clone()));
     tokio::spawn(logging::report_suppressed());
     #[cfg(target_env = "gnu")]
     tokio::spawn(self::heap::keep_trimmed());
 
-    let node = Node::open(config, recorded)?;
+    let node = Node::open(config, prometheus)?;
     record::log(&node.config.data_dir);
     crate::routes::version_history::note(&node.config.data_dir);
 
@@ -190,11 +193,12 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
 
     let (stop, stopping) = watch::channel(false);
-    // If the node's address has changed, the others find it through its API, and it must hear from them
-    // before it takes part.
+    // The listeners serve once the node is set up. A node whose address has changed serves at once, because the
+    // others find it through its API, and it must hear from them before it takes part.
     let (open, mut opened) = watch::channel(node.has_moved());
     let serving = tokio::spawn({
-        let (service, stopping) = (Arc::clone(&service), stopping.clone());
+        let service = Arc::clone(&service);
+        let stopping = stopping.clone();
         async move {
             if opened.wait_for(|open| *open).await.is_ok() {
                 let serve = |listener: Listener| listener.serve(Arc::clone(&service), stopping.clone());
@@ -287,8 +291,8 @@ fn listen_for(kind: SignalKind) -> Signal {
 /// Returns a future that completes on SIGTERM or SIGINT. Signals are caught from this call on, even before
 /// the future is awaited.
 fn wait_for_signal() -> impl Future<Output = ()> {
-    let (mut terminate, mut interrupt) =
-        (listen_for(SignalKind::terminate()), listen_for(SignalKind::interrupt()));
+    let mut terminate = listen_for(SignalKind::terminate());
+    let mut interrupt = listen_for(SignalKind::interrupt());
     async move {
         tokio::select! {
             _ = terminate.recv() => {}
@@ -336,19 +340,15 @@ fn give_up(node: &Node, fault: Fault) -> StartError {
 /// Transfers leadership before a leader stops, so that no request waits for an election.
 async fn hand_over(node: &Node) {
     let Some(cluster) = node.cluster() else { return };
-    if cluster.leader() == Some(cluster.node_id) && cluster.membership.voters().len() > 1 {
-        match cluster
-            .deadlines
-            .timeout_at(
-                tokio::time::Instant::now() + HANDOVER_TIMEOUT,
-                cluster.membership.transfer_leadership(),
-            )
-            .await
-        {
-            Ok(Ok(())) => tracing::info!("transferred leadership"),
-            Ok(Err(error)) => tracing::warn!(%error, "leadership could not be transferred"),
-            Err(_) => tracing::warn!("the leadership transfer took too long"),
-        }
+    if cluster.leader() != Some(cluster.node_id) || cluster.membership.voters().len() <= 1 {
+        return;
+    }
+
+    let deadline = tokio::time::Instant::now() + HANDOVER_TIMEOUT;
+    match cluster.deadlines.timeout_at(deadline, cluster.membership.transfer_leadership()).await {
+        Ok(Ok(())) => tracing::info!("transferred leadership"),
+        Ok(Err(error)) => tracing::warn!(%error, "leadership could not be transferred"),
+        Err(_) => tracing::warn!("the leadership transfer took too long"),
     }
 }
 
@@ -394,7 +394,8 @@ async fn join_if_configured(node: Arc<Node>) {
 async fn is_removed(node: &Node) -> bool {
     let Some(cluster) = node.cluster() else { return false };
     let mut fenced = cluster.fence.watch();
-    let is_fenced = tokio::time::timeout(REMOVAL_HEARD, fenced.wait_for(|fenced| *fenced)).await.is_ok();
+    let is_fenced =
+        tokio::time::timeout(REMOVAL_NOTICE_TIMEOUT, fenced.wait_for(|fenced| *fenced)).await.is_ok();
     is_fenced && cluster.parting_reason().is_none()
 }
 

@@ -24,15 +24,15 @@ impl TemporaryFolder {
             return Ok(folder.path().to_owned());
         }
 
-        let in_folder = |parent: &Path| {
+        let create_in = |parent: &Path| {
             remove_abandoned(parent);
             let folder = TempDir::with_prefix_in(FOLDER_PREFIX, parent)?;
             let lock = tempfile::NamedTempFile::new_in(&folder)?;
             lock.as_file().lock()?;
             io::Result::Ok((lock.persist(folder.path().join(LOCK_FILE))?, folder))
         };
-        let made = in_folder(&std::env::temp_dir())
-            .or_else(|error| in_folder(Path::new(SHARED_MEMORY)).or(Err(error)));
+        let made = create_in(&std::env::temp_dir())
+            .or_else(|error| create_in(Path::new(SHARED_MEMORY)).or(Err(error)));
         let (lock, folder) = made.map_err(|error| {
             format!("no temporary folder can be made: {error}. Set TMPDIR to a writable one")
         })?;

@@ -19,17 +19,18 @@ pub fn read(
     folder: &mut Option<PathBuf>,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<DeviceSection>, ConfigError> {
-    let (mut sections, mut devices) = (Vec::new(), Vec::new());
+    let mut sections = Vec::new();
+    let mut devices = Vec::new();
     for typed in blocks {
         let r#type = typed.label().unwrap_or_default().to_owned();
-        for (mut block, name) in named(typed) {
+        for (mut block, name) in split_devices(typed) {
             let description = block.text("description")?.unwrap_or_default();
             // `local` is accepted and ignored, because devices in a configuration file are always local to
             // its node.
             block.flag("local")?;
             let mut enabled = Enabled {
                 accessor: String::new(),
-                options: options_of(&mut block, name.is_none())?,
+                options: take_options(&mut block, name.is_none())?,
                 // Avoid the type as the name, because scripts that were written for Vault go on to enable a
                 // device under that name.
                 name: name.unwrap_or_else(|| format!("config-{type}")),
@@ -44,13 +45,15 @@ pub fn read(
             if file.is_some_and(|file| file.starts_with("/dev")) {
                 return Err(block.error("options", "the audit log must be kept: name a file, or stdout"));
             }
-            let own = file.and_then(Path::parent).filter(|own| *own != Path::new("")).map(Path::to_owned);
+
+            let parent =
+                file.and_then(Path::parent).filter(|parent| *parent != Path::new("")).map(Path::to_owned);
             if folder.is_none() {
-                *folder = own.clone().filter(|own| own.is_absolute());
+                *folder = parent.clone().filter(|parent| parent.is_absolute());
             }
 
             let section =
-                options::section(&enabled, folder.as_deref().unwrap_or(Path::new(".")), own.as_slice());
+                options::section(&enabled, folder.as_deref().unwrap_or(Path::new(".")), parent.as_slice());
             let checked = section.and_then(|section| {
                 let device = section.clone().complete()?;
                 check_device(&device, &devices).map(|()| (section, device))
@@ -76,8 +79,8 @@ pub fn extra_folders(given: Option<Vec<String>>) -> Vec<PathBuf> {
     usual.map(PathBuf::from).filter(|folder| folder.is_dir()).collect()
 }
 
-/// The devices in a block, each with its name if it has one.
-fn named(typed: Block) -> Vec<(Block, Option<String>)> {
+/// Splits the block of one type into its devices, each with its name if it has one.
+fn split_devices(typed: Block) -> Vec<(Block, Option<String>)> {
     let has = |key: &str| typed.keys().iter().any(|own| own == key);
     // Next to `options`, `path` is the device's name. Otherwise it is the path of the file.
     let is_flat = typed.label() == Some("file") && has("path") && !has("options");
@@ -91,20 +94,30 @@ fn named(typed: Block) -> Vec<(Block, Option<String>)> {
 }
 
 /// Collects a device's options as text. If the device `is_unnamed`, its remaining keys are options too.
-fn options_of(device: &mut Block, is_unnamed: bool) -> Result<BTreeMap<String, String>, ConfigError> {
-    let (mut options, mut blocks) = (BTreeMap::new(), device.blocks("options")?);
-    for block in blocks.iter_mut().chain(is_unnamed.then_some(device)) {
-        for key in block.keys() {
-            match block.json(&key)? {
-                Some(Value::String(text)) => options.insert(key, text),
-                Some(value) => options.insert(key, value.to_string()),
-                None => None,
-            };
-        }
+fn take_options(device: &mut Block, is_unnamed: bool) -> Result<BTreeMap<String, String>, ConfigError> {
+    let mut options = BTreeMap::new();
+    for mut block in device.blocks("options")? {
+        take_keys(&mut block, &mut options)?;
     }
 
-    if is_unnamed && options.contains_key("file_path") {
-        options.remove("path");
+    if is_unnamed {
+        take_keys(device, &mut options)?;
+        if options.contains_key("file_path") {
+            options.remove("path");
+        }
     }
     Ok(options)
+}
+
+/// Moves the remaining keys of `block` into `options`, as text.
+fn take_keys(block: &mut Block, options: &mut BTreeMap<String, String>) -> Result<(), ConfigError> {
+    for key in block.keys() {
+        let text = match block.json(&key)? {
+            Some(Value::String(text)) => text,
+            Some(value) => value.to_string(),
+            None => continue,
+        };
+        options.insert(key, text);
+    }
+    Ok(())
 }

@@ -56,23 +56,23 @@ impl Block {
     pub fn from_hcl(file: &str, text: &str) -> Result<Self, ConfigError> {
         let entries = conclave_hcl::config::parse_entries(text)
             .map_err(|error| ConfigError::at(file, error.line.unwrap_or(1), error.message))?;
-        Ok(Self::of_file(file, false, entries))
+        Ok(Self::from_entries(file, false, entries))
     }
 
     /// A whole file in TOML.
     pub fn from_toml(file: &str, text: &str) -> Result<Self, ConfigError> {
         let table = DeTable::parse(text).map_err(|error| toml_error(file, text, &error))?;
         let breaks: Vec<usize> = text.match_indices('\n').map(|(offset, _)| offset).collect();
-        Ok(Self::of_file(file, true, toml_entries(table.get_ref(), &breaks)))
+        Ok(Self::from_entries(file, true, toml_entries(table.get_ref(), &breaks)))
     }
 
-    fn of_file(file: &str, is_toml: bool, entries: Vec<Entry>) -> Self {
+    fn from_entries(file: &str, is_toml: bool, entries: Vec<Entry>) -> Self {
         let lines = entries.iter().map(|entry| (entry.name.clone(), entry.line)).collect();
         Self { file: file.to_owned(), line: 1, is_toml, name: String::new(), label: None, entries, lines }
     }
 
     fn child(&self, name: &str, label: Option<String>, line: u32, entries: Vec<Entry>) -> Self {
-        Self { name: name.to_owned(), label, line, ..Self::of_file(&self.file, self.is_toml, entries) }
+        Self { name: name.to_owned(), label, line, ..Self::from_entries(&self.file, self.is_toml, entries) }
     }
 
     /// Returns the label, such as `transit` for `seal "transit" {}`. Blocks of a kind that takes a label
@@ -94,7 +94,8 @@ impl Block {
     /// the block's.
     pub fn error(&self, key: &str, message: impl Display) -> ConfigError {
         let label = self.label.as_ref().map(|label| format!(" {label:?}")).unwrap_or_default();
-        let (block, message) = (format!("{}{label}", self.name), message.to_string());
+        let block = format!("{}{label}", self.name);
+        let message = message.to_string();
         let line = self.lines.get(key).copied().unwrap_or(self.line);
         let key = key.escape_debug().to_string();
         let parts: Vec<_> = [block, key, message].into_iter().filter(|part| !part.is_empty()).collect();
@@ -120,7 +121,7 @@ impl Block {
     }
 
     /// Takes the keys that match `patterns`, with a warning for each.
-    pub(super) fn warn_of(&mut self, patterns: &str, message: &str, warnings: &mut Vec<String>) {
+    pub(super) fn ignore_with_warning(&mut self, patterns: &str, message: &str, warnings: &mut Vec<String>) {
         for key in self.matching(patterns) {
             self.take_all(&key);
             warnings.push(self.error(&key, message).0);
@@ -130,7 +131,7 @@ impl Block {
     /// Takes the keys that match `patterns`, and fails if a value is neither false nor empty.
     pub(super) fn refuse(&mut self, patterns: &str, message: &str) -> Result<(), ConfigError> {
         for key in self.matching(patterns) {
-            let is_off = |value| text_of(value).and_then(|text| flag_of(&text)) == Some(false);
+            let is_off = |value| scalar_text(value).and_then(|text| parse_flag(&text)) == Some(false);
             if !self.json(&key)?.is_none_or(is_off) {
                 return Err(self.error(&key, message));
             }
@@ -148,10 +149,11 @@ impl Block {
     pub fn json(&mut self, key: &str) -> Result<Option<Value>, ConfigError> {
         let mut taken = self.take_all(key);
         let last = taken.pop();
-        match taken.iter().find(|other| Some(&other.node) != last.as_ref().map(|last| &last.node)) {
-            Some(other) => Err(self.error(key, format!("it is also set in line {}: keep one", other.line))),
-            None => Ok(last.map(|entry| entry.node.into_json())),
+        let last_node = last.as_ref().map(|last| &last.node);
+        if let Some(other) = taken.iter().find(|other| Some(&other.node) != last_node) {
+            return Err(self.error(key, format!("it is also set in line {}: keep one", other.line)));
         }
+        Ok(last.map(|entry| entry.node.into_json()))
     }
 
     fn convert<T>(
@@ -166,30 +168,30 @@ impl Block {
 
     /// Takes a string. A number or a boolean is converted to text.
     pub fn text(&mut self, key: &str) -> Result<Option<String>, ConfigError> {
-        self.convert(key, "a text", text_of)
+        self.convert(key, "a text", scalar_text)
     }
 
     pub fn flag(&mut self, key: &str) -> Result<Option<bool>, ConfigError> {
-        self.convert(key, "true or false", |value| flag_of(&text_of(value)?))
+        self.convert(key, "true or false", |value| parse_flag(&scalar_text(value)?))
     }
 
     pub fn number(&mut self, key: &str) -> Result<Option<u64>, ConfigError> {
-        self.convert(key, "a whole number, 0 or more", |value| text_of(value)?.trim().parse().ok())
+        self.convert(key, "a whole number, 0 or more", |value| scalar_text(value)?.trim().parse().ok())
     }
 
     /// Takes a duration. A plain number means seconds.
     pub fn duration(&mut self, key: &str) -> Result<Option<Duration>, ConfigError> {
         self.convert(key, "a duration such as \"90s\" or \"24h\"", |value| {
-            conclave_proto::duration::parse(text_of(value)?.trim()).ok()
+            conclave_proto::duration::parse(scalar_text(value)?.trim()).ok()
         })
     }
 
     /// Takes a list of strings, which may also be written as one comma-separated string.
     pub fn texts(&mut self, key: &str) -> Result<Option<Vec<String>>, ConfigError> {
         self.convert(key, "a list of texts", |value| match value {
-            Value::Array(items) => items.into_iter().map(text_of).collect(),
+            Value::Array(items) => items.into_iter().map(scalar_text).collect(),
             value => {
-                let text = text_of(value)?;
+                let text = scalar_text(value)?;
                 Some(text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(Into::into).collect())
             }
         })
@@ -218,15 +220,23 @@ impl Block {
             Some(bodies(*line, node.clone())?.into_iter().map(block).collect::<Vec<_>>())
         };
         let nested: Option<Vec<_>> = self.entries.iter().map(labelled).collect();
-        if let Some(nested) = nested.filter(|nested| !self.is_toml && !nested.is_empty()) {
+        if !self.is_toml
+            && let Some(nested) = nested
+            && !nested.is_empty()
+        {
             return Ok(nested.concat());
         }
 
         // Without a level of nesting, the label must be the value of `label_key`.
-        self.label = Some(self.text(label_key)?.ok_or_else(|| match self.is_toml {
-            true => self.error(label_key, "it is not set"),
-            false => self.error("", format!("its {label_key} is missing: write it in quotes before the {{")),
-        })?);
+        self.label = match self.text(label_key)? {
+            Some(label) => Some(label),
+            None if self.is_toml => return Err(self.error(label_key, "it is not set")),
+            None => {
+                return Err(
+                    self.error("", format!("its {label_key} is missing: write it in quotes before the {{"))
+                );
+            }
+        };
         Ok(vec![self])
     }
 }
@@ -244,7 +254,7 @@ fn bodies(line: u32, node: Node) -> Option<Vec<(u32, Vec<Entry>)>> {
     }
 }
 
-fn text_of(value: Value) -> Option<String> {
+fn scalar_text(value: Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text),
         Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
@@ -253,7 +263,7 @@ fn text_of(value: Value) -> Option<String> {
 }
 
 /// Parses a boolean as Vault does. The empty string is false.
-pub(crate) fn flag_of(text: &str) -> Option<bool> {
+pub(crate) fn parse_flag(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "t" | "1" => Some(true),
         "false" | "f" | "0" | "" => Some(false),

@@ -58,10 +58,16 @@ pub struct Declared {
     pub cluster_name: Option<String>,
     pub pid_file: Option<PathBuf>,
     pub mount_defaults: MountDefaults,
-    /// The `user_lockout` blocks for `"all"`, `"userpass"` and `"ldap"`. The last two take precedence over
-    /// the first.
-    lockouts: [Option<LockoutConfig>; 3],
+    lockouts: Lockouts,
     pub warnings: Vec<String>,
+}
+
+/// The `user_lockout` blocks, by their labels. A method's own block takes precedence over the block for "all".
+#[derive(Default)]
+struct Lockouts {
+    all: Option<LockoutConfig>,
+    userpass: Option<LockoutConfig>,
+    ldap: Option<LockoutConfig>,
 }
 
 /// Validates the text of a single file, without reading anything else, and returns its warnings.
@@ -74,7 +80,7 @@ pub fn check_text(name: &str, text: &str) -> Result<Vec<String>, ConfigError> {
 
 impl Declared {
     /// Reads these files and folders.
-    pub fn of(paths: &[PathBuf], network: Network) -> Result<Self, ConfigError> {
+    pub fn read(paths: &[PathBuf], network: Network) -> Result<Self, ConfigError> {
         let mut declared = Self { network, ..Self::default() };
         for (name, text) in super::files::read(paths)? {
             declared.add_file(&name, &text)?;
@@ -148,7 +154,9 @@ impl Declared {
             if block.label() != Some("kubernetes") {
                 return Err(block.error("", "only \"kubernetes\" is supported: remove this block"));
             }
-            let (namespace, pod_name) = (filled(&mut block, "namespace")?, filled(&mut block, "pod_name")?);
+
+            let namespace = non_empty_text(&mut block, "namespace")?;
+            let pod_name = non_empty_text(&mut block, "pod_name")?;
             self.service_registration = Some(ServiceRegistration { namespace, pod_name });
             block.finish(&mut self.warnings);
         }
@@ -159,14 +167,15 @@ impl Declared {
 
         self.non_voter = file.flag("retry_join_as_non_voter")?.unwrap_or(self.non_voter);
         self.ui = file.flag("ui")?.or(self.ui);
-        self.cluster_name = filled(file, "cluster_name")?.or(self.cluster_name.take());
-        self.pid_file = filled(file, "pid_file")?.map(PathBuf::from).or(self.pid_file.take());
+        self.cluster_name = non_empty_text(file, "cluster_name")?.or(self.cluster_name.take());
+        self.pid_file = non_empty_text(file, "pid_file")?.map(PathBuf::from).or(self.pid_file.take());
         let defaults = &mut self.mount_defaults;
         defaults.default_lease_s = seconds(file, "default_lease_ttl")?.unwrap_or(defaults.default_lease_s);
         defaults.max_lease_s = seconds(file, "max_lease_ttl")?.unwrap_or(defaults.max_lease_s);
         Ok(())
     }
 
+    /// Adds the settings of a file in Vault's HCL or JSON.
     fn add_vaults(&mut self, mut file: Block) -> Result<(), ConfigError> {
         for block in [file.blocks("storage")?, file.blocks("backend")?].concat() {
             self.add_storage(block)?;
@@ -180,8 +189,13 @@ impl Declared {
                 self.warnings.push(block.error("unauthenticated_metrics_access", message).0);
             }
             // Charts set these two keys to get behaviour that Conclave always has, so they cause no warning.
-            drop((block.json("prometheus_retention_time")?, block.json("disable_hostname")?));
-            block.warn_of("*", "it has no effect: sys/metrics serves the metrics", &mut self.warnings);
+            block.json("prometheus_retention_time")?;
+            block.json("disable_hostname")?;
+            block.ignore_with_warning(
+                "*",
+                "it has no effect: sys/metrics serves the metrics",
+                &mut self.warnings,
+            );
         }
 
         if let Err(refusal) =
@@ -203,7 +217,7 @@ impl Declared {
 
         self.add_addresses(&mut file)?;
         self.add_log(&mut file)?;
-        file.warn_of(UNUSED, "it has no effect in Conclave", &mut self.warnings);
+        file.ignore_with_warning(UNUSED, "it has no effect in Conclave", &mut self.warnings);
         self.add_own_settings(&mut file)?;
         file.finish(&mut self.warnings);
         Ok(())
@@ -227,8 +241,9 @@ impl Declared {
             }
         }
 
-        self.vaults.data_dir = filled(&mut block, "path")?.map(PathBuf::from).or(self.vaults.data_dir.take());
-        if let Some(name) = filled(&mut block, "node_id")? {
+        self.vaults.data_dir =
+            non_empty_text(&mut block, "path")?.map(PathBuf::from).or(self.vaults.data_dir.take());
+        if let Some(name) = non_empty_text(&mut block, "node_id")? {
             if !super::is_node_name(&name) {
                 return Err(block.error("node_id", "it must be 1 to 64 letters, digits, '-', '_' or '.'"));
             }
@@ -236,7 +251,7 @@ impl Declared {
         }
 
         self.retry_join.extend(block.blocks("retry_join")?);
-        if let Some(zone) = filled(&mut block, "autopilot_redundancy_zone")? {
+        if let Some(zone) = non_empty_text(&mut block, "autopilot_redundancy_zone")? {
             if !super::is_zone(zone.trim()) {
                 return Err(block.error("autopilot_redundancy_zone", super::ZONE_SYNTAX));
             }
@@ -245,7 +260,7 @@ impl Declared {
         self.non_voter = block.flag("retry_join_as_non_voter")?.unwrap_or(self.non_voter);
         self.add_addresses(&mut block)?;
 
-        block.warn_of(UNUSED_OF_STORAGE, "it has no effect in Conclave", &mut self.warnings);
+        block.ignore_with_warning(UNUSED_OF_STORAGE, "it has no effect in Conclave", &mut self.warnings);
         block.finish(&mut self.warnings);
         Ok(())
     }
@@ -253,7 +268,7 @@ impl Declared {
     /// Takes the node's addresses from `block`. Old configurations have them in the `storage` block.
     fn add_addresses(&mut self, block: &mut Block) -> Result<(), ConfigError> {
         for key in ["redirect_addr", "api_addr", "cluster_addr"] {
-            let Some(text) = filled(block, key)? else { continue };
+            let Some(text) = non_empty_text(block, key)? else { continue };
             let address = self.network.expand(&text).map_err(|reason| block.error(key, reason))?;
             let is_url = address.starts_with("http://") || address.starts_with("https://");
             match key {
@@ -266,15 +281,15 @@ impl Declared {
     }
 
     fn add_log(&mut self, file: &mut Block) -> Result<(), ConfigError> {
-        if let Some(level) = filled(file, "log_level")? {
+        if let Some(level) = non_empty_text(file, "log_level")? {
             let wrong = |_| file.error("log_level", "it must be error, warn, info, debug or trace");
-            self.vaults.log_level = Some(logging::filter_of(&level).map_err(wrong)?);
+            self.vaults.log_level = Some(logging::parse_filter(&level).map_err(wrong)?);
         }
-        if let Some(format) = filled(file, "log_format")? {
+        if let Some(format) = non_empty_text(file, "log_format")? {
             let wrong = |_| file.error("log_format", "it must be standard or json");
             self.vaults.log_format = Some(clap::ValueEnum::from_str(format.trim(), true).map_err(wrong)?);
         }
-        file.warn_of("log_file log_rotate_*", NO_LOG_FILE, &mut self.warnings);
+        file.ignore_with_warning("log_file log_rotate_*", NO_LOG_FILE, &mut self.warnings);
         Ok(())
     }
 
@@ -288,6 +303,8 @@ impl Declared {
 
         for key in file.keys().into_iter().filter(is_setting) {
             let Some(value) = file.json(&key)? else { continue };
+
+            // Vault's files may quote a number or a boolean, so a text is also tried without its quotes.
             let read = |value: &Value| Settings::deserialize(json!({ &key: value }));
             let unquoted = value.as_str().and_then(|text| text.to_ascii_lowercase().parse().ok());
             let settings = read(&value).or_else(|error| read(&unquoted.ok_or(error)?));
@@ -305,15 +322,15 @@ impl Declared {
             disabled: block.flag("disable_lockout")?.unwrap_or(false),
         };
         match block.label() {
-            Some("all") => self.lockouts[0] = Some(lockout),
-            Some("userpass") => self.lockouts[1] = Some(lockout),
-            Some("ldap") => self.lockouts[2] = Some(lockout),
+            Some("all") => self.lockouts.all = Some(lockout),
+            Some("userpass") => self.lockouts.userpass = Some(lockout),
+            Some("ldap") => self.lockouts.ldap = Some(lockout),
             Some("approle") if lockout.disabled => {}
             _ => return Err(block.error("", "only userpass and ldap lock users out: name one, or \"all\"")),
         }
 
         // A method's own block takes its unset numbers from the block for "all".
-        let all = self.lockouts[0].unwrap_or_default();
+        let all = self.lockouts.all.unwrap_or_default();
         let or = |own: u64, all: u64| if own == 0 { all } else { own };
         let merged = |own: LockoutConfig| LockoutConfig {
             threshold: or(own.threshold, all.threshold),
@@ -321,9 +338,9 @@ impl Declared {
             counter_reset_s: or(own.counter_reset_s, all.counter_reset_s),
             disabled: own.disabled,
         };
-        self.mount_defaults.lockout = merged(self.lockouts[1].unwrap_or(all));
-        let of_ldap = merged(self.lockouts[2].unwrap_or(all));
-        self.mount_defaults.ldap_lockout = (of_ldap != self.mount_defaults.lockout).then_some(of_ldap);
+        self.mount_defaults.lockout = merged(self.lockouts.userpass.unwrap_or(all));
+        let ldap = merged(self.lockouts.ldap.unwrap_or(all));
+        self.mount_defaults.ldap_lockout = (ldap != self.mount_defaults.lockout).then_some(ldap);
 
         block.finish(&mut self.warnings);
         Ok(())
@@ -332,16 +349,15 @@ impl Declared {
 
 /// Takes a string, and treats an empty one as not set, because templates leave a string empty where they have
 /// no value.
-pub fn filled(block: &mut Block, key: &str) -> Result<Option<String>, ConfigError> {
+pub fn non_empty_text(block: &mut Block, key: &str) -> Result<Option<String>, ConfigError> {
     Ok(block.text(key)?.filter(|text| !text.is_empty()))
 }
 
 /// Takes a duration in seconds. It is rounded up, because 0 stands for the default.
 fn seconds(block: &mut Block, key: &str) -> Result<Option<u64>, ConfigError> {
-    match block.duration(key)? {
-        Some(duration) if duration.as_secs() > TTL_S_MAX => {
-            Err(block.error(key, "it must be 200 years or less"))
-        }
-        duration => Ok(duration.map(|duration| duration.as_secs() + u64::from(duration.subsec_nanos() > 0))),
+    let Some(duration) = block.duration(key)? else { return Ok(None) };
+    if duration.as_secs() > TTL_S_MAX {
+        return Err(block.error(key, "it must be 200 years or less"));
     }
+    Ok(Some(duration.as_secs() + u64::from(duration.subsec_nanos() > 0)))
 }

@@ -20,11 +20,12 @@ pub fn read(paths: &[PathBuf]) -> Result<Vec<(String, Zeroizing<String>)>, Confi
         ConfigError(format!("cannot read the configuration file {}: {error}", path.display()))
     };
 
-    let (mut seen, mut files) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut files = Vec::new();
     for path in paths {
         for file in files_at(path).map_err(|error| unreadable(path, error))? {
             if seen.insert(fs::canonicalize(&file).unwrap_or_else(|_| file.clone())) {
-                let text = text_of(&file).map_err(|error| unreadable(&file, error))?;
+                let text = read_text(&file).map_err(|error| unreadable(&file, error))?;
                 files.push((file.display().to_string(), text));
             }
         }
@@ -48,9 +49,10 @@ fn files_at(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn text_of(file: &Path) -> io::Result<Zeroizing<String>> {
+fn read_text(file: &Path) -> io::Result<Zeroizing<String>> {
     let mut text = Zeroizing::new(String::new());
-    if File::open(file)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)? as u64 > FILE_BYTES_MAX {
+    let length = File::open(file)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
+    if length as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
     }
     Ok(text)

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use serde_json::Value;
 
 use super::block::{Block, ConfigError};
-use super::declared::filled;
+use super::declared::non_empty_text;
 use super::settings::Settings;
 use super::sockaddr::Network;
 use super::{ApiTls, fault};
@@ -82,6 +82,8 @@ pub(super) fn complete(
     settings: &Settings,
     api_addr: Option<&str>,
 ) -> Result<Vec<ListenerSettings>, ConfigError> {
+    // The first listener is that of development mode, or else the one that best fits the port and the scheme
+    // of `api_addr`. An address that is not loopback breaks a tie.
     let url = api_addr.and_then(|address| url::Url::parse(address).ok());
     listeners.sort_by_key(|listener| {
         let scheme = if listener.tls == ApiTls::Disabled { "http" } else { "https" };
@@ -121,6 +123,11 @@ pub(super) fn complete(
 pub(super) fn cluster_address(listeners: &[ListenerSettings]) -> SocketAddr {
     let next_port = |listener: &ListenerSettings| {
         let port = listener.address.port();
+        // If the system chooses the API's port, it chooses the cluster port too.
+        if port == 0 {
+            return SocketAddr::new(listener.address.ip(), 0);
+        }
+
         // Skip ports that another listener has. Vault opens no cluster port for `storage "file"`, so a second
         // listener often has the next port.
         let is_free = |port: &u16| {
@@ -129,7 +136,7 @@ pub(super) fn cluster_address(listeners: &[ListenerSettings]) -> SocketAddr {
             let mut others = listeners.iter().filter(|other| other.address.port() == *port);
             !others.any(|other| other.address.ip() == own || is_any(own) || is_any(other.address.ip()))
         };
-        let next = (port..=u16::MAX).find(is_free).filter(|_| port != 0);
+        let next = (port..=u16::MAX).find(is_free);
         SocketAddr::new(listener.address.ip(), next.unwrap_or(0))
     };
 
@@ -144,6 +151,7 @@ pub(super) fn cluster_address(listeners: &[ListenerSettings]) -> SocketAddr {
         .map_or(SocketAddr::from(([0, 0, 0, 0], 8201)), |(_, address)| address)
 }
 
+/// Reads a `listener` block.
 pub(super) fn read(
     mut block: Block,
     network: Network,
@@ -153,12 +161,12 @@ pub(super) fn read(
         return Err(block.error("", "only \"tcp\" is supported: listen on 127.0.0.1 for local clients"));
     }
 
-    let mut address = |key: &str| {
-        let address = filled(&mut block, key)?.map(|text| network.listen_address(&text));
+    let mut take_address = |key: &str| {
+        let address = non_empty_text(&mut block, key)?.map(|text| network.listen_address(&text));
         address.transpose().map_err(|reason| block.error(key, reason))
     };
-    let (address, cluster_address) = (address("address")?, address("cluster_address")?);
-    let address = address.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 8200)));
+    let address = take_address("address")?.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 8200)));
+    let cluster_address = take_address("cluster_address")?;
 
     let (tls, handshake) = tls(&mut block, warnings)?;
     let mut listener = ListenerSettings {
@@ -178,19 +186,20 @@ pub(super) fn read(
         telemetry.finish(warnings);
     }
 
-    if filled(&mut block, "role")?.is_some_and(|role| role != "default") {
+    if non_empty_text(&mut block, "role")?.is_some_and(|role| role != "default") {
         return Err(block.error("role", NOT_SUPPORTED));
     }
     block.refuse(REFUSED, NOT_SUPPORTED)?;
-    block.warn_of(UNUSED, "it has no effect in Conclave", warnings);
+    block.ignore_with_warning(UNUSED, "it has no effect in Conclave", warnings);
     block.finish(warnings);
     Ok(listener)
 }
 
+/// Reads the `tls_*` keys of a listener.
 fn tls(block: &mut Block, warnings: &mut Vec<String>) -> Result<(ApiTls, Handshake), ConfigError> {
     const REQUIRE: &str = "tls_require_and_verify_client_cert";
     let is_disabled = block.flag("tls_disable")? == Some(true);
-    let mut path = |key: &str| Ok::<_, ConfigError>(filled(block, key)?.map(PathBuf::from));
+    let mut path = |key: &str| Ok::<_, ConfigError>(non_empty_text(block, key)?.map(PathBuf::from));
     let certificate = path("tls_cert_file")?;
     let key = path("tls_key_file")?;
     let ca_file = path("tls_client_ca_file")?;
@@ -206,23 +215,24 @@ fn tls(block: &mut Block, warnings: &mut Vec<String>) -> Result<(ApiTls, Handsha
         }
     };
 
-    let refuses = block.flag("tls_disable_client_certs")? == Some(true);
-    let clients = match block.flag(REQUIRE)? == Some(true) {
-        true if is_disabled || refuses => {
-            return Err(block.error(REQUIRE, "it contradicts tls_disable and tls_disable_client_certs"));
+    let never_asks = block.flag("tls_disable_client_certs")? == Some(true);
+    let is_required = block.flag(REQUIRE)? == Some(true);
+    if is_required && (is_disabled || never_asks) {
+        return Err(block.error(REQUIRE, "it contradicts tls_disable and tls_disable_client_certs"));
+    }
+
+    let clients = if is_required {
+        ClientCertificates::Required { ca_file }
+    } else if never_asks {
+        ClientCertificates::NotAsked
+    } else {
+        if ca_file.is_some() && !is_disabled {
+            warnings.push(block.error("tls_client_ca_file", format!("it has no effect without {REQUIRE}")).0);
         }
-        true => ClientCertificates::Required { ca_file },
-        false if refuses => ClientCertificates::NotAsked,
-        false => {
-            if ca_file.is_some() && !is_disabled {
-                warnings
-                    .push(block.error("tls_client_ca_file", format!("it has no effect without {REQUIRE}")).0);
-            }
-            ClientCertificates::Optional
-        }
+        ClientCertificates::Optional
     };
 
-    let mut version = |key: &str| match filled(block, key)?.as_deref() {
+    let mut version = |key: &str| match non_empty_text(block, key)?.as_deref() {
         None => Ok(None),
         Some("tls10" | "tls11") => Ok(Some(11)),
         Some("tls12") => Ok(Some(12)),
@@ -240,7 +250,7 @@ fn tls(block: &mut Block, warnings: &mut Vec<String>) -> Result<(ApiTls, Handsha
 
     let suites =
         "it has no effect: all suites that are offered have forward secrecy and authenticated encryption";
-    block.warn_of("tls_cipher_suites", suites, warnings);
+    block.ignore_with_warning("tls_cipher_suites", suites, warnings);
     Ok((tls, handshake))
 }
 
@@ -271,7 +281,7 @@ fn proxies(block: &mut Block) -> Result<Proxies, ConfigError> {
 
 fn body_bytes_max(block: &mut Block, warnings: &mut Vec<String>) -> Result<usize, ConfigError> {
     const KEY: &str = "max_request_size";
-    let bytes = filled(block, KEY)?.map(|text| text.trim().parse::<i64>()).transpose();
+    let bytes = non_empty_text(block, KEY)?.map(|text| text.trim().parse::<i64>()).transpose();
     match bytes.map_err(|_| block.error(KEY, "it must be a number of bytes"))?.map(usize::try_from) {
         None | Some(Ok(0)) => Ok(BODY_BYTES_MAX),
         Some(Ok(bytes)) if bytes <= BODY_BYTES_MAX => Ok(bytes),
@@ -319,14 +329,19 @@ fn response_headers(
     Ok(headers)
 }
 
+/// Parses one custom header. Returns `None` if it is not valid, or if only the server may set it.
 fn header(name: &str, values: Option<Value>) -> Option<(HeaderName, HeaderValue)> {
     let name = HeaderName::try_from(name).ok()?;
     let is_reserved =
         |reserved: &str| name == reserved || (reserved.ends_with('-') && name.as_str().starts_with(reserved));
+    if RESERVED_HEADERS.split(' ').any(is_reserved) {
+        return None;
+    }
+
     let values: Vec<String> = match values? {
         Value::String(value) => vec![value],
         values => serde_json::from_value(values).ok()?,
     };
     let value = HeaderValue::try_from(values.join("; ")).ok()?;
-    (!RESERVED_HEADERS.split(' ').any(is_reserved)).then_some((name, value))
+    Some((name, value))
 }

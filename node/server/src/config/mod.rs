@@ -203,7 +203,7 @@ impl Config {
             ));
         }
 
-        let mut declared = Declared::of(&args.config, network)?;
+        let mut declared = Declared::read(&args.config, network)?;
         variables.apply(&mut declared)?;
         for flag in &args.unused.0 {
             let why =
@@ -223,8 +223,12 @@ impl Config {
             declared.warnings.push("storage \"inmem\": this node loses all data when it stops".to_owned());
         }
 
-        let only_listener = declared.other_listener.take().filter(|_| declared.listeners.is_empty());
-        if let Some(refusal) = declared.other_storage.take().or(only_listener) {
+        if let Some(refusal) = declared.other_storage.take() {
+            return Err(refusal);
+        }
+        if declared.listeners.is_empty()
+            && let Some(refusal) = declared.other_listener.take()
+        {
             return Err(refusal);
         }
 
@@ -252,26 +256,21 @@ impl Config {
         let api_addr = expand("api_addr", settings.api_addr.take())?;
         let cluster_addr = expand("cluster_addr", settings.cluster_addr.take())?;
         let listeners = listener::complete(declared.listeners, &settings, api_addr.as_deref())?;
-        let (api_listen, tls) = (listeners[0].address, listeners[0].tls.clone());
+        let api_listen = listeners[0].address;
+        let tls = listeners[0].tls.clone();
         let cluster_listen = settings.cluster_listen.unwrap_or_else(|| listener::cluster_address(&listeners));
         let host = host_name();
         let scheme = if tls == ApiTls::Disabled { "http" } else { "https" };
 
-        let join = match (settings.join_addr, settings.join_token) {
-            (Some(addr), token) => Some(Join { addr, token: token.map(Secret::new) }),
-            (None, None) => None,
-            (None, Some(_)) => {
-                return Err(fault("join_token needs join_addr: set it to the API URL of a member"));
-            }
-        };
-
+        let join = join(settings.join_addr, settings.join_token)?;
         let data_dir = settings.data_dir.ok_or_else(|| {
             fault("data_dir is not set: set it, or the path of storage \"raft\", to a folder for the data")
         })?;
         refuse_vaults_data(&data_dir)?;
 
         let mut warnings = declared.warnings;
-        let (mut audit_dir, mut devices) = (settings.audit_dir, settings.audit.unwrap_or_default());
+        let mut audit_dir = settings.audit_dir;
+        let mut devices = settings.audit.unwrap_or_default();
         devices.extend(audit::read(declared.audit, &mut audit_dir, &mut warnings)?);
         let mut audit = AuditSettings::complete(audit_dir, settings.audit_file, devices, &data_dir)
             .map_err(|error| ConfigError(error.to_string()))?;
@@ -327,7 +326,7 @@ impl Config {
             snapshot_after_entries: settings.snapshot_after_entries,
             entries_kept: settings.entries_kept,
             cache: cache_budget(settings.cache_mib, settings.block_cache_mib)?,
-            log_level: logging::filter_of(&settings.log_level.unwrap_or_default()).map_err(ConfigError)?,
+            log_level: logging::parse_filter(&settings.log_level.unwrap_or_default()).map_err(ConfigError)?,
             log_format: settings.log_format.unwrap_or(LogFormat::Text),
             service_account_dir: settings
                 .service_account_dir
@@ -387,7 +386,7 @@ impl Config {
 
 /// Reads only the seals from a configuration file or folder. The rest of the configuration may be incomplete.
 pub fn seals_in(path: &Path) -> Result<Vec<seal_config::Seal>, ConfigError> {
-    let mut declared = Declared::of(&[path.to_owned()], Network::EXAMPLE)?;
+    let mut declared = Declared::read(&[path.to_owned()], Network::EXAMPLE)?;
     let settings = declared.take_settings();
     apply_proxy_setting(&settings);
     seal_config::read(declared.seals, settings.seal_key_file, &mut Vec::new())
@@ -428,6 +427,14 @@ fn host_and_port(given: String, default_port: u16) -> String {
         authority.to_owned()
     } else {
         format!("{authority}:{default_port}")
+    }
+}
+
+fn join(addr: Option<String>, token: Option<String>) -> Result<Option<Join>, ConfigError> {
+    match (addr, token) {
+        (Some(addr), token) => Ok(Some(Join { addr, token: token.map(Secret::new) })),
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err(fault("join_token needs join_addr: set it to the API URL of a member")),
     }
 }
 

@@ -253,7 +253,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// These settings, with those of `lower` where none is set here.
+    /// Returns these settings, and takes each one that is not set from `lower`.
     pub fn or(self, lower: Self) -> Self {
         macro_rules! merge {
             ($($field:ident),*) => { Self { $($field: self.$field.or(lower.$field)),* } };

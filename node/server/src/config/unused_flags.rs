@@ -2,9 +2,11 @@
 
 use clap::{Arg, ArgAction, ArgMatches, Command, Error};
 
+/// The flags that take a value, separated by spaces.
 const WITH_VALUE: &str = "log-file log-rotate-bytes log-rotate-duration log-rotate-max-files dev-plugin-dir experiment \
     pprof-dump-dir address agent-address ca-cert ca-path client-cert client-key header mfa namespace ns tls-server-name \
     unlock-key wrap-ttl";
+/// The flags that need no value.
 const SWITCHES: &str = "exit-on-core-shutdown combine-logs disable-gated-logs dev-plugin-init dev-ha dev-transactional \
     disable-redirects non-interactive output-curl-string output-policy policy-override tls-skip-verify";
 

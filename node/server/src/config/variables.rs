@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::ApiTls;
-use super::block::{ConfigError, flag_of};
+use super::block::{ConfigError, parse_flag};
 use super::declared::Declared;
 use super::listener::ListenerSettings;
 use super::settings::{DevArgs, Settings};
@@ -18,7 +18,7 @@ pub struct Variables<'a>(pub &'a dyn Fn(&str) -> Option<String>);
 
 impl Variables<'_> {
     /// Returns the name and value of the variable that ends in `suffix` and has the highest precedence.
-    fn named(self, suffix: &str) -> Option<(String, String)> {
+    fn find(self, suffix: &str) -> Option<(String, String)> {
         PREFIXES.iter().find_map(|prefix| {
             let name = format!("{prefix}{suffix}");
             let value = self.0(&name).filter(|value| !value.is_empty())?;
@@ -27,17 +27,17 @@ impl Variables<'_> {
     }
 
     fn text(self, suffix: &str) -> Option<String> {
-        self.named(suffix).map(|(_, value)| value)
+        self.find(suffix).map(|(_, value)| value)
     }
 
     fn flag(self, suffix: &str) -> Result<Option<bool>, ConfigError> {
-        let Some((name, value)) = self.named(suffix) else { return Ok(None) };
-        flag_of(&value).map(Some).ok_or_else(|| ConfigError(format!("{name} must be true or false")))
+        let Some((name, value)) = self.find(suffix) else { return Ok(None) };
+        parse_flag(&value).map(Some).ok_or_else(|| ConfigError(format!("{name} must be true or false")))
     }
 
     /// Applies the variables to `declared`. They take precedence over Vault's files.
     pub fn apply(self, declared: &mut Declared) -> Result<(), ConfigError> {
-        let log_format = self.named("LOG_FORMAT").map(|(name, format)| {
+        let log_format = self.find("LOG_FORMAT").map(|(name, format)| {
             let format = clap::ValueEnum::from_str(format.trim(), true);
             format.map_err(|_| ConfigError(format!("{name} must be standard or json")))
         });
@@ -57,7 +57,7 @@ impl Variables<'_> {
             pod.namespace = self.text("K8S_NAMESPACE").or(pod.namespace.take());
             pod.pod_name = self.text("K8S_POD_NAME").or(pod.pod_name.take());
         }
-        // Any value turns it on, as in Vault.
+        // As in Vault, any value of this variable counts as true.
         declared.non_voter |= self.text("RAFT_RETRY_JOIN_AS_NON_VOTER").is_some();
 
         let defaults = &mut declared.mount_defaults;
@@ -96,7 +96,8 @@ impl Variables<'_> {
         }
 
         declared.non_voter = false;
-        (declared.is_in_memory, declared.other_storage) = (true, None);
+        declared.is_in_memory = true;
+        declared.other_storage = None;
         *settings = Settings {
             data_dir: None,
             cluster_listen: None,

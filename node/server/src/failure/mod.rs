@@ -147,6 +147,7 @@ impl Failure {
             Self::Rule(Error::TooLarge(_)) | Self::TooLarge(_) => 413,
             Self::UnsupportedMediaType(_) => 415,
             Self::RateLimited { .. } | Self::Throttled { .. } | Self::Rule(Error::LeaseQuota { .. }) => 429,
+
             Self::Rule(Error::Corrupt(_) | Error::View(_) | Error::Unresolved(_)) | Self::Internal(_) => 500,
             Self::Rule(Error::Upstream(_)) => 502,
             Self::NotInitialized
@@ -165,11 +166,13 @@ impl Failure {
             // "Gateway timeout": the outcome is unknown, and clients must not take this for a refusal.
             Self::Unknown | Self::Pending(_) | Self::AnswerUnrecorded => 504,
             Self::NoSpace(_) => 507,
+
             Self::Fenced => STATUS_REMOVED,
             Self::Forwarded { status, .. } => *status,
         }
     }
 
+    /// Returns the code by which clients tell failures with the same status apart.
     pub fn code(&self) -> ErrorCode {
         let by_message = || ErrorCode::infer(self.status(), &self.messages());
         match self {
@@ -257,6 +260,8 @@ impl Failure {
             Self::TooSlow { waited } => {
                 format!("the request's body did not arrive within {} s", waited.as_secs())
             }
+
+            // The node's own condition keeps it from serving.
             Self::NotInitialized => {
                 "this node does not belong to a cluster yet: run 'conclave operator init' here, or join it \
                  to a cluster with 'conclave join'"
@@ -276,6 +281,8 @@ impl Failure {
             Self::Rejoining(reason) => {
                 format!("this node is waiting to be readmitted to its cluster, use another node: {reason}")
             }
+
+            // The cluster has not answered in time.
             Self::NoLeader { waited } => format!(
                 "no leader can be reached (waited {} ms): a majority of the nodes must be running and \
                  reachable from this node; reads with 'X-Conclave-Consistency: stale' may still be answered",
@@ -308,6 +315,7 @@ impl Failure {
                               'X-Conclave-Idempotency-Key'"
                     .to_owned()
             }
+
             Self::NoSpace(shortage) => {
                 format!("{}. Nothing was changed. {}", shortage.describe(), shortage.remedy())
             }
@@ -360,6 +368,7 @@ impl Failure {
         }
     }
 
+    /// Returns how long the client should wait before it tries again, or `None` if waiting does not help.
     pub fn retry_after(&self) -> Option<Duration> {
         if let Self::RateLimited { retry_after, .. } = self {
             // The header has whole seconds, so round up: a client that waits that long must not be refused
@@ -369,7 +378,9 @@ impl Failure {
         if matches!(self, Self::Throttled { .. } | Self::Forwarded { status: 429, .. }) {
             return Some(RETRY_AFTER);
         }
-        (self.status() == 503 && !matches!(self, Self::Sealed | Self::NotInitialized)).then_some(RETRY_AFTER)
+
+        let needs_operator = matches!(self, Self::Sealed | Self::NotInitialized);
+        (self.status() == 503 && !needs_operator).then_some(RETRY_AFTER)
     }
 
     /// Whether this is a fault of the node, whose cause operators should see in the log.

@@ -41,6 +41,7 @@ pub struct Caller {
     pub(super) path: Vec<u64>,
     /// Identifies the caller in all its requests, wherever those are placed in the tree.
     pub(super) key: u64,
+    /// Identifies the connection of a caller without a valid token.
     connection: Option<u64>,
     /// A label for logs and metrics. It contains no name and no accessor.
     pub label: String,
@@ -58,6 +59,7 @@ impl Caller {
         Self::new(key("node"), "node".to_owned(), Client::default())
     }
 
+    /// Returns the caller for a valid token: its entity, or the token itself if it has none.
     pub fn of_token(token: &Identified) -> Arc<Self> {
         let entity_id =
             token.resolved.as_ref().map_or(&token.entry.entity_id, |resolved| &resolved.entity.id);
@@ -91,8 +93,10 @@ impl Logins {
     /// Returns the caller for a request without a valid token. `claim` is the path and role of its login, or
     /// the credential that it presents.
     pub fn caller(&self, (network, port): (IpAddr, u16), claim: &str) -> Arc<Caller> {
-        let (name, connection) = (key((network, claim)), key((network, port)));
+        let name = key((network, claim));
+        let connection = key((network, port));
         let mut client = Client { network: network.to_string(), ..Client::default() };
+
         let (class, member) = if planted::is(Bug::MadeUpNamesWin) {
             ("new", name)
         } else if self.accepted.has(name) {
@@ -116,6 +120,7 @@ impl Logins {
         })
     }
 
+    /// Remembers the outcome of a login, which decides where the caller's next logins are queued.
     pub fn remember(&self, caller: &Caller, is_accepted: bool) {
         let Some(connection) = caller.connection else { return };
         if is_accepted {

@@ -43,12 +43,15 @@ pub struct Flow {
 }
 
 impl Flow {
+    /// Adds a waiter to the flow at `path` below this one, and creates that flow if necessary.
     pub fn push(&mut self, path: &[u64], waiter: Waiter, now: Instant) {
         self.waiting += 1;
         self.waiting_cost += waiter.cost;
         self.idle_since = None;
 
         let Some((key, below)) = path.split_first() else { return self.waiters.push_back(waiter) };
+
+        // Forget the children that have paused, so that they count as new.
         self.children.retain(|_, child| child.idle_since.is_none_or(|since| now < since + PAUSE));
         let child =
             self.children.entry(*key).or_insert_with(|| Self { since: waiter.number, ..Self::default() });
@@ -78,6 +81,7 @@ impl Flow {
         Some(waiter)
     }
 
+    /// Gives back `cost`, which was granted to the flow at `path`.
     pub fn release(&mut self, path: &[u64], cost: usize, now: Instant) {
         if let Some((key, below)) = path.split_first()
             && let Some(child) = self.children.get_mut(key)
@@ -88,6 +92,7 @@ impl Flow {
         self.note_if_idle(now);
     }
 
+    /// Removes and returns the waiter with the arrival `number`, if it still waits at `path`.
     pub fn cancel(&mut self, path: &[u64], number: u64, now: Instant) -> Option<Waiter> {
         let waiter = match path.split_first() {
             Some((key, below)) => self.children.get_mut(key)?.cancel(below, number, now)?,
@@ -96,7 +101,7 @@ impl Flow {
                 self.waiters.remove(place)?
             }
         };
-        Some(self.without(waiter, now))
+        Some(self.uncount(waiter, now))
     }
 
     /// Removes and returns the last waiter of the flow with the highest waiting cost.
@@ -106,14 +111,15 @@ impl Flow {
                 Some(child) => child.evict(now)?,
                 None => self.waiters.pop_back()?,
             };
-        Some(self.without(waiter, now))
+        Some(self.uncount(waiter, now))
     }
 
     pub fn waiting_at(&self, path: &[u64]) -> usize {
         path.iter().try_fold(self, |flow, key| flow.children.get(key)).map_or(0, |flow| flow.waiting)
     }
 
-    fn without(&mut self, waiter: Waiter, now: Instant) -> Waiter {
+    /// Subtracts a waiter that was removed from this flow's counts, and passes it on.
+    fn uncount(&mut self, waiter: Waiter, now: Instant) -> Waiter {
         self.waiting -= 1;
         self.waiting_cost -= waiter.cost;
         self.note_if_idle(now);

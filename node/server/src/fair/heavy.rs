@@ -19,7 +19,9 @@ pub struct HeavyCaller {
     pub caller: Arc<Caller>,
     /// Requests that waited for long or were refused.
     pub held_back: u64,
+    /// The value of `held_back` at the last report to the leader.
     reported: u64,
+    /// When a request of the caller was last held back.
     last: Instant,
 }
 
@@ -41,19 +43,29 @@ impl HeavyCallers {
 
     /// Counts one request of `caller` that was held back.
     pub(super) fn note(&self, resource: Resource, caller: &Arc<Caller>) {
-        let (mut all, last) = (self.recent(), Instant::now());
+        let mut all = self.recent();
+        let now = Instant::now();
         if let Some(known) =
             all.iter_mut().find(|known| known.resource == resource && known.caller.label == caller.label)
         {
-            (known.held_back, known.last) = (known.held_back + 1, last);
+            known.held_back += 1;
+            known.last = now;
             // Update the caller, because a login's name is shown only once it was accepted.
             if known.caller.key != caller.key || !caller.client.display_name.is_empty() {
                 known.caller = Arc::clone(caller);
             }
         } else if all.len() < CALLERS_MAX {
-            all.push(HeavyCaller { resource, caller: Arc::clone(caller), held_back: 1, reported: 0, last });
+            all.push(HeavyCaller {
+                resource,
+                caller: Arc::clone(caller),
+                held_back: 1,
+                reported: 0,
+                last: now,
+            });
             drop(all);
-            let (caller, resource) = (caller.label.as_str(), resource.name());
+
+            let caller = caller.label.as_str();
+            let resource = resource.name();
             tracing::warn!(caller, resource, "a heavy caller is held back: 'conclave doctor' says who it is");
         }
     }
@@ -66,13 +78,18 @@ impl HeavyCallers {
     pub fn take_activities(&self) -> Vec<Activity> {
         let activity = |heavy: &mut HeavyCaller| {
             let client = heavy.caller.client.clone();
+            let held_back = heavy.held_back - heavy.reported;
+            heavy.reported = heavy.held_back;
+
+            // Only a caller without a valid token is identified by its network.
+            let token_is_valid = client.network.is_empty();
             Activity {
-                held_back: heavy.held_back - std::mem::replace(&mut heavy.reported, heavy.held_back),
-                token_is_valid: client.network.is_empty(),
+                held_back,
+                token_is_valid,
                 entity_id: client.entity_id,
                 accessor: client.accessor,
                 display_name: client.display_name,
-                networks: Vec::from_iter(Some(client.network).filter(|network| !network.is_empty())),
+                networks: if token_is_valid { Vec::new() } else { vec![client.network] },
                 // A leader of an earlier release must not take the token for one that never expires.
                 token_expires_at_ms: 1,
                 ..Activity::default()

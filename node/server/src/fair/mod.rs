@@ -130,6 +130,8 @@ impl Queues {
         if bytes > SMALL_BYTES_MAX {
             return None;
         }
+
+        // If the limit is exceeded, dropping the bypass subtracts the bytes again.
         let before = self.unqueued_bytes.fetch_add(bytes, Ordering::Relaxed);
         let bypass = Bypass { total: &self.unqueued_bytes, bytes };
         (before + bytes <= UNQUEUED_BYTES_MAX).then_some(bypass)

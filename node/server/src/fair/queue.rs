@@ -18,9 +18,9 @@ const WAITING_MAX: usize = 4_096;
 /// The longest that any request waits.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// A caller is heavy while this many of its requests wait, and one of them has waited for a
-/// [`LOOK_INTERVAL`].
+/// [`CHECK_INTERVAL`].
 const HEAVY_WAITING: usize = 64;
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a heavy caller's request waits if others need the resource too.
 const HEAVY_PATIENCE: Duration = Duration::from_secs(5);
 const REFUSAL_PAUSE: Duration = Duration::from_millis(500);
@@ -55,15 +55,18 @@ impl Queue {
         Arc::new(Self { resource, limits, heavy, state: Mutex::default() })
     }
 
+    /// Queues a request of `caller`. The turn that is returned may be granted already.
     pub fn enter(self: &Arc<Self>, caller: &Arc<Caller>, cost: usize) -> Turn {
         let caller = if planted::is(Bug::CallersShareOneQueue) { Caller::node() } else { Arc::clone(caller) };
-        let (cost, now) = (cost.clamp(1, self.limits.share), Instant::now());
+        let cost = cost.clamp(1, self.limits.share);
+        let now = Instant::now();
         let (granted, mut grant) = oneshot::channel();
 
         let mut state = self.state.lock();
         state.arrivals += 1;
         let number = state.arrivals;
-        if std::mem::replace(&mut state.last_caller, caller.key) != caller.key {
+        if state.last_caller != caller.key {
+            state.last_caller = caller.key;
             state.alone_since = number;
         }
 
@@ -74,10 +77,16 @@ impl Queue {
 
         // If the queue is over its limits, evict waiters of the flows that ask for most.
         let is_full = |flows: &Flow| flows.waiting > WAITING_MAX || flows.waiting_cost > self.limits.waiting;
-        while is_full(flows) && !planted::is(Bug::QueueUnbounded) && flows.evict(now).is_some() {}
+        while is_full(flows) && !planted::is(Bug::QueueUnbounded) {
+            if flows.evict(now).is_none() {
+                break;
+            }
+        }
+
         Turn { queue: Arc::clone(self), caller, number, cost, grant, is_granted }
     }
 
+    /// Grants turns to waiters while the resource has capacity left.
     fn grant(&self, flows: &mut Flow) {
         while flows.held < self.limits.capacity
             && let Some(waiter) = flows.grant(self.limits.share)
@@ -121,9 +130,10 @@ impl Turn {
     /// [`Failure::Throttled`] if this caller asks for too much, and [`Failure::Overloaded`] if all callers
     /// together do.
     pub async fn wait(mut self) -> Result<Self, Failure> {
-        let (began, mut is_noted) = (Instant::now(), false);
+        let began = Instant::now();
+        let mut is_noted = false;
         while !self.is_granted {
-            let is_refused = match timeout(LOOK_INTERVAL, &mut self.grant).await {
+            let is_refused = match timeout(CHECK_INTERVAL, &mut self.grant).await {
                 Ok(Ok(())) => {
                     self.is_granted = true;
                     break;
@@ -132,13 +142,14 @@ impl Turn {
                 Err(_) => match self.patience_if_heavy(began.elapsed()) {
                     Some(patience) => began.elapsed() >= patience,
                     None if began.elapsed() < PATIENCE => continue,
-                    None => return Err(self.overloaded()),
+                    None => return Err(self.overload_failure()),
                 },
             };
 
             // Only heavy callers and evicted requests get here.
             let Queue { resource, heavy, .. } = &*self.queue;
-            if !std::mem::replace(&mut is_noted, true) {
+            if !is_noted {
+                is_noted = true;
                 heavy.note(*resource, &self.caller);
             }
             if is_refused {
@@ -151,19 +162,21 @@ impl Turn {
 
     /// Returns how long this request may wait if its caller is heavy, or `None` if the caller is not.
     fn patience_if_heavy(&self, waited: Duration) -> Option<Duration> {
-        let (state, path) = (self.queue.state.lock(), &self.caller.path);
+        let state = self.queue.state.lock();
+        let path = &self.caller.path;
+
         // Many names at one address may be many people, so the address as a whole is blamed only once
         // `PATIENCE` has passed anyway.
         let blamed = if waited < PATIENCE { path } else { &path[..path.len().min(2)] };
+        if state.flows.waiting_at(blamed) < HEAVY_WAITING {
+            return None;
+        }
+
         let is_alone = state.alone_since <= self.number;
-        (state.flows.waiting_at(blamed) >= HEAVY_WAITING).then_some(if is_alone {
-            PATIENCE
-        } else {
-            HEAVY_PATIENCE
-        })
+        Some(if is_alone { PATIENCE } else { HEAVY_PATIENCE })
     }
 
-    fn overloaded(&self) -> Failure {
+    fn overload_failure(&self) -> Failure {
         let requests = self.queue.resource.requests();
         Failure::Overloaded(format!(
             "too many {requests} are waiting: try again in a moment, or use another node"

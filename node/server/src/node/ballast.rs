@@ -38,7 +38,7 @@ impl Ballast {
     }
 
     /// Returns how much the ballast holds when none of it is released.
-    fn whole(&self) -> u64 {
+    fn full_size(&self) -> u64 {
         match self.supply.unit {
             Unit::Bytes => (self.supply.size / 16).clamp(self.supply.kept_free(), BYTES_MAX),
             // The last third must be enough for the offline commands, which copy the store's small files.
@@ -53,6 +53,7 @@ impl Ballast {
         }
     }
 
+    /// Returns how many bytes or inodes the ballast holds at present.
     fn held(&self) -> u64 {
         match self.supply.unit {
             Unit::Bytes => fs::metadata(&self.path).map_or(0, |file| file.len()),
@@ -66,10 +67,10 @@ impl Ballast {
 
     fn fill(&self) -> io::Result<()> {
         match self.supply.unit {
-            Unit::Bytes => fallocate(self.open()?, FallocateFlags::empty(), 0, self.whole())?,
+            Unit::Bytes => fallocate(self.open()?, FallocateFlags::empty(), 0, self.full_size())?,
             Unit::Inodes => {
                 fs::create_dir_all(&self.path)?;
-                for number in 0..self.whole() {
+                for number in 0..self.full_size() {
                     File::create(self.path.join(number.to_string()))?;
                 }
             }
@@ -93,13 +94,14 @@ impl Ballast {
 /// Shrinks the ballast if `supply` is used up, and restores it if that leaves `needed` free. Blocks on the disk.
 pub fn adjust(data_dir: &Path, supply: Supply, needed: u64) -> io::Result<()> {
     let ballast = Ballast::new(data_dir, supply);
-    let whole = ballast.whole();
+    let full_size = ballast.full_size();
+    let kept_for_start = full_size / 3;
     let held = ballast.held();
-    if !supply.allows_flush() && held > whole / 3 {
-        return ballast.shrink_to(held.saturating_sub(supply.per_flush()).max(whole / 3));
+    if !supply.allows_flush() && held > kept_for_start {
+        return ballast.shrink_to(held.saturating_sub(supply.per_flush()).max(kept_for_start));
     }
 
-    if held < whole && ballast.is_needed() && supply.free >= needed + whole - held {
+    if held < full_size && ballast.is_needed() && supply.free >= needed + full_size - held {
         ballast.fill()?;
     }
     Ok(())
@@ -119,6 +121,7 @@ pub fn release_for_start(data_dir: &Path) -> Result<(), StartError> {
     Ok(())
 }
 
+/// Releases the ballast of one supply for a start. Fails if the store still lacks room to open.
 fn release(data_dir: &Path, supply: Supply) -> Result<(), StartError> {
     let needed = match supply.unit {
         Unit::Bytes => Store::bytes_to_open(data_dir) + MIB,

@@ -52,7 +52,7 @@ pub struct Comparisons {
     hearsay: Mutex<BTreeSet<String>>,
     /// What an operator can do, as of the last survey.
     pub advice: Mutex<Option<Advice>>,
-    /// Unseals this node when Raft next starts.
+    /// The root key from before Raft was stopped. It unseals this node when Raft next starts.
     root_key: Mutex<Option<Arc<RootKey>>>,
 }
 
@@ -74,13 +74,14 @@ pub struct Advice {
 }
 
 /// A member as this node knows it.
-struct Known {
+struct MemberEntry {
     node_id: u64,
     key_pin: Option<KeyPin>,
     addresses: Vec<String>,
 }
 
 impl Comparisons {
+    /// Makes further reports describe the running `cluster`, and forgets all plans for a recovery.
     pub(super) fn report_on(&self, cluster: &Arc<Cluster>) {
         *self.source.lock() = Source::Running(Arc::downgrade(cluster));
         self.set_proposal(false);
@@ -88,6 +89,7 @@ impl Comparisons {
         *self.advice.lock() = None;
     }
 
+    /// Makes further reports say that this node has withdrawn with `data`.
     pub(super) fn report_withdrawn(&self, data: Option<DataSummary>) {
         *self.source.lock() = Source::Withdrawn(data);
     }
@@ -164,15 +166,15 @@ impl Node {
         // The addresses that this node trusts come first, so that their answers win over others with the
         // same name.
         let mut addresses: Vec<_> = known.values().flat_map(|member| member.addresses.clone()).collect();
-        let mut rumoured = self.comparisons.hearsay.lock().clone();
-        rumoured.extend(self.comparisons.seen_at.lock().values().cloned());
-        rumoured.extend(self.configured_addresses().await);
-        rumoured.retain(|address| !addresses.contains(address) && *address != self.address().cluster_addr);
-        addresses.extend(rumoured);
+        let mut untrusted = self.comparisons.hearsay.lock().clone();
+        untrusted.extend(self.comparisons.seen_at.lock().values().cloned());
+        untrusted.extend(self.configured_addresses().await);
+        untrusted.retain(|address| !addresses.contains(address) && *address != self.address().cluster_addr);
+        addresses.extend(untrusted);
 
         let asked = addresses.iter().map(|address| self.compare(address, wait));
         let mut answers: Vec<Answer> = Vec::new();
-        for (at, compared) in join_all(asked).await.into_iter().enumerate() {
+        for (compared, address) in join_all(asked).await.into_iter().zip(&addresses) {
             let Some(Compared { report, key }) = compared else { continue };
             if report.name == own.name || answers.iter().any(|answer| answer.report.name == report.name) {
                 continue;
@@ -181,16 +183,17 @@ impl Node {
             // A restored member may have another Raft ID, but is then believed only at a known address.
             let member = known.get(&report.name);
             let is_trusted = member.is_some_and(|member| {
-                let is_at_home = member.addresses.contains(&addresses[at]);
+                let is_at_known_address = member.addresses.contains(address);
                 let is_replaced = member.key_pin.zip(key).is_some_and(|(pin, key)| pin.supersedes(&key));
-                (member.node_id == report.node_id || is_at_home) && !is_replaced
+                (member.node_id == report.node_id || is_at_known_address) && !is_replaced
             });
             if member.is_some() {
-                self.comparisons.seen_at.lock().insert(report.name.clone(), addresses[at].clone());
+                self.comparisons.seen_at.lock().insert(report.name.clone(), address.clone());
             }
             answers.push(Answer { report, is_trusted });
         }
 
+        // The next survey also asks the members that the answers name and that this node has not found.
         let named = answers.iter().flat_map(|answer| &answer.report.members);
         let unheard = named.filter(|member| member.name != own.name && !is_found(&known, &answers, member));
         *self.comparisons.hearsay.lock() =
@@ -237,7 +240,8 @@ impl Node {
         withdrawal(&self.survey(ROLLBACK_CHECK_WAIT).await?.verdict())
     }
 
-    /// Whether a node that serves should look at the others, because one of them may serve another history.
+    /// Whether a member is unreachable, or a recovery has left the others out. A node that serves should then
+    /// survey the others, because one of them may serve another history.
     pub fn misses_members(&self, cluster: &Cluster) -> bool {
         let is_missing = |node_id| node_id != cluster.node_id && !cluster.contacts.is_reached(node_id);
         let members = cluster.members();
@@ -258,7 +262,7 @@ impl Node {
         let comparisons = &self.comparisons;
         let node_id = self.tls.peer().ok()?.node_id;
         let seen_at = comparisons.seen_at();
-        let describe = |(name, member): (String, Known)| {
+        let describe = |(name, member): (String, MemberEntry)| {
             let cluster_addr = seen_at.get(&name).or(member.addresses.first()).cloned().unwrap_or_default();
             KnownMember { name, node_id: member.node_id, cluster_addr }
         };
@@ -287,7 +291,7 @@ impl Node {
     }
 
     /// Returns the members by name, this node among them.
-    fn known_members(&self) -> BTreeMap<String, Known> {
+    fn known_members(&self) -> BTreeMap<String, MemberEntry> {
         let data_dir = &self.config.data_dir;
         let cluster = self.running_cluster();
         let mut members: Vec<(u64, Address)> = match &cluster {
@@ -312,7 +316,7 @@ impl Node {
             if addresses.is_empty() {
                 addresses.push(node.cluster_addr);
             }
-            (node.name, Known { node_id, key_pin: KeyPin::parse(&node.key_pin), addresses })
+            (node.name, MemberEntry { node_id, key_pin: KeyPin::parse(&node.key_pin), addresses })
         };
         members.into_iter().map(describe).collect()
     }
@@ -333,16 +337,17 @@ impl Node {
 }
 
 /// Whether `member` has answered, and this node would ask it again without being told of it.
-fn is_found(known: &BTreeMap<String, Known>, answers: &[Answer], member: &KnownMember) -> bool {
+fn is_found(known: &BTreeMap<String, MemberEntry>, answers: &[Answer], member: &KnownMember) -> bool {
     known.contains_key(&member.name) && answers.iter().any(|answer| answer.report.name == member.name)
 }
 
-/// Adds what a node whose Raft runs knows of itself. Returns `None` if its data cannot be read.
+/// Adds what a node whose Raft runs knows of itself. Returns `None` if the node is about to withdraw, or if
+/// its data cannot be read.
 fn describe_running(cluster: &Cluster, report: &mut DataReport) -> Option<()> {
     let roster = cluster.raft().roster();
-    // A node that was rejected is about to report as withdrawn. One that was removed stays as it is.
+    // A rejected node gives no report until it has withdrawn. A removed node reports as withdrawn, without data.
     if cluster.fence.is_fenced() {
-        return cluster.parting_reason().is_none().then_some(());
+        return if cluster.parting_reason().is_some() { None } else { Some(()) };
     }
 
     let epoch = roster.epochs.record();

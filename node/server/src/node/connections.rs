@@ -23,6 +23,7 @@ const RESERVED_FILES_MAX: u64 = 4_096;
 pub const OPEN_FILES_ADVISED: u64 = 4_096;
 /// The most connections that were replaced but are not closed yet.
 const CLOSING_MAX: usize = 32;
+/// How long it is reported that the limit was reached.
 const REPORTED_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// Returns the process's limit of open files.
@@ -37,6 +38,7 @@ pub enum Usage {
     Busy,
 }
 
+/// A connection that can be closed to make room for another.
 pub trait Evictable: Send + Sync {
     fn usage(&self) -> Usage;
     fn evict(&self);
@@ -67,8 +69,10 @@ pub struct Admission {
 }
 
 impl Connections {
+    /// Creates the table for a process that may have `open_files` files open.
     pub fn within(open_files: u64) -> Arc<Self> {
-        let limit = (open_files - (open_files / 8 * 3).min(RESERVED_FILES_MAX)).min(CONNECTIONS_MAX) as usize;
+        let reserved = (open_files / 8 * 3).min(RESERVED_FILES_MAX);
+        let limit = (open_files - reserved).min(CONNECTIONS_MAX) as usize;
         Arc::new(Self {
             limit,
             descriptors: Arc::new(Semaphore::new(limit + CLOSING_MAX)),

@@ -97,7 +97,7 @@ pub struct Node {
     pub jobs: Jobs,
     /// The disk of the data directory.
     pub disk: Disk,
-    /// The disk of its audit files.
+    /// The disk of the audit files.
     pub audit_disk: Disk,
 }
 
@@ -157,10 +157,12 @@ impl Node {
 
         let own_id = own.peer().map(|peer| peer.node_id);
         let entry = OwnEntry::open(&config, own_id.is_some()).map_err(StartError::Entry)?;
+
         let disk = Disk::default();
         if let Err(error) = disk.measure(&config.data_dir) {
             tracing::warn!(%error, "the free disk space cannot be determined");
         }
+
         Ok(Arc::new(Self {
             tls: LiveTls::new(own)?,
             identity,
@@ -243,7 +245,11 @@ impl Node {
             ("node", Some(identity.certificate_pem().to_owned())),
             ("authority", authority.map(str::to_owned)),
         ];
-        own.into_iter().filter_map(|(name, pem)| Some((name, validity_of(&pem?).ok()?.1))).collect()
+        let expiry = |(name, pem): (&'static str, Option<String>)| {
+            let (_, not_after) = validity_of(&pem?).ok()?;
+            Some((name, not_after))
+        };
+        own.into_iter().filter_map(expiry).collect()
     }
 
     /// The operator's own certificates for the API.
@@ -255,7 +261,7 @@ impl Node {
         &self.audit
     }
 
-    /// Turns true when the node has become a member.
+    /// Returns a receiver whose value is true while the node takes part in a cluster.
     pub fn joined(&self) -> watch::Receiver<bool> {
         self.joined.subscribe()
     }
@@ -270,7 +276,7 @@ impl Node {
         &self,
         listener: &ListenerSettings,
     ) -> Result<Option<Arc<rustls::ServerConfig>>, StartError> {
-        let open = match &listener.tls {
+        let unrestricted = match &listener.tls {
             ApiTls::Disabled => return Ok(None),
             ApiTls::Cluster => self.tls.api_server()?,
             ApiTls::Files { certificate, key } => {
@@ -279,7 +285,7 @@ impl Node {
                 self.tls.beside(&*loaded.server_config().map_err(StartError::Certificate)?)
             }
         };
-        listener.handshake.restrict(open).map(Some).map_err(StartError::ClientAuthorities)
+        listener.handshake.restrict(unrestricted).map(Some).map_err(StartError::ClientAuthorities)
     }
 
     /// Reopens the audit files and reloads the API's certificates, which the operator may have rotated or
@@ -332,13 +338,13 @@ impl Node {
         // belongs to another history than theirs.
         let patience = if self.has_moved { MOVED_PATIENCE } else { ROLLBACK_CHECK_WAIT };
         let checks = futures::future::join(cluster.raft().recall(patience), self.check_history());
-        let recalled = tokio::select! {
+        let rejection = tokio::select! {
             biased;
             (recalled, compared) = checks => recalled.or(compared),
             // The members to ask may have moved, so they may have to be found first.
             never = discovery::run(&self.config, &self.tls, &cluster, || self.address().cluster_addr) => match never {},
         };
-        if let Some(rejection) = recalled {
+        if let Some(rejection) = rejection {
             cluster.stop().await;
             return Err(StartError::Rejected(rejection));
         }
@@ -377,7 +383,8 @@ impl Node {
         self.loss.lock().take()
     }
 
-    /// Unauthenticated clients may read the reason, so it must not contain details: those are in the log.
+    /// Sets why this member does not take part. Unauthenticated clients may read the reason, so details belong
+    /// in the log instead.
     pub fn set_rejoin_reason(&self, reason: String) {
         self.rejoining.store(Some(Arc::new(reason)));
     }
@@ -396,9 +403,8 @@ impl Node {
             let reason = "it was removed from its cluster".to_owned();
             let is_same_cluster = identity.peer().is_some_and(|peer| peer.cluster_id == former.cluster_id);
             let cause = if is_same_cluster { Cause::Replaced } else { Cause::OtherCluster };
-            if let Err(error) =
-                self.part(bootstrap, former, cause, reason, &[crate::seal::MARKER, LEFT_MARKER]).await
-            {
+            let ended_markers = [crate::seal::MARKER, LEFT_MARKER];
+            if let Err(error) = self.part(bootstrap, former, cause, reason, &ended_markers).await {
                 // The node is now neither the old member nor the new one. After a restart it belongs to no
                 // cluster, and can join one.
                 self.faults.report(format!(

@@ -37,12 +37,17 @@ impl Node {
             Rejection::Corrupt => Some(Cause::Damaged),
             Rejection::Duplicate => None,
         };
-        let loss =
-            cause.map(|cause| Loss::declare(data_dir, node_id, cause, rejection.to_string())).transpose()?;
-        match &loss {
-            Some(loss) => self.set_rejoin_reason(loss.explain(NOT_ASKED_YET)),
-            None => self.note_duplicate(),
-        }
+        let loss = match cause {
+            Some(cause) => {
+                let loss = Loss::declare(data_dir, node_id, cause, rejection.to_string())?;
+                self.set_rejoin_reason(loss.explain(NOT_ASKED_YET));
+                Some(loss)
+            }
+            None => {
+                self.note_duplicate();
+                None
+            }
+        };
 
         self.stop_cluster().await;
         self.keep_data(bootstrap).await?;
@@ -101,12 +106,14 @@ impl Node {
         self.cluster.store(None);
         self.joined.send_replace(false);
         former.watchers.close();
+
         // Keep the seal's marker. No operator has asked for this step, so a node that an operator has sealed
         // stays sealed.
         self.part(&mut bootstrap, former, Cause::Departed, departure.reason(), &[]).await.map(Some)
     }
 
-    /// Stops taking part as `former`, sets its data aside and gets ready to be another member.
+    /// Stops taking part as `former`, sets its data aside and gets ready to be another member. `ended_markers`
+    /// names the marker files that end with the old membership, and are removed.
     pub(super) async fn part(
         &self,
         bootstrap: &mut Bootstrap,
@@ -134,6 +141,7 @@ impl Node {
         if !matches!(bootstrap.storage, Some(Data::Kept(_))) {
             return Ok(());
         }
+
         let data_dir = &self.config.data_dir;
         let loss = match Loss::pending(data_dir)? {
             Some(loss) => loss,
@@ -144,10 +152,12 @@ impl Node {
                 "it has joined anew".to_owned(),
             )?,
         };
+
         self.is_duplicate.store(false, Ordering::Relaxed);
         self.begin_empty(bootstrap, &loss).await
     }
 
+    /// Sets the data of `loss` aside, and opens an empty store in its place.
     async fn begin_empty(&self, bootstrap: &mut Bootstrap, loss: &Loss) -> Result<(), StartError> {
         let data_dir = &self.config.data_dir;
         *bootstrap = Bootstrap::default();

@@ -28,6 +28,7 @@ impl Node {
             return Ok(());
         }
 
+        // Reading the data needs the directory's lock, so the lock is released and then taken again.
         let mut data = None;
         if loss.is_outdated() && matches!(bootstrap.storage, Some(Data::Kept(_))) {
             bootstrap.storage = None;
@@ -49,9 +50,10 @@ impl Node {
             Some(given) => given.transport.serve(services, stop.cancelled_owned().boxed()),
             None => {
                 let listener = self.cluster_listener()?;
-                let listener =
-                    listener.set_nonblocking(true).and_then(|()| tokio::net::TcpListener::from_std(listener));
-                let listener = listener.map_err(|error| StartError::Raft(error.into()))?;
+                let listener = listener
+                    .set_nonblocking(true)
+                    .and_then(|()| tokio::net::TcpListener::from_std(listener))
+                    .map_err(|error| StartError::Raft(error.into()))?;
                 tokio::spawn(server::serve(
                     listener,
                     Arc::clone(&self.tls),
@@ -87,6 +89,8 @@ impl Node {
 
         self.stop_cluster().await;
         *bootstrap = Bootstrap::default();
+
+        // The new epoch must begin later than `after`, whatever this node's clock says.
         let opened = self.open_when_released().await?;
         let now_ms = self.environment.as_ref().map_or_else(wall_clock_ms, |given| (given.clock)());
         let began_ms = now_ms.max(after.began_ms + 1);

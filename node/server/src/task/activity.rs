@@ -1,4 +1,4 @@
-//! Reports to the leader what clients did at this node, so that one node judges all that a client does.
+//! Reports to the leader what clients did at this node, so that one node sees all that a client does.
 //!
 //! Reports stay small: a secret, a network or a token that a client keeps using is reported again only now
 //! and then.
@@ -89,15 +89,19 @@ impl Reporter {
         let is_old = self.reported_since.is_none_or(|since| now >= since + REPORT_AGAIN_AFTER);
         if is_old || leader != self.reported_to || self.reported_hashes.len() > REPORTED_MAX {
             self.reported_hashes.clear();
-            (self.reported_since, self.reported_to) = (Some(now), leader);
+            self.reported_since = Some(now);
+            self.reported_to = leader;
         }
     }
 
-    fn add(&mut self, client_activity: Vec<ClientActivity>, mounts: Option<&MountTable>, now_ms: u64) {
-        for client_activity in client_activity {
-            let activity = self.activity(client_activity, mounts, now_ms);
-            self.waiting.extend(activity);
+    /// Queues a report for each client with news. If too many reports wait, the oldest are dropped.
+    fn add(&mut self, clients: Vec<ClientActivity>, mounts: Option<&MountTable>, now_ms: u64) {
+        for client_activity in clients {
+            if let Some(activity) = self.activity(client_activity, mounts, now_ms) {
+                self.waiting.push_back(activity);
+            }
         }
+
         let excess = self.waiting.len().saturating_sub(WAITING_MAX);
         if excess > 0 {
             metrics::background_failure(WHAT, "overload");
@@ -105,6 +109,7 @@ impl Reporter {
         }
     }
 
+    /// Marks a fact about a client as reported, and returns whether it was not reported before.
     fn is_news(&mut self, client: &str, sort: &str, name: &str) -> bool {
         self.reported_hashes.insert(self.hasher.hash_one((client, sort, name)))
     }
@@ -152,12 +157,11 @@ impl Reporter {
         let is_silent =
             |settings: &Settings, rule, act: &Act| settings.is_silent(rule, &client, &act.path, now_ms);
         for Reads { first, count, stale } in client_activity.reads.into_values() {
-            if !mounts
-                .and_then(|mounts| ENGINES.endpoint(mounts, Operation::Read, &first.path))
-                .is_some_and(|endpoint| endpoint.returns_secret)
-            {
+            let endpoint = mounts.and_then(|mounts| ENGINES.endpoint(mounts, Operation::Read, &first.path));
+            if !endpoint.is_some_and(|endpoint| endpoint.returns_secret) {
                 continue;
             }
+
             if !is_silent(&self.settings, Rule::ManyReads, &first) {
                 activity.reads += count;
             }
@@ -173,13 +177,11 @@ impl Reporter {
         }
 
         let is_token_news = is_known && self.is_news(client.key(), "token", &activity.accessor);
-        let has_news = is_token_news
-            || !is_known
-            || activity.is_root
-            || activity.reads + activity.stale_reads + activity.refusals > 0
-            || !(activity.networks.is_empty()
-                && activity.secrets.is_empty()
-                && activity.audit_changes.is_empty());
+        let has_counts = activity.reads + activity.stale_reads + activity.refusals > 0;
+        let has_facts = !activity.networks.is_empty()
+            || !activity.secrets.is_empty()
+            || !activity.audit_changes.is_empty();
+        let has_news = is_token_news || !is_known || activity.is_root || has_counts || has_facts;
         has_news.then_some(activity)
     }
 
@@ -198,12 +200,12 @@ impl Reporter {
 
         while !self.waiting.is_empty() {
             let mut bytes = 0;
-            let is_in = |activity: &&Activity| {
+            let fits = |activity: &&Activity| {
                 let had_room = bytes < MESSAGE_BYTES;
                 bytes += activity.encoded_len();
                 had_room
             };
-            let activities: Vec<_> = self.waiting.iter().take_while(is_in).cloned().collect();
+            let activities: Vec<_> = self.waiting.iter().take_while(fits).cloned().collect();
             let count = activities.len();
 
             let request = ReportActivityRequest { activities };

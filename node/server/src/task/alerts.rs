@@ -38,7 +38,9 @@ const UNQUEUED_MAX: usize = 64;
 
 pub async fn run(job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut unqueued = JoinSet::new();
-    let (mut detector, mut settings, mut is_known_to_all) = (None, Settings::default(), false);
+    let mut detector = None;
+    let mut settings = Settings::default();
+    let mut all_support_alerts = false;
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
         pace.wait().await;
@@ -55,14 +57,17 @@ pub async fn run(job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
             continue;
         }
 
-        is_known_to_all = is_known_to_all || cluster.all_support_format(SINCE_FORMAT).await;
-        if !is_known_to_all {
+        all_support_alerts = all_support_alerts || cluster.all_support_format(SINCE_FORMAT).await;
+        if !all_support_alerts {
             drop(cluster.reported.take());
             continue;
         }
 
         if detector.is_none() {
-            detector = load(&cluster, &unsealed).await.map_err(|error| job.fail(error)).ok();
+            match load_detector(&cluster, &unsealed).await {
+                Ok(loaded) => detector = Some(loaded),
+                Err(error) => job.fail(error),
+            }
         }
         // Reports stay queued until the earlier alerts could be loaded.
         let Some(detector) = &mut detector else { continue };
@@ -87,6 +92,8 @@ pub async fn run(job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
             if cluster.storage_format() >= OUTBOX {
                 continue;
             }
+
+            // Until the upgrade is finished there is no outbox, so the alert is sent directly.
             while unqueued.try_join_next().is_some() {}
             if unqueued.len() < UNQUEUED_MAX {
                 unqueued.spawn(send_unqueued(
@@ -101,7 +108,7 @@ pub async fn run(job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
             }
         }
 
-        if let Err(error) = write(&cluster, &unsealed, detector).await {
+        if let Err(error) = save_detector(&cluster, &unsealed, detector).await {
             job.fail(error);
         }
     }
@@ -121,13 +128,15 @@ fn detect(
     }
 }
 
-async fn load(cluster: &Cluster, unsealed: &Unsealed) -> Result<Detector, JobError> {
+/// Loads the earlier alerts, once this node has applied all that earlier leaders have written.
+async fn load_detector(cluster: &Cluster, unsealed: &Unsealed) -> Result<Detector, JobError> {
     let confirmed = cluster.read_index.catch_up(Instant::now() + CATCH_UP).await;
     confirmed.map_err(|_| Failure::NoLeader { waited: CATCH_UP })?;
     let load = || cluster.view_now(|view, now_ms| Detector::load(view, &unsealed.barrier, now_ms));
     Ok(run_blocking(load)?)
 }
 
+/// Reports an alert in the log, the metrics and the audit log.
 fn publish(node: &Node, unsealed: &Unsealed, alert: &Alert) {
     let rule = alert.rule.name();
     tracing::warn!(rule, id = alert.id, "an alert was raised about a client: see sys/alerts");
@@ -140,12 +149,17 @@ fn publish(node: &Node, unsealed: &Unsealed, alert: &Alert) {
     let _nobody_waits = devices.offer(record);
 }
 
-async fn write(cluster: &Cluster, unsealed: &Unsealed, detector: &mut Detector) -> Result<(), JobError> {
+/// Commits the detector's changes. After a conflict, reloads the stored alerts and keeps the unsaved ones.
+async fn save_detector(
+    cluster: &Cluster,
+    unsealed: &Unsealed,
+    detector: &mut Detector,
+) -> Result<(), JobError> {
     let Some(txn) = cluster.plan(unsealed, |ctx| detector.plan(ctx))? else { return Ok(()) };
     match cluster.propose(txn).await? {
         Outcome::Applied { revision } => detector.committed(revision),
         Outcome::Conflict { .. } => {
-            let current = load(cluster, unsealed).await?;
+            let current = load_detector(cluster, unsealed).await?;
             let before = std::mem::replace(detector, current);
             detector.replace(before);
         }

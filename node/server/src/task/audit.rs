@@ -17,7 +17,7 @@ use crate::telemetry::jobs::Job;
 
 /// Interval at which heads are saved. Only the hash chain itself protects lines that were written since the
 /// last time.
-const NOTE_PAUSE: Duration = Duration::from_secs(60);
+const SAVE_PAUSE: Duration = Duration::from_secs(60);
 /// How often the task looks for devices that were enabled, could not be opened or fail, and retries saving
 /// heads.
 const POLL_PAUSE: Duration = Duration::from_secs(2);
@@ -34,15 +34,15 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
         }
         audit_log.probe_failing();
 
-        if due <= Instant::now() && note(&job, &audit_log, &cluster).await {
-            due = Instant::now() + NOTE_PAUSE;
+        if due <= Instant::now() && save_heads(&job, &audit_log, &cluster).await {
+            due = Instant::now() + SAVE_PAUSE;
         }
     }
 }
 
 /// Saves the heads of this node's audit logs in the replicated state. Returns `false` if that should be
 /// retried at the next poll.
-async fn note(job: &Job, audit_log: &AuditLog, cluster: &Cluster) -> bool {
+async fn save_heads(job: &Job, audit_log: &AuditLog, cluster: &Cluster) -> bool {
     let Some(unsealed) = cluster.seal.unsealed() else { return false };
     if cluster.fence.is_fenced() || cluster.leader().is_none() {
         return false;
@@ -50,7 +50,7 @@ async fn note(job: &Job, audit_log: &AuditLog, cluster: &Cluster) -> bool {
 
     let standings = audit_log.standings();
     let planned = cluster.plan(&unsealed, |ctx| plan_anchors(ctx, &standings));
-    // The first records of an audit log are saved without a pause.
+    // While all logs are empty, keep retrying, so that their first records are saved without a pause.
     let is_up_to_date =
         matches!(planned, Ok(None)) && standings.iter().any(|standing| standing.head.number > 0);
     commit(cluster, planned, job).await == Ok(true) || is_up_to_date

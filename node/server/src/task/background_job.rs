@@ -27,6 +27,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// on between the pieces.
 const PIECES_PER_ROUND_MAX: usize = 32;
 
+/// Plans the next piece of a job, or returns `None` if no work is left.
 type Next = fn(&mut Context<'_>) -> Result<Option<Txn>, Error>;
 
 /// One kind of work.
@@ -43,7 +44,7 @@ impl BackgroundJob {
     pub fn all(job: &Job) -> [Self; 9] {
         let new = |name, next: Next| Self::new(job.sibling(name), next);
         [
-            new("keeping the mounts", next_of_mounts),
+            new("keeping the mounts", next_mount_batch),
             new("clearing tokens", token::clear::next_batch),
             new("tidying tokens", token::tidy::next_batch),
             new("clearing secret ids", conclave_logins::clear_approles),
@@ -67,7 +68,7 @@ impl BackgroundJob {
 
         for _ in 0..PIECES_PER_ROUND_MAX {
             // Some jobs compute for long: generating a transit key can take seconds.
-            let planned = run_blocking(|| cluster.plan(unsealed, |ctx| piece(ctx, self.next)));
+            let planned = run_blocking(|| cluster.plan(unsealed, |ctx| plan_piece(ctx, self.next)));
             let committed = commit(cluster, planned, &self.job).await;
             self.note(committed.is_err(), Instant::now());
             if committed != Ok(true) {
@@ -76,18 +77,22 @@ impl BackgroundJob {
         }
     }
 
+    /// Starts or doubles the pause after a failure, and ends it after a success.
     fn note(&mut self, failed: bool, now: Instant) {
         if !failed {
-            (self.failures, self.not_before) = (0, None);
+            self.failures = 0;
+            self.not_before = None;
             return;
         }
+
         let pause = PAUSE.saturating_mul(1 << self.failures.min(16)).min(PAUSE_MAX);
         self.failures = self.failures.saturating_add(1);
         self.not_before = Some(now + pause);
     }
 }
 
-fn piece(ctx: &mut Context<'_>, next: Next) -> Result<Option<Txn>, Error> {
+/// Plans the next piece of a job, unless a restore has left the state incomplete.
+fn plan_piece(ctx: &mut Context<'_>, next: Next) -> Result<Option<Txn>, Error> {
     let marker = RestoreMarker::load(ctx.view)?;
     if !marker.is_whole() {
         return Ok(None);
@@ -102,7 +107,7 @@ fn piece(ctx: &mut Context<'_>, next: Next) -> Result<Option<Txn>, Error> {
 }
 
 /// Deletes the records that disabled mounts left behind and rewrites upgraded ones.
-fn next_of_mounts(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
+fn next_mount_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     let table = MountTable::load_shared(ctx.view, ctx.barrier)?;
     if let Some(txn) = conclave_system::mount::purged::next_batch(ctx, ENGINES, METHODS, &table)? {
         return Ok(Some(txn));
@@ -115,7 +120,7 @@ fn next_of_mounts(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     Ok(batch)
 }
 
-/// The failure has been noted in its job.
+/// Stands for a failure whose error has already been noted in its job.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failed;
 
@@ -152,7 +157,7 @@ mod tests {
     #[test]
     fn pauses_grow_while_it_fails_and_end_when_it_does_not() {
         let mut job =
-            BackgroundJob::new(crate::telemetry::jobs::Jobs::default().of_leader("testing"), |_| Ok(None));
+            BackgroundJob::new(crate::telemetry::jobs::Jobs::default().add_leaders("testing"), |_| Ok(None));
         let now = Instant::now();
         let mut pauses = Vec::new();
         for _ in 0..40 {

@@ -63,8 +63,12 @@ impl BulkRevocation {
         };
 
         let began = Instant::now();
-        let first = entries.iter().filter(is_new).min_by_key(|entry| !is_owner(entry));
-        let Some(first) = first.filter(|_| self.paused_until <= Some(began)) else { return };
+        if self.paused_until.is_some_and(|until| began < until) {
+            return;
+        }
+
+        // Prefer the entry of an owner to that of a single lease.
+        let Some(first) = entries.iter().filter(is_new).min_by_key(|entry| !is_owner(entry)) else { return };
         let Some(at_ms) = leadership::confirm(cluster).await else { return };
 
         if self.revoked.len() > REVOKED_MAX {
@@ -72,15 +76,19 @@ impl BulkRevocation {
         }
         self.covered.clone_from(&first.key);
 
-        let (mut from, mut under_way) = (None, JoinSet::new());
+        let mut from = None;
+        let mut under_way = JoinSet::new();
         // A page is read while the one before it is revoked.
-        while let Some(Page { revocations, next }) = read(cluster, at_ms, first, from.as_deref()) {
-            if let Some(last) = next.as_ref().filter(|_| !is_owner(first)) {
+        while let Some(Page { revocations, next }) = read_page(cluster, at_ms, first, from.as_deref()) {
+            if !is_owner(first)
+                && let Some(last) = &next
+            {
                 self.covered.clone_from(last);
             }
             if revocations.is_empty() || !self.finish(&mut under_way).await {
                 break;
             }
+
             under_way.spawn(revoke(Arc::clone(executor), revocations));
             from = next;
             if from.is_none() || began.elapsed() >= PASS_MAX {
@@ -93,18 +101,18 @@ impl BulkRevocation {
     /// Waits for the page that is under way, and returns whether all of it was revoked.
     async fn finish(&mut self, under_way: &mut JoinSet<Vec<Option<String>>>) -> bool {
         let Some(Ok(ids)) = under_way.join_next().await else { return true };
-        let is_whole = ids.iter().all(Option::is_some);
+        let are_all_revoked = ids.iter().all(Option::is_some);
         Arc::make_mut(&mut self.revoked).extend(ids.into_iter().flatten());
-        if !is_whole {
+        if !are_all_revoked {
             self.paused_until = Some(Instant::now() + FAILURE_PAUSE);
         }
-        is_whole
+        are_all_revoked
     }
 }
 
 /// Reads a page of revocations. Returns `None` on an error, which is reported when each lease is processed by
 /// itself.
-fn read(cluster: &Cluster, at_ms: u64, first: &Entry, from: Option<&[u8]>) -> Option<Page> {
+fn read_page(cluster: &Cluster, at_ms: u64, first: &Entry, from: Option<&[u8]>) -> Option<Page> {
     let unsealed = cluster.seal.unsealed()?;
     run_blocking(|| cluster.plan_at(Some(at_ms), &unsealed, |ctx| bulk::page(ctx, ENGINES, first, from))).ok()
 }

@@ -28,6 +28,7 @@ pub async fn run(job: Job, cluster: Arc<Cluster>) {
     }
 }
 
+/// Caches the record of the clocks' jump. At the leader, also rewrites the record when that is due.
 async fn round(cluster: &Cluster) -> Result<(), Failure> {
     let load = || cluster.optimistic_now(|view, _| RecordedJump::load(view));
     let next = |recorded, now_ms| {
@@ -42,14 +43,17 @@ async fn round(cluster: &Cluster) -> Result<(), Failure> {
 
     let now_ms = cluster.now_ms();
     let is_overdue = |jump: RecordedJump| jump.is_pending() && now_ms >= jump.since_ms + ACCEPTED_AFTER_MS;
-    let is_due = next(recorded, now_ms) != recorded
+    let has_changed = next(recorded, now_ms) != recorded;
+    let is_time_stale = now_ms >= cluster.reader.applied_time_ms() + IDLE_MS_MAX;
+    let is_due = has_changed
         || recorded.is_some_and(is_overdue)
-        || now_ms >= cluster.reader.applied_time_ms() + IDLE_MS_MAX
+        || is_time_stale
         || !RecordedJump::is_kept(&cluster.reader);
     if !is_due || !cluster.is_initialized() {
         return Ok(());
     }
 
+    // Decide again on a confirmed state, because this node may have been replaced as the leader.
     let Some(now_ms) = leadership::confirm(cluster).await else { return Ok(()) };
     let jump = next(load()?, now_ms);
     if jump.is_some_and(is_overdue) {

@@ -50,6 +50,7 @@ async fn probe_members(cluster: &Cluster) {
     let members = cluster.members().into_iter().map(|member| member.node_id);
     let others: Vec<u64> = members.filter(|node_id| *node_id != cluster.node_id).collect();
     cluster.contacts.keep(&others);
+
     let round = Instant::now();
     let deadline = round + TIMEOUT;
     // Probe concurrently, so that a member that hangs does not make the others look dead.
@@ -65,7 +66,7 @@ struct ContactLog {
     cut_off_since: Option<Instant>,
     /// Whether the node was cut off in the last round. That is logged one round later, when the reason is
     /// clearer.
-    suspects: bool,
+    was_cut_off: bool,
 }
 
 impl ContactLog {
@@ -74,13 +75,14 @@ impl ContactLog {
 
         // A new node can confirm no leader until it has its snapshot, which may take minutes.
         let awaits_state = cluster.reader.applied_index() == 0 && cluster.leader().is_some();
-        let problem = health::without_leader(cluster).filter(|_| !awaits_state && !cluster.behind.get());
-        let suspected = std::mem::replace(&mut self.suspects, problem.is_some());
+        let is_catching_up = awaits_state || cluster.behind.get();
+        let problem = if is_catching_up { None } else { health::without_leader(cluster) };
+        let was_cut_off = std::mem::replace(&mut self.was_cut_off, problem.is_some());
 
         match (problem, self.cut_off_since) {
-            (Some(problem), None) if suspected => {
+            (Some(problem), None) if was_cut_off => {
                 self.cut_off_since = Some(Instant::now());
-                let (reached, silent) = names(cluster);
+                let (reached, silent) = reached_and_silent_names(cluster);
                 let what = match problem {
                     Problem::NoMajority { .. } => "the majority is lost",
                     _ => "there is no leader, though enough nodes can be reached",
@@ -95,7 +97,7 @@ impl ContactLog {
                 self.cut_off_since = None;
                 let leader = cluster.leader().and_then(|leader| cluster.node(leader));
                 let leader = leader.map(|node| node.name).unwrap_or_default();
-                let (reached, silent) = names(cluster);
+                let (reached, silent) = reached_and_silent_names(cluster);
                 let after_s = since.elapsed().as_secs();
                 tracing::info!(
                     leader,
@@ -113,8 +115,10 @@ impl ContactLog {
         let members = cluster.members();
         // A removed member is not missed.
         self.silent.retain(|node_id, _| members.iter().any(|member| member.node_id == *node_id));
+
         for member in members.into_iter().filter(|member| member.node_id != cluster.node_id) {
-            let (node_id, name) = (member.node_id, member.node.name);
+            let node_id = member.node_id;
+            let name = member.node.name;
             if cluster.contacts.is_reached(node_id) {
                 if self.silent.remove(&node_id).is_some() {
                     tracing::info!(member = name, "a member answers again");
@@ -128,7 +132,7 @@ impl ContactLog {
 }
 
 /// Returns the names of the members that this node reaches, itself included, and the names of the others.
-fn names(cluster: &Cluster) -> (String, String) {
+fn reached_and_silent_names(cluster: &Cluster) -> (String, String) {
     let reaches = |node_id: u64| node_id == cluster.node_id || cluster.contacts.is_reached(node_id);
     let (reached, silent): (Vec<_>, Vec<_>) =
         cluster.members().into_iter().partition(|member| reaches(member.node_id));

@@ -9,7 +9,7 @@ use conclave_storage::reclaim;
 
 use crate::cluster::pace::tick;
 use crate::cluster::space::{NO_INODES, spare_bytes};
-use crate::disk::{MIB, Supply, Unit};
+use crate::disk::{MIB, Shortage, Supply, Unit};
 use crate::node::{Node, ballast};
 use crate::telemetry::jobs::{Job, JobError};
 
@@ -40,23 +40,34 @@ pub async fn run(job: Job, node: Arc<Node>, volume: Volume) {
             tokio::task::spawn_blocking(measure).await.unwrap_or_else(|error| Err(error.into())).err();
 
         // The audit folder exists only once there is a device, and a device that cannot use it reports that itself.
-        if let Some(error) = error.as_ref().filter(|_| !was_failing && volume == Volume::Data) {
+        if volume == Volume::Data
+            && !was_failing
+            && let Some(error) = &error
+        {
             tracing::warn!(%error, "the free disk space cannot be determined");
         }
         was_failing = error.is_some();
 
-        let shortage =
-            node.cluster().filter(|_| volume == Volume::Data).and_then(|cluster| cluster.shortage());
-        if std::mem::replace(&mut logged_shortage, shortage) != shortage {
-            match shortage {
-                Some(shortage) => {
-                    tracing::error!("{}. {}", shortage.describe(), shortage.remedy())
-                }
-                None => tracing::info!("the cluster has room for all writes again"),
+        if volume == Volume::Data {
+            let shortage = node.cluster().and_then(|cluster| cluster.shortage());
+            if shortage != logged_shortage {
+                log_shortage(shortage);
+                logged_shortage = shortage;
             }
         }
 
-        node.cluster().map_or_else(|| tokio::time::sleep(PAUSE), |cluster| tick(&cluster, PAUSE)).await;
+        let pause = match node.cluster() {
+            Some(cluster) => tick(&cluster, PAUSE),
+            None => tokio::time::sleep(PAUSE),
+        };
+        pause.await;
+    }
+}
+
+fn log_shortage(shortage: Option<Shortage>) {
+    match shortage {
+        Some(shortage) => tracing::error!("{}. {}", shortage.describe(), shortage.remedy()),
+        None => tracing::info!("the cluster has room for all writes again"),
     }
 }
 
@@ -83,6 +94,8 @@ fn check_data_disk(job: &Job, node: &Node) -> io::Result<()> {
             applied_index: cluster.reader.applied_index(),
         };
         node.disk.trend(Unit::Bytes).note_headroom(own.headroom_bytes - own.margin_bytes);
+
+        // If the audit files are on this disk, they must leave free what is not spare.
         if let Some(spare) = spare_bytes(&own) {
             node.audit().give_way(space.bytes.free.saturating_add_signed(spare.saturating_neg()));
         }
@@ -99,10 +112,10 @@ fn check_data_disk(job: &Job, node: &Node) -> io::Result<()> {
     }
 
     // A ballast that cannot be restored must not keep the other one from being released.
-    let of_bytes = ballast::adjust(data_dir, space.bytes, needed_bytes);
-    let of_inodes =
+    let bytes_adjusted = ballast::adjust(data_dir, space.bytes, needed_bytes);
+    let inodes_adjusted =
         space.inodes.map_or(Ok(()), |inodes| ballast::adjust(data_dir, inodes, inodes.kept_free()));
-    job.note(of_bytes.and(of_inodes).map_err(JobError::lasting));
+    job.note(bytes_adjusted.and(inodes_adjusted).map_err(JobError::lasting));
     Ok(())
 }
 

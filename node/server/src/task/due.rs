@@ -49,8 +49,8 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
     let mut working = JoinSet::new();
     // Requests have their own tasks and their own client, so that a server that hangs delays no lease and no
     // login.
-    let (mut asking, effects) =
-        (JoinSet::new(), Arc::new(EffectRunner::new(ExternalClient::default(), Arc::clone(&executor))));
+    let mut requests = JoinSet::new();
+    let effects = Arc::new(EffectRunner::new(ExternalClient::default(), Arc::clone(&executor)));
     let mut items = BTreeSet::new();
     let mut bulk = BulkRevocation::default();
     let mut queue = DueQueue::default();
@@ -69,7 +69,7 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
                     work.turn = None;
                     items.remove(&work.entry.item);
                     if let Some(request) = request {
-                        asking.spawn(work.follow_requests(request));
+                        requests.spawn(work.follow_requests(request));
                     }
                 }
                 // Refill in batches, instead of reading the index after each item.
@@ -78,7 +78,7 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
                 }
             }
             () = slot_freed.notified() => {}
-            Some(_) = asking.join_next() => {}
+            Some(_) = requests.join_next() => {}
             () = pace.wait() => {}
         }
 
@@ -96,13 +96,12 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
         executor.release(false);
 
         let horizon_ms = pace.horizon_ms();
-        if !working.is_empty()
-            || cluster.view(|view| conclave_kernel::due::late_ms(view, horizon_ms)) != Ok(0)
-        {
+        let is_work_near = || cluster.view(|view| conclave_kernel::due::late_ms(view, horizon_ms)) != Ok(0);
+        if !working.is_empty() || is_work_near() {
             pace.stay_active();
         }
 
-        match next(&cluster, &mut queue, &items, slots.available_permits()) {
+        match next_entries(&cluster, &mut queue, &items, slots.available_permits()) {
             Ok(entries) if entries.is_empty() && working.is_empty() => bulk.forget(),
             Ok(entries) => {
                 bulk.run_before(&entries, &cluster, &executor).await;
@@ -130,7 +129,7 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
 }
 
 /// Returns up to `count` due entries, except those of the `items` that are being processed.
-fn next(
+fn next_entries(
     cluster: &Cluster,
     queue: &mut DueQueue,
     items: &BTreeSet<Item>,
@@ -184,6 +183,7 @@ impl DueWork {
         }
     }
 
+    /// Runs an effect. If it changes a system that turns out to be slow, the entry gives up its slot.
     async fn run_effect(&mut self, effect: &Effect) -> Result<EffectResult, Failure> {
         let deadline = Instant::now() + Duration::from_millis(CHANGE_MS_MAX);
         let mut running = Box::pin(self.effects.run(effect, deadline, &self.cluster.queues, Caller::node));
@@ -199,7 +199,11 @@ impl DueWork {
     /// Takes a place in the share of the effect's system, before any intent is committed. Returns whether it
     /// had to wait, or `None` if too many items are already waiting.
     async fn wait_for_turn(&mut self, effect: &Effect) -> Option<bool> {
-        let Some(share) = self.shares.of(effect).filter(|_| self.turn.is_none()) else { return Some(false) };
+        let Some(share) = self.shares.for_effect(effect) else { return Some(false) };
+        if self.turn.is_some() {
+            return Some(false);
+        }
+
         self.turn = Arc::clone(&share).try_acquire_owned().ok();
         if self.turn.is_some() {
             return Some(false);
@@ -233,14 +237,22 @@ impl DueWork {
     async fn settle(&mut self, results: &EffectResults, is_long: bool) -> Option<Effect> {
         let mut confirmed_ms = None;
         loop {
-            let (unsealed, at_ms) = (self.cluster.seal.unsealed()?, confirmed_ms.take());
+            let unsealed = self.cluster.seal.unsealed()?;
+            let at_ms = confirmed_ms.take();
             let plan = || self.cluster.plan_at(at_ms, &unsealed, |ctx| self.decide(ctx, results));
             let decided = if is_long { run_blocking(plan) } else { plan() };
             drop(unsealed);
-            let (decided, versions) = decided
-                .map_or_else(|error| (Err(error), Vec::new()), |(step, versions)| (Ok(step), versions));
 
-            if let Ok(Step::Blocked(_, effect)) = &decided
+            let (step, versions) = match decided {
+                Ok(decided) => decided,
+                Err(error) => {
+                    self.job.fail(error);
+                    tokio::time::sleep(FAILURE_PAUSE).await;
+                    return None;
+                }
+            };
+
+            if let Step::Blocked(_, effect) = &step
                 && self.wait_for_turn(effect).await?
             {
                 // The decision is outdated after the wait, and another node may lead by now.
@@ -248,9 +260,9 @@ impl DueWork {
                 continue;
             }
 
-            let (txn, effect) = match decided {
-                Ok(Step::Settled) => return None,
-                Ok(Step::Blocked(intent, effect)) if intent.is_empty() => {
+            let (txn, effect) = match step {
+                Step::Settled => return None,
+                Step::Blocked(intent, effect) if intent.is_empty() => {
                     // No commit proves that this node still leads, so the effect may run only if it was
                     // decided on a confirmed state (I8).
                     if at_ms.is_some() {
@@ -259,13 +271,8 @@ impl DueWork {
                     confirmed_ms = Some(leadership::confirm(&self.cluster).await?);
                     continue;
                 }
-                Ok(Step::Blocked(intent, effect)) => (intent, Some(effect)),
-                Ok(Step::Commit(txn)) => (txn, None),
-                Err(error) => {
-                    self.job.fail(error);
-                    tokio::time::sleep(FAILURE_PAUSE).await;
-                    return None;
-                }
+                Step::Blocked(intent, effect) => (intent, Some(effect)),
+                Step::Commit(txn) => (txn, None),
             };
 
             match self.cluster.propose(txn).await {
@@ -315,14 +322,16 @@ struct Shares(Mutex<BTreeMap<String, Weak<Semaphore>>>);
 
 impl Shares {
     /// Returns the share of the system that `effect` changes, or `None` if it changes no other system.
-    fn of(&self, effect: &Effect) -> Option<Arc<Semaphore>> {
+    fn for_effect(&self, effect: &Effect) -> Option<Arc<Semaphore>> {
         let Effect::Change(change) = effect else { return None };
         let mut shares = self.0.lock();
-        shares.get(&change.system.id).and_then(Weak::upgrade).or_else(|| {
-            let share = Arc::new(Semaphore::new(CHANGES_MAX));
-            shares.retain(|_, known| known.strong_count() > 0);
-            shares.insert(change.system.id.clone(), Arc::downgrade(&share));
-            Some(share)
-        })
+        if let Some(share) = shares.get(&change.system.id).and_then(Weak::upgrade) {
+            return Some(share);
+        }
+
+        let share = Arc::new(Semaphore::new(CHANGES_MAX));
+        shares.retain(|_, known| known.strong_count() > 0);
+        shares.insert(change.system.id.clone(), Arc::downgrade(&share));
+        Some(share)
     }
 }

@@ -46,22 +46,25 @@ impl DueQueue {
         let mut pick = |entry: &Entry| !busy.contains(&entry.item) && picked.insert(entry.item.clone());
 
         let Some(hold) = Hold::load(ctx.view, ctx.barrier)? else {
-            if busy.len() <= BUSY_REREAD_MAX
-                || self.caught_up_ms.is_some_and(|at_ms| ctx.now_ms >= at_ms + BUSY_RESCAN_MS)
-            {
+            let is_busy = busy.len() > BUSY_REREAD_MAX;
+            let is_rescan_due = self.caught_up_ms.is_some_and(|at_ms| ctx.now_ms >= at_ms + BUSY_RESCAN_MS);
+            if !is_busy || is_rescan_due {
                 self.read_until = None;
                 self.caught_up_ms = None;
             }
-            let is_long = busy.len() > BUSY_REREAD_MAX;
+
             let mut read = || self.read_on(ctx, count, &mut pick);
-            return if is_long { run_blocking(read) } else { read() };
+            return if is_busy { run_blocking(read) } else { read() };
         };
 
         if hold.revision != self.hold_revision || ctx.now_ms >= self.scanned_ms + RESCAN_MS {
             *self = Self { hold_revision: hold.revision, scanned_ms: ctx.now_ms, ..Self::default() };
         }
 
-        let (after, mut entries, mut all_wait) = (self.held_until.clone(), Vec::new(), true);
+        // `held_until` advances only over an unbroken run of old entries that the hold keeps waiting.
+        let after = self.held_until.clone();
+        let mut entries = Vec::new();
+        let mut all_wait = true;
         let visit = |entry: Entry, waits: bool| {
             all_wait &= waits;
             if all_wait && entry.due_ms + SETTLED_MS < ctx.now_ms {
@@ -77,6 +80,7 @@ impl DueQueue {
         Ok(entries)
     }
 
+    /// Reads on from `read_until`, until `pick` has accepted `count` entries or no more are due.
     fn read_on(
         &mut self,
         ctx: &Context<'_>,

@@ -53,8 +53,8 @@ pub async fn run(expiry_job: Job, cluster: Arc<Cluster>) {
             continue;
         }
 
-        if matches!(cluster.reader.next_expiry_ms(dropped_until_ms), Ok(Some(due_ms)) if due_ms < pace.horizon_ms())
-        {
+        let next_expiry_ms = cluster.reader.next_expiry_ms(dropped_until_ms);
+        if matches!(next_expiry_ms, Ok(Some(due_ms)) if due_ms < pace.horizon_ms()) {
             pace.stay_active();
         }
 
@@ -67,6 +67,7 @@ pub async fn run(expiry_job: Job, cluster: Arc<Cluster>) {
             continue;
         }
 
+        // No other work may begin until the newest promotion is settled.
         if promotion_job.note(promoted::settle(&cluster).await).is_none() {
             pace.stay_active();
             continue;
@@ -74,7 +75,8 @@ pub async fn run(expiry_job: Job, cluster: Arc<Cluster>) {
 
         let _noted_by_the_replicas_task = cluster.refresh_keys();
         if let Some(unsealed) = cluster.seal.unsealed() {
-            reserved = count_job.note(keep_count(&cluster, &unsealed, reserved).await).unwrap_or(reserved);
+            let outcome = reserve_encryptions(&cluster, &unsealed, reserved).await;
+            reserved = count_job.note(outcome).unwrap_or(reserved);
             rotate_when_due(&rotation_job, &cluster, &unsealed).await;
             for job in &mut jobs {
                 job.round(&cluster, &unsealed).await;
@@ -113,16 +115,17 @@ async fn step_aside(cluster: &Cluster) {
 
 /// Reserves encryptions under the active key term in advance, so that a leader that dies has counted too many
 /// rather than too few.
-async fn keep_count(
+async fn reserve_encryptions(
     cluster: &Cluster,
     unsealed: &Unsealed,
     reserved: Reserved,
 ) -> Result<Reserved, JobError> {
     let term = unsealed.barrier.keyring().active_term();
-    let enough = reserved.is_some_and(|(of, until)| {
-        of == term && unsealed.barrier.seals_done() + SEALS_RESERVED_AT_ONCE / 2 < until
-    });
-    if enough {
+    // Reserve more once half of the last reservation is used.
+    if let Some((reserved_term, until)) = reserved
+        && reserved_term == term
+        && unsealed.barrier.seals_done() + SEALS_RESERVED_AT_ONCE / 2 < until
+    {
         return Ok(reserved);
     }
 

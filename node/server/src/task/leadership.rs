@@ -17,12 +17,15 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Callers must decide at that time, not at a later one.
 pub async fn confirm(cluster: &Cluster) -> Option<u64> {
     let point = cluster.read_index.catch_up(Instant::now() + TIMEOUT).await.ok()?;
-    (cluster.leader() == Some(cluster.node_id)).then_some(point.time_ms)
+    if cluster.leader() != Some(cluster.node_id) {
+        return None;
+    }
+    Some(point.time_ms)
 }
 
 /// Returns the keys if this node is unsealed and believes that it leads. That belief is enough for work that
 /// may be done twice.
 pub fn unsealed_leader(cluster: &Cluster) -> Option<Arc<Unsealed>> {
     let leads = cluster.leader() == Some(cluster.node_id) && !cluster.fence.is_fenced();
-    cluster.seal.unsealed().filter(|_| leads)
+    if leads { cluster.seal.unsealed() } else { None }
 }

@@ -1,5 +1,5 @@
-//! Background work: starts all tasks, and has those that belong to no subject. A subject has its tasks in
-//! `SUBJECT/task/`.
+//! Background work. This module starts all tasks, and contains the tasks that belong to no subject. A subject
+//! has its tasks in `SUBJECT/task/`.
 //!
 //! Each task is a loop of its own that survives every failure, notes it in its [`Job`], and tries again. None holds
 //! state that matters: all of it can be lost with the process.
@@ -65,13 +65,14 @@ impl Tasks {
 
 /// Runs all tasks, until `stopping` turns true.
 pub async fn run(service: Arc<Service>, stopping: watch::Receiver<bool>) {
-    let (node, stop) = (Arc::clone(service.node()), stopping.clone());
+    let node = Arc::clone(service.node());
     if node.config.is_rehearsal {
         std::thread::spawn(exit_with_input);
     }
+
     // The service registration makes a last request when the node stops, so it is awaited, not dropped like
     // the other tasks.
-    tokio::join!(service_registration::run(&node, stop), run_until_stopped(service, stopping));
+    tokio::join!(service_registration::run(&node, stopping.clone()), run_until_stopped(service, stopping));
 }
 
 /// Exits the process when its standard input closes. The node of a rehearsal has real secrets, so it must not
@@ -83,26 +84,28 @@ fn exit_with_input() {
 
 /// Runs the tasks that every node needs and, while the node is a member, the tasks of a member.
 async fn run_until_stopped(service: Arc<Service>, mut stopping: watch::Receiver<bool>) {
-    let _always = begin_for_node(service.node());
+    let _always = start_node_tasks(service.node());
     let mut joined = service.node().joined();
     loop {
         tokio::select! {
             _ = stopping.wait_for(|stop| *stop) => return,
             joined = joined.wait_for(|joined| *joined) => if joined.is_err() { return },
         }
+
         let Some(cluster) = service.node().cluster() else { continue };
-        let mut tasks = begin_for_member(&service, &cluster);
+        let mut tasks = start_member_tasks(&service, &cluster);
         tokio::select! {
             _ = stopping.wait_for(|stop| *stop) => {}
             // A node that was removed joins anew.
             _ = joined.wait_for(|joined| !*joined) => {}
         }
+
         // Abort the tasks wherever they wait, and wait until their resources are released.
         tasks.0.shutdown().await;
     }
 }
 
-fn begin_for_node(node: &Arc<Node>) -> Tasks {
+fn start_node_tasks(node: &Arc<Node>) -> Tasks {
     let jobs = &node.jobs;
     let node = || Arc::clone(node);
     let mut tasks = Tasks::default();
@@ -112,23 +115,23 @@ fn begin_for_node(node: &Arc<Node>) -> Tasks {
         for (name, volume) in
             [("reserving disk space", disk::Volume::Data), ("measuring the audit disk", disk::Volume::Audit)]
         {
-            tasks.spawn(jobs.of_node(name), |job| disk::run(job, node(), volume));
+            tasks.spawn(jobs.add_own(name), |job| disk::run(job, node(), volume));
         }
     }
 
     // These tasks have the findings `certificate`, `seal-token` and `not-serving`.
     for certificate in node().api_certificates() {
-        tasks.spawn(jobs.of_node("watching the API's certificate"), |_| certificate.warn_of_expiry());
+        tasks.spawn(jobs.add_own("watching the API's certificate"), |_| certificate.warn_of_expiry());
     }
-    tasks.spawn(jobs.of_node("renewing the seals' tokens"), |_| seals::renew_tokens(node()));
-    tasks.spawn(jobs.of_node("looking for the cluster"), |_| formation::run(node()));
+    tasks.spawn(jobs.add_own("renewing the seals' tokens"), |_| seals::renew_tokens(node()));
+    tasks.spawn(jobs.add_own("looking for the cluster"), |_| formation::run(node()));
     tasks
 }
 
-fn begin_for_member(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
+fn start_member_tasks(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
     let config = &service.node().config;
-    let own = |name| service.node().jobs.of_node(name);
-    let leaders = |name| service.node().jobs.of_leader(name);
+    let own = |name| service.node().jobs.add_own(name);
+    let leaders = |name| service.node().jobs.add_leaders(name);
     let node = || Arc::clone(service.node());
     let service = || Arc::clone(service);
     let cluster = || Arc::clone(cluster);
@@ -190,7 +193,7 @@ mod tests {
     async fn a_task_that_panics_is_a_failing_job() {
         let jobs = Jobs::default();
         let mut tasks = Tasks::default();
-        tasks.spawn(jobs.of_node("testing"), |_| async { panic!("a bug") });
+        tasks.spawn(jobs.add_own("testing"), |_| async { panic!("a bug") });
         tokio::task::yield_now().await;
         assert!(jobs.statuses(false)[0].failure.as_ref().unwrap().error.contains("crashed"));
     }

@@ -14,7 +14,7 @@ use crate::cluster::pace::Pace;
 use crate::node::Node;
 use crate::telemetry::jobs::Job;
 
-/// Pause between two looks at the table.
+/// The pause between checks of the mount table.
 const PAUSE: Duration = Duration::from_millis(500);
 const IDLE_PERIOD: Duration = Duration::from_secs(4);
 /// The storage format that has these defaults. Earlier releases would neither follow them nor keep them.
@@ -31,8 +31,10 @@ pub async fn run(job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
         }
 
         let table = MountTable::load(ctx.view, ctx.barrier)?;
-        let is_due = table.defaults != defaults && RestoreMarker::load(ctx.view)?.is_whole();
-        is_due.then(|| MountTable { defaults, ..table }.into_txn(ctx)).transpose()
+        if table.defaults == defaults || !RestoreMarker::load(ctx.view)?.is_whole() {
+            return Ok(None);
+        }
+        MountTable { defaults, ..table }.into_txn(ctx).map(Some)
     };
 
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);

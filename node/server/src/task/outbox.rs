@@ -33,8 +33,10 @@ pub(super) const WHAT: &str = "sending alerts";
 /// Starts a sender for each receiver while this node leads. `console` is this node's address, if it serves
 /// the console.
 pub async fn run(job: Job, cluster: Arc<Cluster>, console: Option<String>) {
-    let (client, mut settings) = (Arc::new(ExternalClient::default()), Settings::default());
-    let (mut senders, mut by_name) = (JoinSet::new(), BTreeMap::<String, (Receiver, AbortHandle)>::new());
+    let client = Arc::new(ExternalClient::default());
+    let mut settings = Settings::default();
+    let mut senders = JoinSet::new();
+    let mut by_name = BTreeMap::<String, (Receiver, AbortHandle)>::new();
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
         pace.wait().await;
@@ -53,7 +55,7 @@ pub async fn run(job: Job, cluster: Arc<Cluster>, console: Option<String>) {
             }
 
             let sender = Sender {
-                job: job.sibling(work_of(name)),
+                job: job.sibling(work_name(name)),
                 cluster: Arc::clone(&cluster),
                 client: Arc::clone(&client),
                 name: name.to_owned(),
@@ -66,13 +68,13 @@ pub async fn run(job: Job, cluster: Arc<Cluster>, console: Option<String>) {
 }
 
 /// Returns the name of the work for a receiver, in logs and metrics.
-fn work_of(receiver: &str) -> &'static str {
+fn work_name(receiver: &str) -> &'static str {
     if receiver == REQUESTS_WEBHOOK { "announcing requests" } else { WHAT }
 }
 
 /// Sends the messages of one receiver.
 struct Sender {
-    /// A rejection is no failure of this job, because it has the finding `receiver`.
+    /// Gets the failures to plan or commit. A receiver's rejections have the finding `receiver` instead.
     job: Job,
     cluster: Arc<Cluster>,
     client: Arc<ExternalClient>,
@@ -92,7 +94,8 @@ enum Attempt {
     OldestAgain,
 }
 
-enum Sent {
+/// The outcome of one attempt to post a message.
+enum Delivery {
     /// No such message waits, the receiver is gone, or this node no longer leads.
     Nothing,
     Accepted,
@@ -105,10 +108,12 @@ impl Sender {
         let mut backoff = Duration::ZERO;
         loop {
             let (has_failed, retry_after) = match self.send_oldest().await {
-                Ok(Sent::Nothing) => return,
-                Ok(Sent::Accepted) => (false, None),
+                Ok(Delivery::Nothing) => return,
+                Ok(Delivery::Accepted) => (false, None),
                 // A message that is to blame has been dropped, so the next one needs no backoff.
-                Ok(Sent::Rejected(rejection)) => (rejection.blame != Blame::Message, rejection.retry_after),
+                Ok(Delivery::Rejected(rejection)) => {
+                    (rejection.blame != Blame::Message, rejection.retry_after)
+                }
                 Err(Failed) => (true, None),
             };
 
@@ -119,32 +124,34 @@ impl Sender {
 
     /// Sends the oldest message. If it is unclear why the receiver refuses it, a newer message is tried. So a
     /// faulty message does not hold up the others, and a chat that is switched off loses none.
-    async fn send_oldest(&mut self) -> Result<Sent, Failed> {
+    async fn send_oldest(&mut self) -> Result<Delivery, Failed> {
         let rejection = match self.send(Attempt::Oldest).await? {
-            Sent::Rejected(rejection) if rejection.blame == Blame::Unclear => rejection,
+            Delivery::Rejected(rejection) if rejection.blame == Blame::Unclear => rejection,
             other => return Ok(other),
         };
         if rejection.retry_after.is_some() {
-            return Ok(Sent::Rejected(rejection));
+            return Ok(Delivery::Rejected(rejection));
         }
 
         match self.send(Attempt::Untried).await? {
-            Sent::Nothing => {
+            Delivery::Nothing => {
                 // The receiver may have refused the newer messages while it was off, so they get another turn.
                 self.last_tried = None;
-                Ok(Sent::Rejected(rejection))
+                Ok(Delivery::Rejected(rejection))
             }
-            Sent::Accepted => self.send(Attempt::OldestAgain).await,
-            rejected @ Sent::Rejected(_) => Ok(rejected),
+            Delivery::Accepted => self.send(Attempt::OldestAgain).await,
+            rejected @ Delivery::Rejected(_) => Ok(rejected),
         }
     }
 
     /// Posts one message, and records the outcome.
-    async fn send(&mut self, attempt: Attempt) -> Result<Sent, Failed> {
+    async fn send(&mut self, attempt: Attempt) -> Result<Delivery, Failed> {
         let (key, request) = match self.request_for(attempt) {
             Ok(Some(found)) => found,
-            Ok(None) => return Ok(Sent::Nothing),
-            Err(error) => return commit(&self.cluster, Err(error), &self.job).await.map(|_| Sent::Nothing),
+            Ok(None) => return Ok(Delivery::Nothing),
+            Err(error) => {
+                return commit(&self.cluster, Err(error), &self.job).await.map(|_| Delivery::Nothing);
+            }
         };
 
         let mut rejection = post(&self.client, &request).await;
@@ -152,8 +159,9 @@ impl Sender {
         if !is_receiver_down {
             self.last_tried = self.last_tried.take().max(Some(key.clone()));
         }
+
         if let Some(rejection) = &mut rejection {
-            metrics::background_failure(work_of(&self.name), "error");
+            metrics::background_failure(work_name(&self.name), "error");
             tracing::warn!(
                 receiver = self.name,
                 reason = rejection.reason,
@@ -166,11 +174,11 @@ impl Sender {
             }
         }
 
-        let Some(unsealed) = self.cluster.seal.unsealed() else { return Ok(Sent::Nothing) };
+        let Some(unsealed) = self.cluster.seal.unsealed() else { return Ok(Delivery::Nothing) };
         let queue = Queue(&self.name);
         let plan = self.cluster.plan(&unsealed, |ctx| queue.plan_outcome(ctx, Some(key), rejection.as_ref()));
         commit(&self.cluster, plan, &self.job).await?;
-        Ok(rejection.map_or(Sent::Accepted, Sent::Rejected))
+        Ok(rejection.map_or(Delivery::Accepted, Delivery::Rejected))
     }
 
     /// Returns the key of the message for this attempt, and the request that posts it.

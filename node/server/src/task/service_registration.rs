@@ -32,7 +32,7 @@ struct State {
 
 impl State {
     /// Returns the node's state as `sys/health` reports it.
-    fn of(node: &Node) -> Self {
+    fn from_node(node: &Node) -> Self {
         let cluster = node.cluster().filter(|cluster| cluster.is_initialized());
         let unsealed = cluster.as_ref().filter(|cluster| !cluster.seal.is_sealed());
         Self {
@@ -53,8 +53,9 @@ impl State {
             ("sealed", self.sealed.to_string()),
             ("version", version),
         ];
-        let of = |product| labels.clone().map(|(name, text)| (format!("{product}-{name}"), text.into()));
-        ["vault", "openbao"].into_iter().flat_map(of).collect()
+        let for_product =
+            |product| labels.clone().map(|(name, text)| (format!("{product}-{name}"), text.into()));
+        ["vault", "openbao"].into_iter().flat_map(for_product).collect()
     }
 }
 
@@ -68,7 +69,7 @@ pub async fn run(node: &Node, mut stopping: watch::Receiver<bool>) {
     }
 
     // A container that is started again in this pod must not count as the active node meanwhile.
-    let stopped = State { sealed: true, active: false, ..State::of(node) };
+    let stopped = State { sealed: true, active: false, ..State::from_node(node) };
     if !matches!(tokio::time::timeout(STOP_TIMEOUT, pod.label(stopped)).await, Ok(Ok(()))) {
         tracing::warn!("the pod's labels could not be made to say that this node has stopped");
     }
@@ -82,10 +83,10 @@ struct Pod<'a> {
 
 impl Pod<'_> {
     async fn keep_labelled(&mut self) {
-        let job = self.node.jobs.of_node("labelling the pod");
+        let job = self.node.jobs.add_own("labelling the pod");
         let mut pause = CHECK_INTERVAL;
         loop {
-            let state = State::of(self.node);
+            let state = State::from_node(self.node);
             let wait = if job.note(self.label(state).await.map_err(JobError::Lasting)).is_some() {
                 pause = CHECK_INTERVAL;
                 REFRESH_INTERVAL
@@ -95,7 +96,7 @@ impl Pod<'_> {
             };
 
             let again = Instant::now() + wait;
-            while Instant::now() < again && State::of(self.node) == state {
+            while Instant::now() < again && State::from_node(self.node) == state {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
         }
@@ -114,7 +115,9 @@ impl Pod<'_> {
         let namespace = self.settings.namespace.as_deref().unwrap_or(kubernetes.namespace());
         let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let name = self.settings.pod_name.as_deref().unwrap_or(&host_name);
-        let (path, labels) = (format!("/api/v1/namespaces/{namespace}/pods/{name}"), state.labels());
+        let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
+
+        let labels = state.labels();
         let patch = json!({ "metadata": { "labels": labels } });
         let answer = kubernetes.request(Method::PATCH, &path, Some(&patch)).await;
         match answer.map_err(|error| error.to_string())? {

@@ -17,10 +17,12 @@ use crate::telemetry::jobs::{Job, JobError};
 const GUARD_PAUSE: Duration = Duration::from_secs(1);
 const RECLAIM_PAUSE: Duration = Duration::from_secs(4);
 
+/// Checks the files of the data directory every second, and restores those that were deleted.
 pub async fn guard_files(node: Arc<Node>, cluster: Arc<Cluster>) {
     loop {
         let round = {
-            let (node, cluster) = (Arc::clone(&node), Arc::clone(&cluster));
+            let node = Arc::clone(&node);
+            let cluster = Arc::clone(&cluster);
             move || {
                 cluster.files.round();
                 restore_identity(&node, &cluster);
@@ -45,6 +47,7 @@ pub fn restore_identity(node: &Node, cluster: &Cluster) {
     }
 }
 
+/// Frees the disk space of deleted data, as far as the free space allows that work.
 pub async fn reclaim_space(job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut reclaimer = Reclaimer::default();
     loop {
@@ -55,6 +58,8 @@ pub async fn reclaim_space(job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
             None => u64::MAX,
         };
         let is_short = cluster.space.own().is_some_and(|own| own.headroom_bytes < own.margin_bytes);
+
+        // The reclaimer moves to a thread that may block, and comes back with the outcome.
         let reader = cluster.reader.clone();
         let round = move || (reclaimer.round(&reader, free, is_short), reclaimer);
         let (outcome, returned) = match spawn_blocking(round).await {

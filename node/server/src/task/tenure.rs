@@ -20,11 +20,11 @@ pub async fn run(job: Job, cluster: Arc<Cluster>) {
     let mut recorded = None;
     loop {
         let leader = LeaderId { term: cluster.raft().roster().term(), node_id: cluster.node_id };
-        if cluster.leader() == Some(cluster.node_id)
-            && recorded != Some(leader)
-            && job.note(record(&cluster, leader).await) == Some(true)
-        {
-            recorded = Some(leader);
+        if cluster.leader() == Some(cluster.node_id) && recorded != Some(leader) {
+            let outcome = record(&cluster, leader).await;
+            if job.note(outcome) == Some(true) {
+                recorded = Some(leader);
+            }
         }
 
         tokio::select! {

@@ -132,18 +132,19 @@ struct Streak {
 
 impl Streak {
     fn is_reported(&self) -> bool {
-        self.last - self.first >= if self.is_passing { PASSING_PATIENCE } else { PATIENCE }
+        let patience = if self.is_passing { PASSING_PATIENCE } else { PATIENCE };
+        self.last - self.first >= patience
     }
 }
 
 impl Jobs {
     /// Adds a job that this node does for itself.
-    pub fn of_node(&self, name: &'static str) -> Job {
+    pub fn add_own(&self, name: &'static str) -> Job {
         self.add(name, false)
     }
 
     /// Adds a job that this node does while it leads.
-    pub fn of_leader(&self, name: &'static str) -> Job {
+    pub fn add_leaders(&self, name: &'static str) -> Job {
         self.add(name, true)
     }
 
@@ -159,8 +160,8 @@ impl Jobs {
         self.0.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Forgets what says nothing about the jobs any more: the outcomes of the leader's jobs unless this node
-    /// `leads`, and passing failures unless `all_serve`, because an outage has findings of its own.
+    /// Forgets outcomes that say nothing about their jobs. Unless this node `leads`, it forgets the outcomes of
+    /// the leader's jobs. Unless `all_serve`, it forgets passing failures, because an outage has its own findings.
     pub fn review(&self, leads: bool, all_serve: bool) {
         for record in self.records() {
             let mut state = record.state.lock();
@@ -292,7 +293,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_failure_is_reported_once_it_has_lasted_and_until_a_success() {
         let jobs = Jobs::default();
-        let job = jobs.of_node("testing");
+        let job = jobs.add_own("testing");
         job.fail(JobError::lasting("first"));
         advance(PATIENCE).await;
         assert!(errors(&jobs).is_empty(), "one failure proves nothing");
@@ -311,7 +312,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_passing_failure_is_reported_only_if_it_lasts_while_all_members_serve() {
         let jobs = Jobs::default();
-        let job = jobs.of_node("testing");
+        let job = jobs.add_own("testing");
         for (all_serve, count) in [(false, 0), (true, 1)] {
             job.fail(ProposeError::NotTaken);
             advance(PASSING_PATIENCE).await;
@@ -324,7 +325,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_failure_ends_with_the_leadership_and_a_crash_with_the_job() {
         let jobs = Jobs::default();
-        let job = jobs.of_leader("testing");
+        let job = jobs.add_leaders("testing");
         job.fail(JobError::lasting("broken"));
         advance(PATIENCE).await;
         job.fail(JobError::lasting("broken"));

@@ -68,7 +68,9 @@ impl Certificates {
 impl Drop for Certificates {
     fn drop(&mut self) {
         // Errors are ignored, because a file may already be gone.
-        self.0.iter().for_each(|file| drop(fs::remove_file(file)));
+        for file in &self.0 {
+            drop(fs::remove_file(file));
+        }
     }
 }
 
@@ -76,6 +78,7 @@ fn parameters(common_name: &str, names: Vec<String>) -> Result<CertificateParams
     let mut parameters = CertificateParams::new(names)?;
     parameters.distinguished_name.push(DnType::CommonName, common_name);
     let now = SystemTime::now();
-    (parameters.not_before, parameters.not_after) = ((now - BACKDATING).into(), (now + LIFETIME).into());
+    parameters.not_before = (now - BACKDATING).into();
+    parameters.not_after = (now + LIFETIME).into();
     Ok(parameters)
 }

@@ -35,12 +35,14 @@ pub struct Dev {
 
 impl Dev {
     pub fn prepare(args: &DevArgs, folder: &Path) -> Result<Self, StartError> {
-        let certificates = (args.dev_tls == Some(true)).then(|| {
-            let place = args.dev_tls_cert_dir.as_deref().unwrap_or(folder);
-            Certificates::write(place, &args.dev_tls_san)
-                .map_err(|error| StartError::Dev(format!("no certificates in {}: {error}", place.display())))
-        });
-        Ok(Self { args: args.clone(), certificates: certificates.transpose()? })
+        if args.dev_tls != Some(true) {
+            return Ok(Self { args: args.clone(), certificates: None });
+        }
+
+        let folder = args.dev_tls_cert_dir.as_deref().unwrap_or(folder);
+        let certificates = Certificates::write(folder, &args.dev_tls_san)
+            .map_err(|error| StartError::Dev(format!("no certificates in {}: {error}", folder.display())))?;
+        Ok(Self { args: args.clone(), certificates: Some(certificates) })
     }
 
     pub fn tls(&self) -> ApiTls {
@@ -52,10 +54,11 @@ impl Dev {
     pub async fn set_up(&self, service: &Arc<Service>, address: SocketAddr) -> Result<(), StartError> {
         let write = async |path, token, body| send(service, Operation::Write, path, token, body).await;
 
-        let made = write("sys/init", None, InitRequest::with_shares(1, 1).to_body()).await?;
-        let mut made = InitResult::from_json(&made).map_err(|error| StartError::Dev(error.to_string()))?;
-        let share = Secret::new(made.keys_base64.pop().unwrap_or_default());
-        let token = Secret::new(made.root_token);
+        let response = write("sys/init", None, InitRequest::with_shares(1, 1).to_body()).await?;
+        let mut init =
+            InitResult::from_json(&response).map_err(|error| StartError::Dev(error.to_string()))?;
+        let share = Secret::new(init.keys_base64.pop().unwrap_or_default());
+        let token = Secret::new(init.root_token);
         let unseal = UnsealRequest { key: share.expose().clone().into(), ..UnsealRequest::default() };
         write("sys/unseal", None, unseal.to_body()).await?;
 

@@ -32,7 +32,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
     let node = service.node();
-    let ca_job = node.jobs.of_leader("maintaining the cluster's CA");
+    let ca_job = node.jobs.add_leaders("maintaining the cluster's CA");
     let mut pause = PAUSE;
     let mut sealed = cluster.seal.watch();
     loop {

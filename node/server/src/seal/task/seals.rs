@@ -84,7 +84,7 @@ async fn tick(cluster: &Cluster) {
 }
 
 async fn watch_slot(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig, slot: &Slot) {
-    let job = service.node().jobs.of_leader("moving a seal to its key's current version");
+    let job = service.node().jobs.add_leaders("moving a seal to its key's current version");
     loop {
         let round = cluster.seal.proofs.round();
         let mut works = try_slot(cluster, config, slot).await;

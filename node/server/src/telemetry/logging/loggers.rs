@@ -27,7 +27,9 @@ const LOGGERS: [(&str, &[&str]); 7] = [
     ("core", &["conclave_node", "conclave"]),
 ];
 
+/// The filter from the setting `log_level`.
 pub(super) static CONFIGURED: OnceLock<Targets> = OnceLock::new();
+/// The level of each logger. `None` means that the configured filter applies.
 static LEVELS: LazyLock<ArcSwap<[Option<LevelFilter>; LOGGERS.len()]>> = LazyLock::new(ArcSwap::default);
 
 /// Whether an event goes into the node's log.

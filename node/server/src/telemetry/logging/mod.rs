@@ -58,7 +58,7 @@ pub fn level_of(word: &str) -> Option<LevelFilter> {
 /// # Errors
 /// The setting is neither a level nor a filter. This is checked here because `Targets` would take any word
 /// for a module's name, and log nothing else.
-pub fn filter_of(setting: &str) -> Result<String, String> {
+pub fn parse_filter(setting: &str) -> Result<String, String> {
     let refuse = || {
         format!(
             "log_level must be error, warn, info, debug or trace, or a filter such as \
@@ -68,7 +68,8 @@ pub fn filter_of(setting: &str) -> Result<String, String> {
     let level = |word: &str| level_of(word).or_else(|| word.trim().parse().ok());
     let is_module = |word: &str| word.contains("::") || word.starts_with("conclave") || word == OPENRAFT;
 
-    let (mut general, mut modules) = (None, Vec::new());
+    let mut general = None;
+    let mut modules = Vec::new();
     for directive in setting.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
         match directive.rsplit_once('=') {
             Some((module, word)) => {
@@ -84,14 +85,17 @@ pub fn filter_of(setting: &str) -> Result<String, String> {
     modules.insert(0, general.to_string());
 
     // These parts of the server are crates, which log under their own names.
-    let filter =
-        ["audit", "certificates", "identity", "raft"].iter().fold(modules.join(","), |filter, part| {
-            filter.replace(&format!("conclave_node::{part}"), &format!("conclave_node_{part}"))
-        });
+    let mut filter = modules.join(",");
+    for part in ["audit", "certificates", "identity", "raft"] {
+        filter = filter.replace(&format!("conclave_node::{part}"), &format!("conclave_node_{part}"));
+    }
 
     // Existing settings may still call the crate of certificates by its former name.
     let filter = filter.replace("conclave_node_identity", "conclave_node_certificates");
-    filter.parse::<Targets>().map(|_| filter.clone()).map_err(|_| refuse())
+    if filter.parse::<Targets>().is_err() {
+        return Err(refuse());
+    }
+    Ok(filter)
 }
 
 /// Starts this process's logging with the given filter and format.
@@ -109,7 +113,7 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::E
     let filter = if names_openraft { level.to_owned() } else { quiet };
     let is_for_engineers = names_openraft || ["debug", "trace"].iter().any(|more| level.contains(more));
     let filter: Targets = filter.parse()?;
-    let enabled = Enabled(loggers::CONFIGURED.get_or_init(|| filter));
+    let enabled = EventFilter(loggers::CONFIGURED.get_or_init(|| filter));
 
     // Events that are enabled only for a monitor do not go into the log.
     let output = std::io::stdout
@@ -134,14 +138,14 @@ pub fn start(level: &str, format: LogFormat) -> Result<(), Box<dyn std::error::E
 }
 
 /// Enables the events that the log or a monitor wants. The field is the configured filter.
-struct Enabled(&'static Targets);
+struct EventFilter(&'static Targets);
 
 fn is_enabled(event: &Metadata<'_>) -> bool {
     loggers::is_written(event.target(), *event.level())
-        || monitor::is_own(event) && *event.level() <= monitor::level()
+        || (monitor::is_own(event) && *event.level() <= monitor::level())
 }
 
-impl<S: Subscriber> Layer<S> for Enabled {
+impl<S: Subscriber> Layer<S> for EventFilter {
     fn register_callsite(&self, event: &'static Metadata<'static>) -> Interest {
         if is_enabled(event) { Interest::always() } else { Interest::never() }
     }
@@ -249,17 +253,17 @@ mod tests {
             ("conclave_node::raft::ping=debug", "warn,conclave_node_raft::ping=debug"),
             ("info,conclave_node::task", "info,conclave_node::task"),
         ] {
-            assert_eq!(filter_of(setting).as_deref(), Ok(filter), "{setting}");
+            assert_eq!(parse_filter(setting).as_deref(), Ok(filter), "{setting}");
         }
         for setting in ["verbose", "inf", "info,loud", "openraft=loud", "info debug", "'info'"] {
-            assert!(filter_of(setting).unwrap_err().contains("log_level must be"), "{setting}");
+            assert!(parse_filter(setting).unwrap_err().contains("log_level must be"), "{setting}");
         }
     }
 
     #[test]
     fn a_filter_reaches_the_crate_of_certificates_by_its_present_and_former_names() {
         for module in ["conclave_node::certificates", "conclave_node::identity", "conclave_node_identity"] {
-            let filter = filter_of(&format!("{module}::ca=debug")).unwrap();
+            let filter = parse_filter(&format!("{module}::ca=debug")).unwrap();
             assert_eq!(filter, "warn,conclave_node_certificates::ca=debug", "{module}");
         }
     }

@@ -18,9 +18,9 @@ use tracing_subscriber::registry::LookupSpan;
 
 use super::LogFormat;
 
-/// Monitors of one node at most.
+/// The most monitors that one node serves at once.
 pub const MONITORS_MAX: usize = 16;
-/// Lines that wait for one client at most.
+/// The most lines that may wait for one client.
 const QUEUED_LINES_MAX: usize = 512;
 /// Longer lines are dropped: Vault's clients end the stream at one of 64 KiB.
 const LINE_BYTES_MAX: usize = 16 * 1024;
@@ -57,27 +57,34 @@ impl Monitor {
         let (sender, lines) = mpsc::channel(QUEUED_LINES_MAX);
         let dropped = Arc::<AtomicU64>::default();
         let queue = Arc::new(Queue { level, format, lines: sender, dropped: Arc::clone(&dropped) });
-        change(|queues| (queues.len() < MONITORS_MAX).then(|| queues.push(queue)))?;
+        let is_added = change(|queues| {
+            let has_room = queues.len() < MONITORS_MAX;
+            if has_room {
+                queues.push(queue);
+            }
+            has_room
+        });
+        if !is_added {
+            return None;
+        }
         Some(Self { format, lines, dropped })
     }
 
     /// Waits for the next line, which includes its newline. Returns `None` if the node is stopping.
     pub async fn next(&mut self) -> Option<Bytes> {
-        match self.dropped.swap(0, Ordering::Relaxed) {
-            0 => self.lines.recv().await,
-            lines => {
-                let message = format!("the monitor dropped {lines} lines, which were not read in time");
-                Some(Bytes::from(match self.format {
-                    LogFormat::Text => format!("{message}\n"),
-                    LogFormat::Json => {
-                        format!(
-                            "{}\n",
-                            serde_json::json!({ "level": "WARN", "fields": { "message": message } })
-                        )
-                    }
-                }))
-            }
+        let dropped = self.dropped.swap(0, Ordering::Relaxed);
+        if dropped == 0 {
+            return self.lines.recv().await;
         }
+
+        let message = format!("the monitor dropped {dropped} lines, which were not read in time");
+        let line = match self.format {
+            LogFormat::Text => message,
+            LogFormat::Json => {
+                serde_json::json!({ "level": "WARN", "fields": { "message": message } }).to_string()
+            }
+        };
+        Some(Bytes::from(line + "\n"))
     }
 }
 
@@ -163,7 +170,8 @@ impl io::Write for Recipients {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let copy = (line.len() <= LINE_BYTES_MAX).then(|| Bytes::copy_from_slice(line));
         for queue in &self.0 {
-            if copy.clone().is_none_or(|copy| queue.lines.try_send(copy).is_err()) {
+            let is_sent = copy.as_ref().is_some_and(|copy| queue.lines.try_send(copy.clone()).is_ok());
+            if !is_sent {
                 queue.dropped.fetch_add(1, Ordering::Relaxed);
             }
         }

@@ -83,10 +83,10 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::telemetry::logging::filter_of;
+    use crate::telemetry::logging::parse_filter;
 
     fn shows_debug(setting: &str, target: &str) -> bool {
-        is_enabled(&filter_of(setting).unwrap().parse().unwrap(), target, Level::DEBUG)
+        is_enabled(&parse_filter(setting).unwrap().parse().unwrap(), target, Level::DEBUG)
     }
 
     #[test]

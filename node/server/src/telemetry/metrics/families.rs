@@ -1,4 +1,4 @@
-//! Every family of metrics: its name, and its description. A test holds servers to this list.
+//! Every family of metrics: its name, and its description. A test checks servers against this list.
 
 use std::time::Duration;
 
@@ -206,8 +206,16 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
         .idle_timeout(MetricKindMask::GAUGE, Some(GONE_AFTER))
         .install_recorder()?;
 
-    COUNTERS.iter().for_each(|(name, words)| describe_counter!(*name, *words));
-    HISTOGRAMS.iter().for_each(|(name, words)| describe_histogram!(*name, *words));
+    for (name, description) in COUNTERS {
+        describe_counter!(*name, *description);
+    }
+    for (name, description) in HISTOGRAMS {
+        describe_histogram!(*name, *description);
+    }
+    for (name, description) in GAUGES {
+        describe_gauge!(*name, *description);
+    }
+
     // Start these counters at 0, because a rate needs a sample from before the first increase.
     for method in Method::names().into_iter().chain(["mfa"]) {
         counter!(super::LOGINS_FAILED, "method" => method).absolute(0);
@@ -216,7 +224,6 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
         counter!(super::ALERTS, "rule" => rule.name()).absolute(0);
     }
 
-    GAUGES.iter().for_each(|(name, words)| describe_gauge!(*name, *words));
     Ok(handle)
 }
 
@@ -227,7 +234,7 @@ pub fn public_only(text: &str) -> String {
         let name = name.split(['{', ' ']).next().unwrap_or_default();
         PUBLIC_FAMILIES
             .iter()
-            .any(|public| name == *public || public.ends_with('_') && name.starts_with(public))
+            .any(|public| name == *public || (public.ends_with('_') && name.starts_with(public)))
     };
     text.lines().filter(is_public).flat_map(|line| [line, "\n"]).collect()
 }

@@ -63,7 +63,9 @@ pub fn barrier(elapsed: Duration) {
 
 /// Hands all gathered samples to the recorder.
 pub fn flush() {
-    GATHERED.iter().for_each(|gathered| record(&mut gathered.lock()));
+    for gathered in GATHERED.iter() {
+        record(&mut gathered.lock());
+    }
 }
 
 fn gather(sample: Sample) {

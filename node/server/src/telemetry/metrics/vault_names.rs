@@ -9,14 +9,15 @@ use super::vault_counters::{self, Counter};
 struct Sums<'t>(BTreeMap<&'t str, f64>);
 
 impl Sums<'_> {
-    fn of(&self, name: &str) -> Option<f64> {
+    fn get(&self, name: &str) -> Option<f64> {
         self.0.get(name).copied()
     }
 
     /// Returns the metric only at the leader. Dashboards add up cluster-wide metrics over all nodes, because
     /// only Vault's active node reports them.
     fn at_leader(&self, name: &str) -> Option<f64> {
-        self.of(name).filter(|_| self.of("conclave_raft_is_leader") == Some(1.0))
+        let is_leader = self.get("conclave_raft_is_leader") == Some(1.0);
+        if is_leader { self.get(name) } else { None }
     }
 }
 
@@ -24,22 +25,24 @@ impl Sums<'_> {
 type Gauge = (&'static str, &'static str, fn(&Sums<'_>) -> Option<f64>);
 
 const GAUGES: &[Gauge] = &[
-    ("vault.core.unsealed", "1 while this node is unsealed.", |sums| Some(1.0 - sums.of("conclave_sealed")?)),
+    ("vault.core.unsealed", "1 while this node is unsealed.", |sums| {
+        Some(1.0 - sums.get("conclave_sealed")?)
+    }),
     ("vault.core.active", "1 while this node leads and is unsealed.", |sums| {
         Some(sums.at_leader("conclave_sealed").map_or(0.0, |sealed| 1.0 - sealed))
     }),
     ("vault.autopilot.healthy", "1 while all members are healthy. Reported by the leader.", |sums| {
-        Some(f64::from(sums.at_leader("conclave_members_healthy")? >= sums.of("conclave_members")?))
+        Some(f64::from(sums.at_leader("conclave_members_healthy")? >= sums.get("conclave_members")?))
     }),
     (
         "vault.autopilot.failure_tolerance",
         "Healthy voters beyond a majority. Reported by the leader.",
         |sums| sums.at_leader("conclave_healthy_failure_tolerance"),
     ),
-    ("vault.raft.peers", "Members of the cluster.", |sums| sums.of("conclave_members")),
-    ("vault.raft_storage.stats.term", "Raft term.", |sums| sums.of("conclave_raft_term")),
+    ("vault.raft.peers", "Members of the cluster.", |sums| sums.get("conclave_members")),
+    ("vault.raft_storage.stats.term", "Raft term.", |sums| sums.get("conclave_raft_term")),
     ("vault.raft_storage.stats.applied_index", "Index of the last entry applied.", |sums| {
-        sums.of("conclave_raft_applied_index")
+        sums.get("conclave_raft_applied_index")
     }),
     ("vault.expire.num_leases", "Stored leases. Reported by the leader.", |sums| {
         sums.at_leader(super::LEASES)
@@ -52,9 +55,8 @@ const GAUGES: &[Gauge] = &[
 /// Computes Vault's gauges from Prometheus text. Returns the name, the description and the value of each.
 pub fn vault_gauges(text: &str) -> Vec<(&'static str, &'static str, f64)> {
     let mut sums = Sums(BTreeMap::new());
-    for (series, value) in
-        text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '))
-    {
+    let samples = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '));
+    for (series, value) in samples {
         let name = series.split('{').next().unwrap_or_default();
         *sums.0.entry(name).or_default() += value.parse().unwrap_or(f64::NAN);
     }
@@ -69,12 +71,15 @@ pub fn with_vault_names(mut text: String, is_public_only: bool) -> String {
     }
 
     let all = vault_counters::all(is_public_only);
-    for of_counter in all.chunk_by(|one, other| one.0 == other.0) {
-        for (name, help) in families(of_counter[0].0) {
+    for same_counter in all.chunk_by(|one, other| one.0 == other.0) {
+        for (name, help) in families(same_counter[0].0) {
             text += &format!("# HELP {name} {help}\n# TYPE {name} counter\n");
-            for (_, quota, series) in of_counter {
-                let labels =
-                    if quota.is_empty() { String::new() } else { format!("{{name=\"{}\"}}", escaped(quota)) };
+            for (_, quota, series) in same_counter {
+                let labels = if quota.is_empty() {
+                    String::new()
+                } else {
+                    format!("{{name=\"{}\"}}", escape_label(quota))
+                };
                 let value = if name.ends_with("_sum") { series.total.sum } else { series.total.count as f64 };
                 text += &format!("{name}{labels} {value}\n");
             }
@@ -92,7 +97,7 @@ fn families(counter: Counter) -> Vec<(String, &'static str)> {
     vec![(format!("{name}_count"), counter.help()), (format!("{name}_sum"), "Their time in milliseconds.")]
 }
 
-fn escaped(label: &str) -> String {
+fn escape_label(label: &str) -> String {
     label.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
 }
 

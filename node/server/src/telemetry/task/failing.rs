@@ -1,7 +1,6 @@
 //! Gauges of work that keeps failing in other systems, and of how late due work is. A background task sets
 //! them, because they read many records.
 
-use crate::registry::ENGINES;
 use conclave_kernel::failing::{Work, overview};
 use conclave_kernel::hold::Hold;
 use conclave_kernel::{Error, due};
@@ -10,6 +9,7 @@ use conclave_system::lease;
 use metrics::gauge;
 
 use crate::cluster::Cluster;
+use crate::registry::ENGINES;
 use crate::telemetry::metrics::{
     FAILING_SECONDS, HELD_WORK, LATE_SECONDS, LEASES_IRREVOCABLE, PASSWORDS_FAILING, ROTATIONS_FAILING,
 };
@@ -20,7 +20,8 @@ pub fn observe(cluster: &Cluster, leads: bool) -> Result<(), Error> {
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(()) };
     let barrier = &unsealed.barrier;
     cluster.plan(&unsealed, |ctx| {
-        let (view, now_ms) = (ctx.view, ctx.now_ms);
+        let view = ctx.view;
+        let now_ms = ctx.now_ms;
         let revocations = overview(view, barrier, Work::Revocation, now_ms)?;
         let irrevocable = revocations.count + lease::revoke::unreadable(view, barrier)?.len() as u64;
         gauge!(LEASES_IRREVOCABLE).set(irrevocable as f64);
@@ -33,6 +34,7 @@ pub fn observe(cluster: &Cluster, leads: bool) -> Result<(), Error> {
         gauge!(ROTATIONS_FAILING).set(rotations.count as f64);
         let passwords = overview(view, barrier, Work::Password, now_ms)?;
         gauge!(PASSWORDS_FAILING).set(passwords.count as f64);
+
         for (work, seen) in
             [(Work::Revocation, revocations), (Work::Rotation, rotations), (Work::Password, passwords)]
         {

@@ -13,7 +13,8 @@ const PATHS_MAX: usize = 100;
 pub fn observe(cluster: &Cluster) -> Result<(), Error> {
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(()) };
     cluster.plan(&unsealed, |ctx| {
-        let (table, mut all) = (MountTable::load(ctx.view, ctx.barrier)?, Vec::new());
+        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        let mut all = Vec::new();
         for mount in table.iter() {
             let Ok(engine) = ENGINES.of(mount) else { continue };
             let own = engine.issuer_deadlines(ctx, &table, mount)?;

@@ -11,7 +11,7 @@ use conclave_runtime::blocking::run_blocking;
 use crate::cluster::Cluster;
 use crate::telemetry::jobs::Job;
 
-/// Pause between two looks.
+/// The pause between updates.
 const PAUSE: Duration = Duration::from_secs(10);
 /// The pause while the node is sealed or has no leader.
 const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(200);
@@ -24,9 +24,9 @@ pub async fn run(job: Job, cluster: Arc<Cluster>) {
         }
 
         let leads = cluster.leader() == Some(cluster.node_id);
-        let counted = run_blocking(|| failing::observe(&cluster, leads));
-        let searched = if leads { run_blocking(|| issuers::observe(&cluster)) } else { Ok(()) };
-        job.note(counted.and(searched));
+        let failing_work = run_blocking(|| failing::observe(&cluster, leads));
+        let issuer_deadlines = if leads { run_blocking(|| issuers::observe(&cluster)) } else { Ok(()) };
+        job.note(failing_work.and(issuer_deadlines));
         tokio::time::sleep(PAUSE).await;
     }
 }
