@@ -171,6 +171,12 @@ impl Block {
         self.convert(key, "a text", scalar_text)
     }
 
+    /// Takes a string, and treats an empty one as not set, because templates leave a string empty where they
+    /// have no value.
+    pub(super) fn non_empty_text(&mut self, key: &str) -> Result<Option<String>, ConfigError> {
+        Ok(self.text(key)?.filter(|text| !text.is_empty()))
+    }
+
     pub fn flag(&mut self, key: &str) -> Result<Option<bool>, ConfigError> {
         self.convert(key, "true or false", |value| parse_flag(&scalar_text(value)?))
     }

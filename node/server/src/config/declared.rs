@@ -155,8 +155,8 @@ impl Declared {
                 return Err(block.error("", "only \"kubernetes\" is supported: remove this block"));
             }
 
-            let namespace = non_empty_text(&mut block, "namespace")?;
-            let pod_name = non_empty_text(&mut block, "pod_name")?;
+            let namespace = block.non_empty_text("namespace")?;
+            let pod_name = block.non_empty_text("pod_name")?;
             self.service_registration = Some(ServiceRegistration { namespace, pod_name });
             block.finish(&mut self.warnings);
         }
@@ -167,8 +167,8 @@ impl Declared {
 
         self.non_voter = file.flag("retry_join_as_non_voter")?.unwrap_or(self.non_voter);
         self.ui = file.flag("ui")?.or(self.ui);
-        self.cluster_name = non_empty_text(file, "cluster_name")?.or(self.cluster_name.take());
-        self.pid_file = non_empty_text(file, "pid_file")?.map(PathBuf::from).or(self.pid_file.take());
+        self.cluster_name = file.non_empty_text("cluster_name")?.or(self.cluster_name.take());
+        self.pid_file = file.non_empty_text("pid_file")?.map(PathBuf::from).or(self.pid_file.take());
         let defaults = &mut self.mount_defaults;
         defaults.default_lease_s = seconds(file, "default_lease_ttl")?.unwrap_or(defaults.default_lease_s);
         defaults.max_lease_s = seconds(file, "max_lease_ttl")?.unwrap_or(defaults.max_lease_s);
@@ -242,8 +242,8 @@ impl Declared {
         }
 
         self.vaults.data_dir =
-            non_empty_text(&mut block, "path")?.map(PathBuf::from).or(self.vaults.data_dir.take());
-        if let Some(name) = non_empty_text(&mut block, "node_id")? {
+            block.non_empty_text("path")?.map(PathBuf::from).or(self.vaults.data_dir.take());
+        if let Some(name) = block.non_empty_text("node_id")? {
             if !super::is_node_name(&name) {
                 return Err(block.error("node_id", "it must be 1 to 64 letters, digits, '-', '_' or '.'"));
             }
@@ -251,7 +251,7 @@ impl Declared {
         }
 
         self.retry_join.extend(block.blocks("retry_join")?);
-        if let Some(zone) = non_empty_text(&mut block, "autopilot_redundancy_zone")? {
+        if let Some(zone) = block.non_empty_text("autopilot_redundancy_zone")? {
             if !super::is_zone(zone.trim()) {
                 return Err(block.error("autopilot_redundancy_zone", super::ZONE_SYNTAX));
             }
@@ -268,7 +268,7 @@ impl Declared {
     /// Takes the node's addresses from `block`. Old configurations have them in the `storage` block.
     fn add_addresses(&mut self, block: &mut Block) -> Result<(), ConfigError> {
         for key in ["redirect_addr", "api_addr", "cluster_addr"] {
-            let Some(text) = non_empty_text(block, key)? else { continue };
+            let Some(text) = block.non_empty_text(key)? else { continue };
             let address = self.network.expand(&text).map_err(|reason| block.error(key, reason))?;
             let is_url = address.starts_with("http://") || address.starts_with("https://");
             match key {
@@ -281,11 +281,11 @@ impl Declared {
     }
 
     fn add_log(&mut self, file: &mut Block) -> Result<(), ConfigError> {
-        if let Some(level) = non_empty_text(file, "log_level")? {
+        if let Some(level) = file.non_empty_text("log_level")? {
             let wrong = |_| file.error("log_level", "it must be error, warn, info, debug or trace");
             self.vaults.log_level = Some(logging::parse_filter(&level).map_err(wrong)?);
         }
-        if let Some(format) = non_empty_text(file, "log_format")? {
+        if let Some(format) = file.non_empty_text("log_format")? {
             let wrong = |_| file.error("log_format", "it must be standard or json");
             self.vaults.log_format = Some(clap::ValueEnum::from_str(format.trim(), true).map_err(wrong)?);
         }
@@ -345,12 +345,6 @@ impl Declared {
         block.finish(&mut self.warnings);
         Ok(())
     }
-}
-
-/// Takes a string, and treats an empty one as not set, because templates leave a string empty where they have
-/// no value.
-pub fn non_empty_text(block: &mut Block, key: &str) -> Result<Option<String>, ConfigError> {
-    Ok(block.text(key)?.filter(|text| !text.is_empty()))
 }
 
 /// Takes a duration in seconds. It is rounded up, because 0 stands for the default.

@@ -10,7 +10,6 @@ use ipnet::IpNet;
 use serde_json::Value;
 
 use super::block::{Block, ConfigError};
-use super::declared::non_empty_text;
 use super::settings::Settings;
 use super::sockaddr::Network;
 use super::{ApiTls, fault};
@@ -162,7 +161,7 @@ pub(super) fn read(
     }
 
     let mut take_address = |key: &str| {
-        let address = non_empty_text(&mut block, key)?.map(|text| network.listen_address(&text));
+        let address = block.non_empty_text(key)?.map(|text| network.listen_address(&text));
         address.transpose().map_err(|reason| block.error(key, reason))
     };
     let address = take_address("address")?.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 8200)));
@@ -186,7 +185,7 @@ pub(super) fn read(
         telemetry.finish(warnings);
     }
 
-    if non_empty_text(&mut block, "role")?.is_some_and(|role| role != "default") {
+    if block.non_empty_text("role")?.is_some_and(|role| role != "default") {
         return Err(block.error("role", NOT_SUPPORTED));
     }
     block.refuse(REFUSED, NOT_SUPPORTED)?;
@@ -199,7 +198,7 @@ pub(super) fn read(
 fn tls(block: &mut Block, warnings: &mut Vec<String>) -> Result<(ApiTls, Handshake), ConfigError> {
     const REQUIRE: &str = "tls_require_and_verify_client_cert";
     let is_disabled = block.flag("tls_disable")? == Some(true);
-    let mut path = |key: &str| Ok::<_, ConfigError>(non_empty_text(block, key)?.map(PathBuf::from));
+    let mut path = |key: &str| Ok::<_, ConfigError>(block.non_empty_text(key)?.map(PathBuf::from));
     let certificate = path("tls_cert_file")?;
     let key = path("tls_key_file")?;
     let ca_file = path("tls_client_ca_file")?;
@@ -232,7 +231,7 @@ fn tls(block: &mut Block, warnings: &mut Vec<String>) -> Result<(ApiTls, Handsha
         ClientCertificates::Optional
     };
 
-    let mut version = |key: &str| match non_empty_text(block, key)?.as_deref() {
+    let mut version = |key: &str| match block.non_empty_text(key)?.as_deref() {
         None => Ok(None),
         Some("tls10" | "tls11") => Ok(Some(11)),
         Some("tls12") => Ok(Some(12)),
@@ -281,7 +280,7 @@ fn proxies(block: &mut Block) -> Result<Proxies, ConfigError> {
 
 fn body_bytes_max(block: &mut Block, warnings: &mut Vec<String>) -> Result<usize, ConfigError> {
     const KEY: &str = "max_request_size";
-    let bytes = non_empty_text(block, KEY)?.map(|text| text.trim().parse::<i64>()).transpose();
+    let bytes = block.non_empty_text(KEY)?.map(|text| text.trim().parse::<i64>()).transpose();
     match bytes.map_err(|_| block.error(KEY, "it must be a number of bytes"))?.map(usize::try_from) {
         None | Some(Ok(0)) => Ok(BODY_BYTES_MAX),
         Some(Ok(bytes)) if bytes <= BODY_BYTES_MAX => Ok(bytes),
