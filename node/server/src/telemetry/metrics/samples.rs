@@ -48,12 +48,16 @@ pub fn request(operation: &'static str, status: u16, elapsed: Duration, is_login
     };
 
     let Some(operation) = OPERATION_LABELS.iter().position(|label| *label == operation) else { return };
-    let class = match status {
-        200..300 => 0,
+    gather(Sample::Request { operation, class: status_class(status), elapsed, timer });
+}
+
+/// Returns the index of a status in [`STATUS_CLASSES`]. A response such as "304 Not Modified" is a success.
+fn status_class(status: u16) -> usize {
+    match status {
+        ..400 => 0,
         400..500 => 1,
         _ => 2,
-    };
-    gather(Sample::Request { operation, class, elapsed, timer });
+    }
 }
 
 /// Records how long one read waited for its read index.
@@ -97,5 +101,16 @@ fn record(samples: &mut Vec<Sample>) {
             }
             Sample::Barrier(elapsed) => BARRIER.record(elapsed),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unmodified_crl_does_not_count_as_a_server_error() {
+        let classes = [200, 304, 404, 503].map(|status| STATUS_CLASSES[status_class(status)]);
+        assert_eq!(classes, ["2xx", "2xx", "4xx", "5xx"]);
     }
 }
