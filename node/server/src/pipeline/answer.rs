@@ -1,6 +1,7 @@
 //! The service's answers: a status, a reply or a failure, and facts about how they were made.
 
 use std::borrow::Cow;
+use std::marker::PhantomData;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use conclave_kernel::Reply;
 use conclave_proto::error_code::ErrorCode;
 use conclave_proto::wire::{HEADER_ACCESS_TTL, WARNING_NOTHING_CHANGED, WARNING_STALE};
 use conclave_schema::Encode;
+use conclave_schema::response::{ReplyData, Response, Schema, Undeclared};
 use serde::Serialize;
 use tokio::sync::mpsc;
 
@@ -18,7 +20,9 @@ use crate::pipeline::limit::Allowance;
 use crate::telemetry::metrics;
 
 /// An answer, before it becomes HTTP or travels back through the node that forwarded the request.
-pub struct Answer {
+///
+/// `T` is the type of the envelope's `data`, as in [`Reply`], or a [`Bare`] type.
+pub struct Answer<T = Undeclared> {
     pub status: u16,
     /// The reason of an error. The statuses of `sys/health` are results, and have no code.
     pub error_code: Option<ErrorCode>,
@@ -39,6 +43,26 @@ pub struct Answer {
     pub granted: Option<Bytes>,
     /// The response headers that a handler has set.
     pub headers: Vec<(String, String)>,
+    pub data_type: PhantomData<fn(T)>,
+}
+
+/// Stands for a `T` that is the whole body of an answer, without an envelope.
+pub struct Bare<T>(PhantomData<T>);
+
+/// What a handler's signature can name as the contents of its [`Answer`].
+pub trait AnswerData {
+    const RESPONSE: Option<&'static Schema>;
+    const IS_BARE: bool;
+}
+
+impl<T: ReplyData> AnswerData for T {
+    const RESPONSE: Option<&'static Schema> = T::DECLARED;
+    const IS_BARE: bool = false;
+}
+
+impl<T: Response> AnswerData for Bare<T> {
+    const RESPONSE: Option<&'static Schema> = Some(T::SCHEMA);
+    const IS_BARE: bool = true;
 }
 
 pub enum Body {
@@ -77,6 +101,46 @@ impl Answer {
             attachment: None,
             granted: None,
             headers: Vec::new(),
+            data_type: PhantomData,
+        }
+    }
+
+    pub fn failure(failure: &Failure) -> Self {
+        if let Some(bound) = failure.bound() {
+            metrics::refused(bound);
+        }
+        let retry_after = failure.retry_after();
+        let body = Body::Failure(failure.clone());
+        Self {
+            error_code: Some(failure.code()),
+            retry_after,
+            body,
+            ..Self::new(failure.status(), Bytes::new())
+        }
+    }
+}
+
+impl<T> Answer<T> {
+    /// See [`Reply::erase_type`].
+    pub fn erase_type(self) -> Answer {
+        self.assume_type()
+    }
+
+    /// Changes the declared type without any check, for a body that was not made from that type.
+    pub fn assume_type<U>(self) -> Answer<U> {
+        Answer {
+            status: self.status,
+            error_code: self.error_code,
+            body: self.body,
+            content_type: self.content_type,
+            index: self.index,
+            stale_for: self.stale_for,
+            retry_after: self.retry_after,
+            allowance: self.allowance,
+            attachment: self.attachment,
+            granted: self.granted,
+            headers: self.headers,
+            data_type: PhantomData,
         }
     }
 
@@ -93,7 +157,7 @@ impl Answer {
     }
 
     pub fn no_content() -> Self {
-        Self::new(204, Bytes::new())
+        Answer::new(204, Bytes::new()).assume_type()
     }
 
     /// Answers a request that found nothing to change. The answer has no content, unless the client asks for
@@ -107,12 +171,12 @@ impl Answer {
     }
 
     /// Turns a reply into an answer. `stale_for` is the maximum age of a reply that is not linearizable.
-    pub fn of(mut reply: Reply, shape: Shape, stale_for: Option<Duration>) -> Self {
+    pub fn of(mut reply: Reply<T>, shape: Shape, stale_for: Option<Duration>) -> Self {
         let granted = reply.granted.as_ref().map(|text| Bytes::copy_from_slice(text));
         let mut headers = std::mem::take(&mut reply.headers);
         headers.extend(reply.access_ttl_ms.map(|ttl_ms| (HEADER_ACCESS_TTL.to_owned(), ttl_ms.to_string())));
-        let answer = Self { stale_for, granted, headers, ..Self::new(reply.status, Bytes::new()) }
-            .with_inferred_code();
+        let answer = Answer { stale_for, granted, headers, ..Answer::new(reply.status, Bytes::new()) };
+        let answer: Self = answer.with_inferred_code().assume_type();
 
         if let Some(raw) = reply.raw.take() {
             return Self {
@@ -135,25 +199,14 @@ impl Answer {
             reply.warnings.extend(stale_for.map(warning));
         }
 
-        Self { body: Body::Reply(Box::new(reply), shape), ..answer }
+        Self { body: Body::Reply(Box::new(reply.erase_type()), shape), ..answer }
     }
 
-    pub fn data(data: &dyn Encode, shape: Shape) -> Self {
-        Self::of(Reply::legacy(data), shape, None)
-    }
-
-    pub fn failure(failure: &Failure) -> Self {
-        if let Some(bound) = failure.bound() {
-            metrics::refused(bound);
-        }
-        let retry_after = failure.retry_after();
-        let body = Body::Failure(failure.clone());
-        Self {
-            error_code: Some(failure.code()),
-            retry_after,
-            body,
-            ..Self::new(failure.status(), Bytes::new())
-        }
+    pub fn data(data: &T, shape: Shape) -> Self
+    where
+        T: Encode,
+    {
+        Self::of(Reply::of(data), shape, None)
     }
 
     /// Returns whether this answers a login that still waits for its user. Such an answer has the same status
@@ -175,10 +228,23 @@ impl Answer {
         };
         Ok(Reply { headers: self.headers, ..reply })
     }
+}
 
+impl<T> Answer<Bare<T>> {
     /// Makes a JSON answer without an envelope, as the health, seal-status and init routes send it.
-    pub fn bare(status: u16, value: &impl Serialize) -> Self {
-        Self::new(status, envelope::to_json(value))
+    pub fn bare(status: u16, data: &T) -> Self
+    where
+        T: Encode,
+    {
+        Answer::new(status, envelope::to_json(&data.view())).assume_type()
+    }
+
+    /// Makes a 200 answer without an envelope from a message that its receiver reads with serde.
+    pub fn message(message: &T) -> Self
+    where
+        T: Serialize,
+    {
+        Answer::new(200, envelope::to_json(message)).assume_type()
     }
 }
 

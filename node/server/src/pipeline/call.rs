@@ -248,6 +248,11 @@ impl<'call, T> LazyPayload<'call, T> {
         Self { call, fields: PhantomData }
     }
 
+    /// Returns the body as it was sent, for a message between nodes, which is read strictly with serde.
+    pub fn bytes(self) -> &'call [u8] {
+        &self.call.body
+    }
+
     /// Parses the body as a JSON object, but not yet its fields.
     pub fn read(self) -> Result<Payload<'call, T>, Failure> {
         self.call.json().map(Payload::new)

@@ -47,7 +47,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
-pub use answer::{Answer, Body as AnswerBody, Streamed};
+pub use answer::{Answer, Bare, Body as AnswerBody, Streamed};
 pub use audited::RejectedRequest;
 pub use body::{Body, Budget, Reservation, parse_object};
 pub use call::{Call, CallHeaders, Consistency, LazyPayload};
@@ -329,8 +329,8 @@ impl Service {
         self.check_addressee(call)?;
 
         // Here and below, the rarer paths are boxed, so that the future of a plain read stays small.
-        if let Handler::WhenSealed(handler) = route.handler {
-            return handler(self, call).await;
+        if let Handler::WhenSealed(function, handle) = route.handler {
+            return handle(function, self, call).await;
         }
 
         // Requests that have arrived together are all parsed first, and then all decided: the code of each step stays in the
@@ -349,19 +349,19 @@ impl Service {
 
         let endpoint = known_endpoint(&cluster, call);
         match route.handler {
-            Handler::Diagnostic(handler) => {
+            Handler::Diagnostic(function, handle) => {
                 Box::pin(self.authorize_allowing_stale(call)).await?;
-                handler(self, call)
+                handle(function, self, call)
             }
-            Handler::Local(handler) if route.is(Special::EndsOutage) => {
+            Handler::Local(function, handle) if route.is(Special::EndsOutage) => {
                 Box::pin(self.authorize_within(call, None)).await?;
-                handler(self, &cluster, call, "").await
+                handle(function, self, &cluster, call, "").await
             }
-            Handler::Local(handler) => {
+            Handler::Local(function, handle) => {
                 let cluster = Box::pin(self.authorized(call)).await?;
-                handler(self, &cluster, call, route.capture(&call.path).unwrap_or_default()).await
+                handle(function, self, &cluster, call, route.capture(&call.path).unwrap_or_default()).await
             }
-            Handler::Leader(_) => Box::pin(self.write(&cluster, route, call, None)).await,
+            Handler::Leader(..) => Box::pin(self.write(&cluster, route, call, None)).await,
             _ if endpoint.is_some_and(|endpoint| endpoint.at_leader)
                 && cluster.leader() != Some(cluster.node_id) =>
             {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use conclave_api::system::{AuditDevice, AuditDevices};
+use conclave_api::system::{AuditDevice, AuditDeviceRequest, AuditDevices};
 use conclave_kernel::{Context, Reply};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
@@ -24,7 +24,7 @@ use crate::doctor::routes::allowances;
 use crate::failure::Failure;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::write::too_many_conflicts;
-use crate::pipeline::{Answer, Call, Service, plan};
+use crate::pipeline::{Answer, Call, LazyPayload, Service, plan};
 
 /// Maximum number of plans for one change, when concurrent changes conflict with it.
 const PLANS_MAX: usize = 8;
@@ -70,7 +70,7 @@ struct AuditAnchor {
 }
 
 /// Lists this node's audit devices, in Vault's format.
-pub fn list(service: &Service, cluster: &Cluster) -> Result<Answer, Failure> {
+pub fn list(service: &Service, cluster: &Cluster) -> Result<Answer<AuditDevices>, Failure> {
     let audit_log = service.node().audit();
     let mut shown = AuditDevices::new();
     let mut show = |name: &str, type_name: &str, description: &str, options| {
@@ -93,15 +93,20 @@ pub fn list(service: &Service, cluster: &Cluster) -> Result<Answer, Failure> {
             show(name, type_name, "", BTreeMap::from([("required".to_owned(), required.to_string())]));
         }
     }
-    Ok(Answer::of(Reply::legacy(&shown), Shape::Doubled, None))
+    Ok(Answer::of(Reply::of(&shown), Shape::Doubled, None))
 }
 
 /// Enables a device on all nodes. This node opens it first, so that a device that cannot be opened is
 /// refused.
-pub async fn enable(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
+pub async fn enable(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    call: &Call,
+    payload: LazyPayload<'_, AuditDeviceRequest<'static>>,
+) -> Result<Answer, Failure> {
     let name = name_in(call);
     let audit_log = service.node().audit();
-    let mut enabled = Enabled::from_request(name, call.json()?, &mut rand::rng())?;
+    let mut enabled = Enabled::from_request(name, payload.read()?, &mut rand::rng())?;
     let mut warnings = remove_idle(&mut enabled, false);
 
     if audit_log.is_configured(name) {
@@ -173,9 +178,14 @@ fn name_in(call: &Call) -> &str {
 
 /// Returns the hash that stands for a text in one device's audit log, so that the text can be searched for
 /// there.
-pub fn hash(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
+pub fn hash(
+    service: &Service,
+    cluster: &Cluster,
+    call: &Call,
+    payload: LazyPayload<'_, HashRequest>,
+) -> Result<Answer<AuditHash>, Failure> {
     let name = name_in(call);
-    let HashRequest { input } = HashRequest::parse(call.json()?)?;
+    let HashRequest { input } = payload.parse()?;
     let devices = service.node().audit().devices();
     if !devices.is_some_and(|devices| devices.iter().any(|(device, ..)| device == name)) {
         return Err(Failure::invalid(format!("unknown audit backend \"{name}/\"")));
@@ -183,12 +193,12 @@ pub fn hash(service: &Service, cluster: &Cluster, call: &Call) -> Result<Answer,
 
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let hash = audit::Salt::of_device(&unsealed.barrier, name).hash(&input);
-    Ok(Answer::of(Reply::legacy(&AuditHash { hash }), Shape::Doubled, None))
+    Ok(Answer::of(Reply::of(&AuditHash { hash }), Shape::Doubled, None))
 }
 
 /// Returns the heads of all nodes' audit logs from the replicated state. They are the input of `conclave
 /// audit verify --anchors`.
-pub fn anchors(cluster: &Cluster) -> Result<Answer, Failure> {
+pub fn anchors(cluster: &Cluster) -> Result<Answer<AuditAnchors>, Failure> {
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let (anchors, _) = cluster.plan(&unsealed, |ctx| audit::anchors(ctx))?;
     let anchors = anchors.into_iter().map(|anchor| AuditAnchor {
@@ -199,5 +209,5 @@ pub fn anchors(cluster: &Cluster) -> Result<Answer, Failure> {
         noted_ms: anchor.noted_ms,
         opening: anchor.opening,
     });
-    Ok(Answer::of(Reply::legacy(&AuditAnchors { anchors: anchors.collect() }), Shape::Doubled, None))
+    Ok(Answer::of(Reply::of(&AuditAnchors { anchors: anchors.collect() }), Shape::Doubled, None))
 }

@@ -22,7 +22,9 @@ use conclave_access::identity::{self, ResolvedEntity};
 use conclave_access::policy::Acl;
 use conclave_access::review::Review;
 use conclave_access::review::principal::PrincipalKind;
-use conclave_api::system::{AUDIT_ROWS_MAX, AuditQueryResponse, LackingNode, SearchedNode};
+use conclave_api::system::{
+    AUDIT_ROWS_MAX, AuditQueryRequest, AuditQueryResponse, LackingNode, SearchedNode,
+};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_kv::Location;
@@ -41,7 +43,7 @@ use crate::fair::Resource;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::question::Question;
 use crate::pipeline::queueing::caller_of;
-use crate::pipeline::{Answer, Call, Service, plan};
+use crate::pipeline::{Answer, Call, LazyPayload, Service, plan};
 use crate::registry::{METHODS, RECORD_TYPES, credentials};
 use crate::routes::questions::ask_members;
 
@@ -65,9 +67,14 @@ struct Additions {
     knows_credential: bool,
 }
 
-pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
+pub async fn handle(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    call: &Call,
+    payload: LazyPayload<'_, AuditQueryRequest>,
+) -> Result<Answer<AuditQueryResponse>, Failure> {
     let deadline = Instant::now() + SEARCH_TIME;
-    let mut query = Query::of(call.json()?)?;
+    let mut query = Query::of(payload.read()?.json())?;
     if query.limit > LIMIT_MAX {
         return Err(Failure::invalid(format!(
             "limit must be at most {LIMIT_MAX}: narrow the query, or ask for a summary"
@@ -100,7 +107,7 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     data.former_paths = added.former_paths.into_iter().collect();
     data.replica_paths = added.replica_paths.into_iter().collect();
     data.found.by_known = is_known;
-    Ok(run_blocking(|| Answer::of(Reply::legacy(&data), Shape::Envelope, None)))
+    Ok(run_blocking(|| Answer::of(Reply::of(&data), Shape::Envelope, None)))
 }
 
 /// Reads the state away from the threads that answer requests.

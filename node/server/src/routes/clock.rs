@@ -14,7 +14,7 @@ pub struct AcceptedClock {
     moved_seconds: u64,
 }
 
-pub async fn accept(cluster: &Cluster) -> Result<Answer, AttemptError> {
+pub async fn accept(cluster: &Cluster) -> Result<Answer<AcceptedClock>, AttemptError> {
     let moved_ms = cluster.accept_clocks().await?;
     let data = AcceptedClock { cluster_time: time_text(cluster.now_ms()), moved_seconds: moved_ms / 1_000 };
     Ok(Answer::data(&data, Shape::Envelope))

@@ -68,7 +68,7 @@ struct StateHash {
 }
 
 /// Handles `sys/host-info`: reports Linux's figures from `/proc`, and how far this node has applied the log.
-pub async fn host_info(service: &Service) -> Result<Answer, Failure> {
+pub async fn host_info(service: &Service) -> Result<Answer<HostInfo>, Failure> {
     let data_dir = service.node().config.data_dir.clone();
     let cluster = service.node().cluster();
     let data = tokio::task::spawn_blocking(move || {

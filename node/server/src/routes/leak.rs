@@ -32,7 +32,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::pipeline::access::listing_accessors;
 use crate::pipeline::envelope::Shape;
-use crate::pipeline::{Answer, Call, Service, plan};
+use crate::pipeline::{Answer, Call, LazyPayload, Service, plan};
 use crate::registry::credentials;
 use crate::routes::TABLE;
 
@@ -52,15 +52,21 @@ struct Incident<'a> {
     revokes: bool,
 }
 
-pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
-    let body = call.json()?;
+pub async fn handle(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    call: &Call,
+    payload: LazyPayload<'_, LeakRequest>,
+) -> Result<Answer<LeakReport>, Failure> {
+    let payload = payload.read()?;
     // Refuse unknown fields, so that nobody who has mistyped `revoke` believes that the credential is
     // revoked.
-    if call.query.names().next().is_some() || body.keys().any(|name| name != "credential" && name != "revoke")
+    if call.query.names().next().is_some()
+        || payload.json().keys().any(|name| name != "credential" && name != "revoke")
     {
         return Err(Failure::invalid("this request takes only credential and revoke, in its body"));
     }
-    let LeakRequest { credential: pasted, revoke: revokes } = LeakRequest::parse(body)?;
+    let LeakRequest { credential: pasted, revoke: revokes } = payload.parse()?;
 
     let incident = Incident { service, cluster, call, revokes };
     let deadline = Instant::now() + SEARCH_TIME;
@@ -135,7 +141,7 @@ pub async fn handle(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     if revokes && plan::read_state(cluster, |ctx| restore::kept_state_warning(ctx))?.is_some() {
         warnings.push(AFTER_UNDO.to_owned());
     }
-    Ok(Answer::of(Reply { warnings, ..Reply::legacy(&report) }, Shape::Envelope, None))
+    Ok(Answer::of(Reply { warnings, ..Reply::of(&report) }, Shape::Envelope, None))
 }
 
 impl Incident<'_> {

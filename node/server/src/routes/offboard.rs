@@ -44,7 +44,10 @@ pub async fn answer(
 
     Ok(run_blocking(move || {
         report.to_rotate = Some(report.exposures(&reads));
-        Answer { index, ..Answer::of(Reply { warnings, ..Reply::legacy(&report) }, Shape::Envelope, None) }
+        Answer {
+            index,
+            ..Answer::of(Reply { warnings, ..Reply::of(&report).erase_type() }, Shape::Envelope, None)
+        }
     }))
 }
 

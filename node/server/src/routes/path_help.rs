@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use conclave_access::policy::Acl;
 use conclave_kernel::backend::schema::{Body, Field, Type};
 use conclave_kernel::{Mount, MountTable, Operation, Reply};
+use conclave_schema::{Object, Value};
 use conclave_system::audit::operation_name;
-use serde_json::json;
 
 use super::catalog::{Row, mount_rows, server_rows};
 use crate::failure::Failure;
@@ -25,7 +25,7 @@ enum Fit {
 ///
 /// # Errors
 /// [`Failure::NoRoute`]: there is nothing, or nothing that the caller may know of.
-pub fn answer(table: &MountTable, acl: &Acl, path: &str) -> Result<Reply, Failure> {
+pub fn answer(table: &MountTable, acl: &Acl, path: &str) -> Result<Reply<Object>, Failure> {
     let description = match table.resolve(path).filter(|(mount, _)| acl.reaches_below(mount.path())) {
         Some((mount, _)) => {
             let (name, rows) = below(mount)?;
@@ -37,7 +37,10 @@ pub fn answer(table: &MountTable, acl: &Acl, path: &str) -> Result<Reply, Failur
         None => describe(&server_rows(), path),
     };
     let text = description.ok_or_else(|| Failure::NoRoute { path: path.to_owned() })?;
-    Ok(Reply::json(&json!({ "help": text, "see_also": null })))
+    Ok(Reply::of(&Object::from_iter([
+        ("help".to_owned(), text.into()),
+        ("see_also".to_owned(), Value::Null),
+    ])))
 }
 
 fn describe(rows: &[Row], path: &str) -> Option<String> {

@@ -29,12 +29,12 @@ fn described(plugin_type: &str, name: &str) -> PluginInfo {
     }
 }
 
-pub fn all() -> Result<Reply, Error> {
+pub fn all() -> Result<Reply<PluginCatalog>, Error> {
     let mut detailed = Vec::new();
     for plugin_type in ["auth", "database", "secret"] {
         detailed.extend(names(plugin_type)?.iter().map(|name| described(plugin_type, name)));
     }
-    Ok(Reply::legacy(&PluginCatalog {
+    Ok(Reply::of(&PluginCatalog {
         auth: names("auth")?,
         database: names("database")?,
         secret: names("secret")?,
@@ -42,13 +42,13 @@ pub fn all() -> Result<Reply, Error> {
     }))
 }
 
-pub fn list(plugin_type: &str) -> Result<Reply, Error> {
-    Ok(Reply::legacy(&Keys { keys: names(plugin_type.trim_end_matches('/'))? }))
+pub fn list(plugin_type: &str) -> Result<Reply<Keys>, Error> {
+    Ok(Reply::of(&Keys { keys: names(plugin_type.trim_end_matches('/'))? }))
 }
 
 /// Describes one plugin. `path` has the form TYPE/NAME.
-pub fn read(path: &str) -> Result<Reply, Error> {
+pub fn read(path: &str) -> Result<Reply<PluginInfo>, Error> {
     let (plugin_type, name) = path.split_once('/').ok_or(Error::NotFound)?;
     let is_known = names(plugin_type)?.iter().any(|known| known == name);
-    is_known.then(|| Reply::legacy(&described(plugin_type, name))).ok_or(Error::NotFound)
+    is_known.then(|| Reply::of(&described(plugin_type, name))).ok_or(Error::NotFound)
 }

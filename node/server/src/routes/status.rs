@@ -3,7 +3,7 @@
 use conclave_api::cluster::init::{SealStatus, StaticKeyStatus};
 use conclave_api::cluster::node::{ClusterIdentity, Readiness};
 use conclave_runtime::clock::wall_clock_ms;
-use conclave_schema::{Encode as _, Invalid, Object, Request, Response, Value};
+use conclave_schema::{Invalid, Object, Request, Response, Value};
 use conclave_system::hold;
 use conclave_system::seal::SealConfig;
 use conclave_system::seal::slot::STATIC;
@@ -11,7 +11,7 @@ use conclave_system::seal::slot::STATIC;
 use crate::cluster::Cluster;
 use crate::doctor::health::{self, Problem};
 use crate::failure::{Failure, STATUS_REMOVED};
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, Bare, Call, Service};
 use crate::seal::auto::{Seal, SealError};
 use crate::version::{self, API_VERSION};
 
@@ -118,7 +118,7 @@ pub struct LeaderStatus {
 /// Reports the node's health as a status code, for load balancers. Each code can be overridden in the query.
 /// `standbyok` does not hide that a node cannot serve at all: only the parameter for that case, such as
 /// `sealedcode`, changes its code.
-pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
+pub fn health(service: &Service, call: &Call) -> Result<Answer<Bare<NodeHealth>>, Failure> {
     let query = HealthQuery::parse(&call.query.first_fields())?;
     let cluster = service.node().cluster().filter(|cluster| cluster.is_initialized());
     let sealed = cluster.as_ref().is_none_or(|cluster| cluster.seal.is_sealed());
@@ -177,10 +177,10 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer, Failure> {
         rejoining: rejoining.as_deref().cloned(),
         cluster: cluster.filter(|_| !sealed).map(|cluster| identity(service, &cluster)),
     };
-    Ok(Answer::bare(status, &body.view()))
+    Ok(Answer::bare(status, &body))
 }
 
-pub fn seal_status(service: &Service) -> Answer {
+pub fn seal_status(service: &Service) -> Answer<Bare<SealStatus>> {
     let cluster = service.node().cluster();
     let config = cluster.as_ref().and_then(|cluster| cluster.seal_config());
     let attempt = cluster.as_ref().map(|cluster| cluster.seal.attempt()).unwrap_or_default();
@@ -218,10 +218,10 @@ pub fn seal_status(service: &Service) -> Answer {
     if let (Some(cluster), Some(config)) = (&cluster, &config) {
         add_seals(&mut body, cluster, config);
     }
-    Answer::bare(200, &body.view())
+    Answer::bare(200, &body)
 }
 
-pub fn leader(service: &Service) -> Result<Answer, Failure> {
+pub fn leader(service: &Service) -> Result<Answer<Bare<LeaderStatus>>, Failure> {
     let cluster = service.node().cluster().ok_or(Failure::Sealed)?;
     if cluster.fence.is_fenced() {
         return Err(Failure::Fenced);
@@ -245,7 +245,7 @@ pub fn leader(service: &Service) -> Result<Answer, Failure> {
         leader_cluster_address: node.as_ref().map(|node| format!("https://{}", node.cluster_addr)),
         leader_address: node.map(|node| node.api_addr),
     };
-    Ok(Answer::bare(200, &body.view()))
+    Ok(Answer::bare(200, &body))
 }
 
 /// Returns whether this node is the leader and is not cut off.

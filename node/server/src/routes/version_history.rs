@@ -38,7 +38,7 @@ pub fn note(data_dir: &Path) {
     }
 }
 
-pub async fn list(data_dir: PathBuf) -> Result<Answer, Failure> {
+pub async fn list(data_dir: PathBuf) -> Result<Answer<KeysWithInfo<InstalledVersion>>, Failure> {
     let read = tokio::task::spawn_blocking(move || releases(&data_dir)).await.map_err(Failure::internal)?;
     let mut previous = None;
     let describe = |(version, timestamp_installed): (String, String)| {

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Barrier, Context, Error, Plan, Reply, View, stored};
 use conclave_proto::log::Txn;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 
 use super::hash::Salt;
 use super::table::{devices, write};
@@ -25,15 +25,6 @@ const NAME_BYTES_MAX: usize = 128;
 const SECRET: [&str; 5] = ["authorization", "cookie", "proxy-authorization", "x-vault-mfa", "x-vault-token"];
 /// The path that the record is sealed with.
 const PATH: &str = "audit-headers";
-
-/// The requests about audited headers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum HeaderRequest {
-    List,
-    Read,
-    Write,
-    Delete,
-}
 
 /// How a header is recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Request, Response)]
@@ -67,44 +58,59 @@ pub fn audited_headers(view: &dyn View, barrier: &Barrier) -> Result<AuditedHead
     Ok(stored::load(view, barrier, &key(), 0)?.map(|found| found.value).unwrap_or_default())
 }
 
-/// Plans a request about the audit settings of the header `named`.
+pub fn list_headers(ctx: &Context<'_>) -> Result<Reply<HeaderList>, Error> {
+    Ok(Reply::of(&HeaderList { headers: audited_headers(ctx.view, ctx.barrier)? }))
+}
+
+/// Returns the audit settings of the header `named`.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the header is not audited, or must not be recorded like this.
-pub fn handle_headers(
+/// [`Error::Invalid`]: the header is not audited.
+pub fn read_header(ctx: &Context<'_>, named: &str) -> Result<Reply<AuditedHeaders>, Error> {
+    let headers = audited_headers(ctx.view, ctx.barrier)?;
+    let name = named.to_ascii_lowercase();
+    let settings = headers.get(&name).ok_or_else(|| Error::invalid("Could not find header in config"))?;
+
+    // The response spells the name as the request does.
+    Ok(Reply::of(&AuditedHeaders::from([(named.to_owned(), *settings)])))
+}
+
+/// Adds the header `named` to audit records, or changes how they show it.
+///
+/// # Errors
+/// [`Error::Invalid`]: the header must not be recorded like this.
+pub fn write_header(
     ctx: &mut Context<'_>,
-    request: HeaderRequest,
     named: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, HeaderSettings>,
 ) -> Result<Plan, Error> {
     let mut headers = audited_headers(ctx.view, ctx.barrier)?;
     let name = named.to_ascii_lowercase();
-    match request {
-        HeaderRequest::List => return Ok(Reply::legacy(&HeaderList { headers }).into()),
-        HeaderRequest::Read => {
-            let settings =
-                headers.get(&name).ok_or_else(|| Error::invalid("Could not find header in config"))?;
-            // The response spells the name as the request does.
-            return Ok(Reply::legacy(&AuditedHeaders::from([(named.to_owned(), *settings)])).into());
-        }
-        HeaderRequest::Write => {
-            let settings = HeaderSettings::parse(body)?;
-            check(&name, settings)?;
-            headers.insert(name, settings);
-            if headers.len() > HEADERS_MAX {
-                return Err(Error::invalid(format!(
-                    "at most {HEADERS_MAX} headers can be recorded in the audit log"
-                )));
-            }
-        }
-        HeaderRequest::Delete if headers.remove(&name).is_none() => return Ok(Reply::no_content().into()),
-        HeaderRequest::Delete => {}
-    }
+    let settings = payload.parse()?;
+    check(&name, settings)?;
 
+    headers.insert(name, settings);
+    if headers.len() > HEADERS_MAX {
+        return Err(Error::invalid(format!(
+            "at most {HEADERS_MAX} headers can be recorded in the audit log"
+        )));
+    }
+    plan_save(ctx, &headers)
+}
+
+pub fn delete_header(ctx: &mut Context<'_>, named: &str) -> Result<Plan, Error> {
+    let mut headers = audited_headers(ctx.view, ctx.barrier)?;
+    if headers.remove(&named.to_ascii_lowercase()).is_none() {
+        return Ok(Reply::no_content().into());
+    }
+    plan_save(ctx, &headers)
+}
+
+fn plan_save(ctx: &mut Context<'_>, headers: &AuditedHeaders) -> Result<Plan, Error> {
     // Writing the devices again makes the nodes reload the headers.
     let table = devices(ctx.view, ctx.barrier)?;
     let mut txn: Txn = write(ctx, &table)?;
-    stored::put(ctx, &mut txn, &key(), PATH, &headers, 0)?;
+    stored::put(ctx, &mut txn, &key(), PATH, headers, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
@@ -142,12 +148,28 @@ pub(super) fn write_headers(salt: Option<&Salt>, headers: &[AuditedHeader<'_>], 
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
     use crate::testing::engines::Harness;
 
+    enum HeaderRequest {
+        List,
+        Read,
+        Write,
+        Delete,
+    }
+
     fn ask(harness: &mut Harness, request: HeaderRequest, name: &str, body: Value) -> Result<Value, Error> {
-        let plan =
-            handle_headers(&mut harness.context(), request, name, body.as_object().unwrap_or(&Map::new()))?;
+        let plan: Plan = {
+            let ctx = &mut harness.context();
+            match request {
+                HeaderRequest::List => list_headers(ctx)?.erase_type().into(),
+                HeaderRequest::Read => read_header(ctx, name)?.erase_type().into(),
+                HeaderRequest::Write => write_header(ctx, name, Payload::new(body.as_object().unwrap()))?,
+                HeaderRequest::Delete => delete_header(ctx, name)?,
+            }
+        };
         harness.view.apply(&plan.txn).unwrap();
         Ok(plan.reply.data.map_or(Value::Null, |data| serde_json::from_slice(&data).unwrap()))
     }

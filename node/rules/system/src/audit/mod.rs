@@ -30,7 +30,10 @@ pub use anchors::{Anchor, LogHead, anchors, plan_anchors};
 pub use caller::Caller;
 pub use chain::{Chain, HASH_BYTES, Head, newest};
 pub use hash::Salt;
-pub use headers::{AuditedHeader, AuditedHeaders, HeaderList, HeaderRequest, HeaderSettings, handle_headers};
+pub use headers::{
+    AuditedHeader, AuditedHeaders, HeaderList, HeaderSettings, delete_header, list_headers, read_header,
+    write_header,
+};
 pub use json::members;
 pub use memory::Memory;
 pub use path::without_tokens;

@@ -7,9 +7,9 @@ use conclave_api::system::AuditDeviceRequest;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Barrier, Context, Error, View, stored};
 use conclave_proto::log::Txn;
-use conclave_schema::lenient;
+use conclave_schema::{Payload, lenient};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::headers::{AuditedHeaders, audited_headers};
 
@@ -49,16 +49,16 @@ impl Enabled {
     ///
     /// # Errors
     /// [`Error::Invalid`]: a field has the wrong type, or is not supported.
-    pub fn from_request(
+    pub fn from_request<'body>(
         name: &str,
-        body: &Map<String, Value>,
+        payload: Payload<'body, AuditDeviceRequest<'body>>,
         rng: &mut dyn rand::CryptoRng,
     ) -> Result<Self, Error> {
         const KNOWN: [&str; 4] = ["type", "description", "options", "local"];
-        if let Some(unknown) = body.keys().find(|field| !KNOWN.contains(&field.as_str())) {
+        if let Some(unknown) = payload.json().keys().find(|field| !KNOWN.contains(&field.as_str())) {
             return Err(Error::invalid(format!("the field {unknown:?} is not supported for audit devices")));
         }
-        let AuditDeviceRequest { r#type, options: given, description, .. } = AuditDeviceRequest::parse(body)?;
+        let AuditDeviceRequest { r#type, options: given, description, .. } = payload.parse()?;
         if r#type.is_empty() {
             return Err(Error::invalid("the type of the audit device is missing"));
         }
@@ -151,7 +151,7 @@ mod tests {
     use crate::testing::engines::Harness;
 
     fn asked(name: &str, body: Value) -> Result<Enabled, Error> {
-        Enabled::from_request(name, body.as_object().unwrap(), &mut seeded(1))
+        Enabled::from_request(name, Payload::new(body.as_object().unwrap()), &mut seeded(1))
     }
 
     fn file(name: &str) -> Enabled {

@@ -10,5 +10,5 @@ mod upload;
 
 pub use earlier_release::merge_after_earlier_release;
 pub use part::restore_part;
-pub use restore::{KeptState, Variant, drop_kept_state, read_kept_state, restore, undo};
+pub use restore::{Variant, drop_kept_state, read_kept_state, restore, undo};
 pub use save::{answer_with, save};

@@ -45,7 +45,7 @@ use crate::fair::Resource;
 use crate::membership::routes::node_key::KeySettings;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::queueing::caller_of;
-use crate::pipeline::{Answer, Call, Service, plan};
+use crate::pipeline::{Answer, Call, LazyPayload, Service, plan};
 use crate::recovery::promoted;
 use crate::registry::{METHODS, RECORD_TYPES};
 use crate::routes::TABLE;
@@ -81,7 +81,7 @@ pub async fn restore(
     cluster: &Arc<Cluster>,
     call: &Call,
     variant: Variant,
-) -> Result<Answer, Failure> {
+) -> Result<Answer<RestoreReport>, Failure> {
     let query = call.query.fields();
     let RestoreQuery { options, report } = RestoreQuery::parse(&query)?;
     let is_dry_run = variant == Variant::DryRun;
@@ -146,9 +146,13 @@ pub async fn restore(
     Ok(if is_reported { Answer::data(&report, Shape::Envelope) } else { Answer::no_content() })
 }
 
-pub async fn undo(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, Failure> {
+pub async fn undo(
+    cluster: &Arc<Cluster>,
+    call: &Call,
+    payload: LazyPayload<'_, RestoreOptions>,
+) -> Result<Answer<RestoreReport>, Failure> {
     let mut options = call.query.fields();
-    options.extend(call.json()?.clone());
+    options.extend(payload.read()?.json().clone());
     // Refuse unknown fields, so that a misspelt `dry_run` does not cause a real undo.
     if options.keys().any(|name| !Fields(&[RestoreOptions::FIELDS]).has(name)) {
         return Err(Failure::invalid("an undo takes only the fields dry_run and exact: nothing was changed"));
@@ -182,9 +186,9 @@ pub struct KeptState {
     warning: Option<String>,
 }
 
-pub fn read_kept_state(ctx: &Context<'_>) -> Result<Reply, Error> {
+pub fn read_kept_state(ctx: &Context<'_>) -> Result<Reply<KeptState>, Error> {
     let kept = kept_state(ctx.view, ctx.now_ms)?.ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(&KeptState {
+    Ok(Reply::of(&KeptState {
         restore_time: time_text(restored_ms(&kept)),
         undo_until: time_text(kept.expires_at_ms),
         warning: kept_state_warning(ctx)?,
@@ -192,14 +196,14 @@ pub fn read_kept_state(ctx: &Context<'_>) -> Result<Reply, Error> {
 }
 
 /// Gives up the state that the last restore has replaced. The leader then deletes its records.
-pub fn drop_kept_state(ctx: &Context<'_>) -> Result<Plan, Error> {
+pub fn drop_kept_state(ctx: &Context<'_>) -> Result<Plan<KeptStateDeletion>, Error> {
     let kept = kept_state(ctx.view, ctx.now_ms)?;
     let mut txn = Txn::default();
     if let Some(kept) = &kept {
         txn.require(kept_state_key(), kept.revision);
         txn.delete(kept_state_key());
     }
-    Ok(Plan { txn, reply: Reply::legacy(&KeptStateDeletion { dropped: kept.is_some() }) })
+    Ok(Plan { txn, reply: Reply::of(&KeptStateDeletion { dropped: kept.is_some() }) })
 }
 
 fn kept_state(view: &dyn View, now_ms: u64) -> Result<Option<Record>, Error> {

@@ -4,13 +4,16 @@ use conclave_api::cluster::node::DoctorReport;
 use conclave_kernel::Operation::Read;
 
 use crate::pipeline::route::Label::Sys;
+use crate::pipeline::route::row::Format::Any;
 use crate::pipeline::route::row::{Route, Special, route};
 
 pub(crate) const ROUTES: &[Route] =
     &[route(Sys, &[Read], "sys/doctor", "Find what would hurt, with the remedies.")
-        .reply(|ctx, request| super::of_state(ctx, request.decision.cluster, request.caller, request.mounts))
+        .on(Any, &|ctx, request| {
+            super::of_state(ctx, request.decision.cluster, request.caller, request.mounts)
+        })
         .middleware(|service, cluster, route, call| Box::pin(super::answer(service, cluster, route, call)))
         .special(Special::ListsMembers)
         .sudo()
         .scanning()
-        .returns::<DoctorReport>()];
+        .middleware_returns::<DoctorReport>()];

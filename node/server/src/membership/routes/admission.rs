@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use conclave_faults::failpoint::{Point, hit};
+use conclave_kernel::backend::schema::{Field, integer, secret, text, texts};
 use conclave_kernel::{Context, Error};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_schema::Response;
+use conclave_schema::payload::FieldGroup;
 use conclave_storage::format;
 use conclave_storage::types::{Node as Address, Suffrage};
 use conclave_system::seal::join_token::{self, Holder, JoinProof, Redemption};
@@ -30,7 +32,7 @@ use crate::membership::patience;
 use crate::membership::registry::{Registry, name_is_taken};
 use crate::node::Node;
 use crate::pipeline::write::AttemptError;
-use crate::pipeline::{Answer, Call};
+use crate::pipeline::{Answer, LazyPayload};
 use crate::seal::Unsealed;
 
 /// Largest request to join, in bytes. Its sender is not authenticated yet.
@@ -62,6 +64,20 @@ pub struct JoinRequest {
     /// Proves which member the node has been, if it asks without a token and has a member's data directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<Possession>,
+}
+
+impl FieldGroup for JoinRequest {
+    const FIELDS: &'static [Field] = &[
+        secret("token", "The proof that the node has a join token, bound to this request.").required(),
+        text("csr", "The request for the node's certificate, as PEM.").required(),
+        text("name", "The node's name.").required(),
+        text("api_addr", "The address at which clients reach the node.").required(),
+        text("cluster_addr", "The address at which members reach the node.").required(),
+        texts("names", "The host names and addresses for its certificate.").required(),
+        integer("storage_format", "The newest storage format that the node reads."),
+        text("zone", "The node's zone."),
+        text("suffrage", "`voter` (default), `non-voter` or `spare`."),
+    ];
 }
 
 impl JoinRequest {
@@ -169,8 +185,12 @@ pub(crate) fn address_is_bounded(addr: &str) -> bool {
 }
 
 /// Admits a node that holds a join token: uses the token up, gives it an id and a certificate, and adds it as learner.
-pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Result<Answer, AttemptError> {
-    let request = JoinRequest::parse(&call.body)?;
+pub async fn admit(
+    cluster: &Arc<Cluster>,
+    data_dir: &Path,
+    payload: LazyPayload<'_, JoinRequest>,
+) -> Result<Answer<JoinResponse>, AttemptError> {
+    let request = JoinRequest::parse(payload.bytes())?;
     let token = JoinProof::parse(&request.token).map_err(|_| Failure::Denied)?;
     check_release(data_dir, &request)?;
     request.check_suffrage(cluster).await?;
@@ -194,7 +214,7 @@ pub async fn admit(cluster: &Arc<Cluster>, data_dir: &Path, call: &Call) -> Resu
     tracing::info!(node_id, name = request.name, replaced, "admitting a node");
     seat(cluster, node_id, request.into_address(), replaced.as_slice()).await?;
     hit(Point::AdmitAdded);
-    Ok(Answer::bare(200, &json!({ "data": response })))
+    Ok(Answer::bare(200, &json!({ "data": response })).assume_type())
 }
 
 /// Adds a node as a learner. If it takes the place of `former_ids`, they are removed first, and it inherits

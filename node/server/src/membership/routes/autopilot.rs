@@ -11,8 +11,8 @@ use conclave_api::cluster::autopilot::{
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::duration::format_s;
 use conclave_proto::peer::StatusResponse;
+use conclave_schema::Payload;
 use conclave_storage::types::Suffrage;
-use serde_json::{Map, Value};
 use tokio::time::Instant;
 
 use super::members::zone_of;
@@ -66,9 +66,9 @@ impl Settings {
     }
 }
 
-pub fn configuration(ctx: &Context<'_>) -> Result<Reply, Error> {
+pub fn configuration(ctx: &Context<'_>) -> Result<Reply<AutopilotConfig>, Error> {
     let settings = Settings::load(ctx)?;
-    Ok(Reply::legacy(&AutopilotConfig {
+    Ok(Reply::of(&AutopilotConfig {
         cleanup_dead_servers: settings.cleanup_dead_servers,
         dead_server_last_contact_threshold: format_s(settings.dead_after_s.cast_signed()),
         last_contact_threshold: format_s(settings.last_contact_s.cast_signed()),
@@ -80,10 +80,14 @@ pub fn configuration(ctx: &Context<'_>) -> Result<Reply, Error> {
     }))
 }
 
-pub fn configure(cluster: &Cluster, ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn configure(
+    cluster: &Cluster,
+    ctx: &mut Context<'_>,
+    payload: Payload<'_, AutopilotConfigRequest>,
+) -> Result<Plan, Error> {
     let (mut registry, mut txn) = Registry::load(ctx)?;
     let old = registry.autopilot.take().unwrap_or_default();
-    let new = old.with(&AutopilotConfigRequest::parse(body)?)?;
+    let new = old.with(&payload.parse()?)?;
 
     if !new.leader_zone.is_empty() && new.leader_zone != old.leader_zone {
         let there = members_in(cluster, &new.leader_zone)?;
@@ -126,7 +130,7 @@ pub fn members_in(cluster: &Cluster, zone: &str) -> Result<Vec<Member>, Error> {
 }
 
 /// Asks every member for its status, and reports the health of the cluster.
-pub async fn state(cluster: &Cluster) -> Result<Answer, Error> {
+pub async fn state(cluster: &Cluster) -> Result<Answer<AutopilotState>, Error> {
     let settings = Settings::of(cluster)?;
     let last_index = cluster.raft_metrics().last_log_index.unwrap_or(0);
     let deadline = Instant::now() + STATUS_TIMEOUT;

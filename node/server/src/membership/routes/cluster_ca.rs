@@ -18,7 +18,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::question::Question;
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, Call, LazyPayload, Service};
 use crate::routes::questions::ask_members;
 use crate::seal::routes::seals::ANSWER_TIMEOUT;
 
@@ -168,11 +168,14 @@ fn end_of(ctx: &Context<'_>, overlap_s: u64) -> u64 {
 }
 
 /// Handles `sys/cluster/ca`.
-pub async fn answer(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
+pub async fn answer(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    call: &Call,
+    payload: LazyPayload<'_, OverlapRequest>,
+) -> Result<Answer<ClusterCaStatus>, Failure> {
     if call.changes() {
-        let overlap_s = OverlapRequest::parse(call.json()?)?
-            .overlap
-            .ok_or_else(|| Failure::invalid("missing overlap"))?;
+        let overlap_s = payload.parse()?.overlap.ok_or_else(|| Failure::invalid("missing overlap"))?;
         set_overlap(cluster, overlap_s).await?;
         advance(service, cluster).await?;
     }

@@ -23,7 +23,7 @@ use crate::membership::proof::{MESSAGE_BYTES_MAX, Offer, Role, SharedKey, random
 use crate::membership::transport::Transport;
 use crate::membership::vote::Vote;
 use crate::node::Node;
-use crate::pipeline::{Answer, Call};
+use crate::pipeline::{Answer, Bare, Call, LazyPayload};
 use crate::seal::auto::Seal;
 
 const PATH: &str = "sys/cluster/handshake";
@@ -248,7 +248,7 @@ pub fn enabled_seals(node: &Node) -> impl Iterator<Item = &Seal> {
 }
 
 /// Handles `GET sys/cluster/handshake`.
-pub async fn challenge(node: &Node) -> Answer {
+pub async fn challenge(node: &Node) -> Answer<Bare<Object>> {
     let cluster = node.cluster();
     let prover = &node.formation.prover;
     let opens = |seal: &Seal| cluster.as_ref().is_some_and(|cluster| cluster.seal.proofs.opens(seal.name()));
@@ -274,7 +274,7 @@ pub async fn challenge(node: &Node) -> Answer {
         needs_shares: are_tried && !enabled_seals(node).any(opens),
         knows_suffrage: true,
     };
-    Answer::bare(200, &challenge)
+    Answer::message(&challenge).assume_type()
 }
 
 /// A request whose MAC is right.
@@ -286,7 +286,8 @@ pub struct Verified<'a> {
 }
 
 /// Parses the body of a caller that has proven nothing yet, within a size limit.
-pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
+pub fn parse<T: DeserializeOwned>(payload: LazyPayload<'_, T>) -> Result<T, Failure> {
+    let body = payload.bytes();
     if body.len() > MESSAGE_BYTES_MAX {
         return Err(Failure::TooLarge(format!("such a request has at most {MESSAGE_BYTES_MAX} bytes")));
     }
@@ -296,8 +297,8 @@ pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
 impl<'a> Verified<'a> {
     /// Verifies a request's MAC, and uses up its nonce. Whatever is wrong with the proof, the refusal is the
     /// same, so that a stranger learns nothing about what was unwrapped.
-    pub async fn of(node: &'a Node, call: &Call) -> Result<Self, Failure> {
-        let signed = parse::<Signed>(&call.body)?;
+    pub async fn of(node: &'a Node, call: &Call, payload: LazyPayload<'_, Signed>) -> Result<Self, Failure> {
+        let signed = parse(payload)?;
         let prover = &node.formation.prover;
         if !prover.is_fresh(&signed.nonce) {
             return Err(Failure::Denied);
@@ -322,10 +323,10 @@ impl<'a> Verified<'a> {
         serde_json::from_str(&self.signed.message).map_err(|_| Failure::invalid("the message cannot be read"))
     }
 
-    pub fn answer(&self, message: &impl Serialize) -> Result<Answer, Failure> {
+    pub fn answer(&self, message: &impl Serialize) -> Result<Answer<Bare<SignedAnswer>>, Failure> {
         let message = serde_json::to_string(message).map_err(Failure::internal)?;
         let mac = self.key.mac(Role::Callee, &[&self.signed.mac, &message]);
-        Ok(Answer::bare(200, &SignedAnswer { message, mac }))
+        Ok(Answer::message(&SignedAnswer { message, mac }))
     }
 }
 
@@ -337,8 +338,12 @@ async fn key_by_shares(node: &Node, numbers: &[u8]) -> Option<SharedKey> {
 }
 
 /// Handles `POST sys/cluster/handshake`.
-pub async fn state(node: &Node, call: &Call) -> Result<Answer, Failure> {
-    let verified = Verified::of(node, call).await?;
+pub async fn state(
+    node: &Node,
+    call: &Call,
+    payload: LazyPayload<'_, Signed>,
+) -> Result<Answer<Bare<SignedAnswer>>, Failure> {
+    let verified = Verified::of(node, call, payload).await?;
     let Greeting { name, proposal, cluster_addrs } = verified.message()?;
     if !is_node_name(&name) {
         return Err(Failure::invalid("the caller's name is not a node's"));

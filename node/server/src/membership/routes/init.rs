@@ -15,7 +15,7 @@ use conclave_proto::secret::Secret;
 use conclave_proto::txn::Outcome;
 use conclave_runtime::blocking::run_blocking;
 use conclave_runtime::clock::wall_clock_ms;
-use conclave_schema::Encode as _;
+use conclave_schema::Payload;
 use conclave_system::seal::handout::Handout;
 use conclave_system::seal::{self, Initialized, NewSlot, Parameters};
 use serde_json::{Map, Value};
@@ -29,28 +29,31 @@ use crate::failure::Failure;
 use crate::membership::patience;
 use crate::membership::registry::Registry;
 use crate::node::{Bootstrap, Node};
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, Bare, LazyPayload, Service};
 use crate::seal::routes::seals::refusal;
 
 /// The founding node's id in the Raft group.
 pub const FIRST_NODE_ID: u64 = 1;
 
-pub fn status(service: &Service) -> Answer {
+pub fn status(service: &Service) -> Answer<Bare<InitStatus>> {
     let node = service.node();
     let initialized = node.is_starting() || node.cluster().is_some_and(|cluster| cluster.is_initialized());
     let initialized = initialized || super::seal_join::awaited_shares(node).is_some();
-    Answer::bare(200, &InitStatus { initialized }.view())
+    Answer::bare(200, &InitStatus { initialized })
 }
 
-pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
+pub async fn init(
+    service: &Service,
+    payload: LazyPayload<'_, InitRequest>,
+) -> Result<Answer<Bare<InitResult>>, Failure> {
     let node = service.node();
     if let Some(reason) = node.rejoining() {
         return Err(Failure::Rejoining(reason.to_string()));
     }
 
-    let body = call.json()?;
+    let payload = payload.read()?;
     let automatic = node.config.seals.iter().any(|seal| !seal.is_disabled());
-    let Sealing { mut parameters, peer_unseal } = sealing(body, automatic)?;
+    let Sealing { mut parameters, peer_unseal } = sealing(payload, automatic)?;
 
     let mut bootstrap = node.lock_bootstrap().await;
     check_is_new(node)?;
@@ -58,7 +61,8 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
 
     // Parse the PGP keys only after those checks, since that takes long and anybody may ask. But do it before
     // anything is created that a refusal would leave behind.
-    let recipients = run_blocking(|| Recipients::of(body, parameters.shares, automatic, wall_clock_ms()))?;
+    let recipients =
+        run_blocking(|| Recipients::of(payload.json(), parameters.shares, automatic, wall_clock_ms()))?;
 
     // An earlier attempt may have died after the node became a member: then its cluster is finished, not replaced.
     let cluster_id = node.tls.identity().peer().map_or_else(ClusterId::random, |peer| peer.cluster_id);
@@ -70,7 +74,7 @@ pub async fn init(service: &Service, call: &Call) -> Result<Answer, Failure> {
     let (root_token, txn) = first_records(node, &cluster, &keys, &ca, |_, _| Ok(Txn::default()))?;
     let answer = run_blocking(|| answer(&keys, &root_token, &recipients, automatic))?;
     commit(&cluster, keys, txn).await?;
-    Ok(Answer::bare(200, &answer.view()))
+    Ok(Answer::bare(200, &answer))
 }
 
 /// Initializes a cluster that has this node's automatic seals and no key shares, and returns its root token, with the node
@@ -215,8 +219,8 @@ pub struct Sealing {
 }
 
 /// Reads the body of `init`. If the node has `automatic` seals, their slots are still to be added.
-pub fn sealing(body: &Map<String, Value>, automatic: bool) -> Result<Sealing, Failure> {
-    let request = InitRequest::parse(body)?;
+pub fn sealing(payload: Payload<'_, InitRequest>, automatic: bool) -> Result<Sealing, Failure> {
+    let request = payload.parse()?;
     let (shares, threshold) = if automatic {
         // Not every client knows that a cluster which unseals itself has recovery keys instead of key shares,
         // so both names count. Without any keys, a lost root token could never be replaced.

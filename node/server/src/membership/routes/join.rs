@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use conclave_api::cluster::join::{RaftJoinRequest, RaftJoinResult};
 use conclave_faults::failpoint::{Point, hit};
-use conclave_schema::Encode as _;
 use conclave_storage::types::Suffrage;
 use conclave_system::seal::join_token::JoinToken;
 use tokio::time::Instant;
@@ -24,10 +23,13 @@ use crate::membership::config::NO_AUTO_JOIN;
 use crate::membership::member_api::{self, MemberApiError};
 use crate::membership::patience;
 use crate::node::Node;
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, Bare, LazyPayload, Service};
 
-pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
-    let request = RaftJoinRequest::parse(call.json()?)?;
+pub async fn join(
+    service: &Service,
+    payload: LazyPayload<'_, RaftJoinRequest>,
+) -> Result<Answer<Bare<RaftJoinResult>>, Failure> {
+    let request = payload.parse()?;
     let node = service.node();
     if !request.auto_join.is_empty() {
         return Err(Failure::invalid(NO_AUTO_JOIN));
@@ -53,15 +55,15 @@ pub async fn join(service: &Service, call: &Call) -> Result<Answer, Failure> {
     join_as_asked(node, token, request).await.inspect_err(|_| *node.formation.suffrage.lock() = before)
 }
 
-fn answer(joined: bool) -> Answer {
-    Answer::bare(200, &RaftJoinResult { joined: Some(joined) }.view())
+fn answer(joined: bool) -> Answer<Bare<RaftJoinResult>> {
+    Answer::bare(200, &RaftJoinResult { joined: Some(joined) })
 }
 
 async fn join_as_asked(
     node: &Arc<Node>,
     token: Option<JoinToken>,
     request: RaftJoinRequest,
-) -> Result<Answer, Failure> {
+) -> Result<Answer<Bare<RaftJoinResult>>, Failure> {
     // Anybody may send this, so it takes a token to bring back a node that an operator has removed.
     if token.is_none() && node.tls.peer().is_err() {
         return super::seal_join::raft_join(node, &request).await.map(answer);

@@ -13,11 +13,10 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::log::Txn;
-use conclave_schema::Encode as _;
+use conclave_schema::Payload;
 use conclave_storage::types::Suffrage;
 use conclave_system::seal::join_token;
 use futures::future::join_all;
-use serde_json::{Map, Value};
 use tokio::time::Instant;
 
 use super::admission;
@@ -31,7 +30,7 @@ use crate::membership::discovery::MemberAddress;
 use crate::membership::registry::Registry;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::write::AttemptError;
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, Bare, Call, LazyPayload, Service};
 use crate::raft::membership::guard::STATUS_TIMEOUT;
 use crate::raft::{Member, MembershipError, Role};
 use crate::version;
@@ -70,9 +69,9 @@ pub fn put_ca(
 pub fn plan_join_token(
     cluster: &Cluster,
     ctx: &mut Context<'_>,
-    body: &Map<String, Value>,
-) -> Result<Plan, Failure> {
-    let request = JoinTokenRequest::parse(body)?;
+    payload: Payload<'_, JoinTokenRequest>,
+) -> Result<Plan<NewJoinToken>, Failure> {
+    let request = payload.parse()?;
     let ttl_ms = request.ttl_ms.get()?.unwrap_or(JOIN_TOKEN_TTL_MS);
     let replaces = match &request.replace {
         Some(name) => Some(cluster.find_member(name).ok_or_else(JoinTokenRequest::unknown_member)?.node.name),
@@ -97,12 +96,16 @@ pub fn plan_join_token(
         api_addr: cluster.node(cluster.node_id).map(|node| node.api_addr),
         replaces,
     };
-    Ok(Plan { txn, reply: Reply::legacy(&data) })
+    Ok(Plan { txn, reply: Reply::of(&data) })
 }
 
 /// Removes a member for good: it is refused by the others from then on, and answers no requests.
-pub async fn remove_peer(cluster: &Arc<Cluster>, call: &Call) -> Result<Answer, AttemptError> {
-    let name = &RemovePeerRequest::parse(call.json()?)?.server_id;
+pub async fn remove_peer(
+    cluster: &Arc<Cluster>,
+    call: &Call,
+    payload: LazyPayload<'_, RemovePeerRequest>,
+) -> Result<Answer, AttemptError> {
+    let name = &payload.parse()?.server_id;
     if name.is_empty() {
         return Err(Failure::invalid("no server id provided").into());
     }
@@ -222,14 +225,14 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
 
 /// Returns this node's ID and the address of its cluster port, for members that have moved and look for the
 /// others. They do not trust the answer before the node has proven itself at that port.
-pub fn address(service: &Service) -> Result<Answer, Failure> {
+pub fn address(service: &Service) -> Result<Answer<Bare<MemberAddress>>, Failure> {
     let node = service.node();
     let peer = node.tls.peer().map_err(|_| Failure::NotInitialized)?;
     if node.cluster().is_some_and(|cluster| cluster.fence.is_fenced()) {
         return Err(Failure::Fenced);
     }
     let body = MemberAddress { node_id: peer.node_id, cluster_addr: node.address().cluster_addr };
-    Ok(Answer::bare(200, &body.view()))
+    Ok(Answer::bare(200, &body))
 }
 
 /// Hands leadership to another node.

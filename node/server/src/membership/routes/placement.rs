@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::write::AttemptError;
-use crate::pipeline::{Answer, Call};
+use crate::pipeline::{Answer, Call, LazyPayload};
 use crate::raft::{Member, MembershipError, Role};
 
 /// With fewer voters, the loss of one stops the cluster.
@@ -27,14 +27,22 @@ const READ_BACK_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(5);
 
 /// Handles `POST sys/storage/raft/promote`.
-pub async fn promote(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptError> {
-    let request = PromotePeerRequest::parse(call.json()?)?;
+pub async fn promote(
+    cluster: &Cluster,
+    call: &Call,
+    payload: LazyPayload<'_, PromotePeerRequest>,
+) -> Result<Answer, AttemptError> {
+    let request = payload.parse()?;
     set_suffrage(cluster, call, &request.server_id, Suffrage::Voter).await
 }
 
 /// Handles `POST sys/storage/raft/demote`.
-pub async fn demote(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptError> {
-    let request = DemotePeerRequest::parse(call.json()?)?;
+pub async fn demote(
+    cluster: &Cluster,
+    call: &Call,
+    payload: LazyPayload<'_, DemotePeerRequest>,
+) -> Result<Answer, AttemptError> {
+    let request = payload.parse()?;
     let suffrage = if request.spare { Suffrage::Spare } else { Suffrage::NonVoter };
     set_suffrage(cluster, call, &request.server_id, suffrage).await
 }
@@ -75,8 +83,11 @@ async fn set_suffrage(
 
 /// Handles `POST sys/cluster/switch`: the nodes of a zone become the voters, and all others non-voters.
 /// Spares stay spares.
-pub async fn switch(cluster: &Cluster, call: &Call) -> Result<Answer, AttemptError> {
-    let request = ZoneSwitchRequest::parse(call.json()?)?;
+pub async fn switch(
+    cluster: &Cluster,
+    payload: LazyPayload<'_, ZoneSwitchRequest>,
+) -> Result<Answer<ZoneSwitch>, AttemptError> {
+    let request = payload.parse()?;
     let zone = request.zone.trim();
     cluster.require_format(PLACEMENT_SINCE_FORMAT).await?;
     let _no_other_change = cluster.admitting.lock().await;

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::admission::{self, JoinRequest, JoinResponse, commit};
-use super::handshake::{Verified, greet};
+use super::handshake::{Signed, SignedAnswer, Verified, greet};
 use super::members::load_ca;
 use super::node_key::KeySettings;
 use crate::certificates::ClusterId;
@@ -30,7 +30,7 @@ use crate::node::Node;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::question::{Question, ask_peer};
 use crate::pipeline::write::{AttemptError, read_barrier};
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, Bare, Call, LazyPayload, Service};
 use crate::raft::Member;
 use crate::seal::auto::Seal;
 
@@ -52,10 +52,14 @@ pub struct Application {
 }
 
 /// Handles `POST sys/cluster/admit/NAME`.
-pub async fn admit(service: &Arc<Service>, call: &Call) -> Result<Answer, Failure> {
+pub async fn admit(
+    service: &Arc<Service>,
+    call: &Call,
+    payload: LazyPayload<'_, Signed>,
+) -> Result<Answer<Bare<SignedAnswer>>, Failure> {
     let node = service.node();
     let cluster = service.unsealed_cluster()?;
-    let verified = Verified::of(node, call).await?;
+    let verified = Verified::of(node, call, payload).await?;
     let application: Application = verified.message()?;
     let request = JoinRequest::parse(application.request.to_string().as_bytes())?;
     if application.cluster_id != cluster.cluster_id || call.path.strip_prefix(PATH) != Some(&request.name) {
@@ -221,16 +225,15 @@ async fn replace_and_add(
 }
 
 /// Handles `sys/cluster/barred` at the leader.
-pub async fn bars(cluster: &Cluster, call: &Call, name: &str) -> Result<Answer, AttemptError> {
+pub async fn list_barred(cluster: &Cluster) -> Result<Answer<BarredNodes>, AttemptError> {
     let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
-    if !call.changes() {
-        let (registry, _) = cluster.plan(&unsealed, |ctx| Registry::load(ctx))?;
-        return Ok(Answer::data(
-            &BarredNodes { names: registry.barred().iter().cloned().collect() },
-            Shape::Envelope,
-        ));
-    }
+    let (registry, _) = cluster.plan(&unsealed, |ctx| Registry::load(ctx))?;
+    Ok(Answer::data(&BarredNodes { names: registry.barred().iter().cloned().collect() }, Shape::Envelope))
+}
 
+/// Handles `sys/cluster/barred/NAME` at the leader: a write bars the name, and a deletion lifts the bar.
+pub async fn set_barred(cluster: &Cluster, call: &Call, name: &str) -> Result<Answer, AttemptError> {
+    let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
     if !is_node_name(name) {
         return Err(Failure::invalid("a node's name is 1 to 64 letters, digits, '-', '_' or '.'").into());
     }

@@ -300,7 +300,7 @@ impl Service {
             mount: Some(mount_point(mount)),
             ..AuditedRequest::default()
         };
-        let answer = Answer::data(&serde_json::json!({ "version": number }), Shape::Envelope);
+        let answer = Answer::data(&serde_json::json!({ "version": number }), Shape::Envelope).erase_type();
         if !self.record_both(&asked, &answer).await {
             tracing::error!("no audit device has taken the record of a rotation");
         }

@@ -385,7 +385,7 @@ impl Decision<'_> {
             let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
             self.trace(None, &table, &Target::default());
             return Ok(envelope(
-                Reply::legacy(&public_mounts::visible_to_all(&table, &self.call.query)?).into(),
+                Reply::of(&public_mounts::visible_to_all(&table, &self.call.query)?).erase_type().into(),
             ));
         }
         if let (Handler::Ceremony(step, form), None) = (self.route.handler, &self.call.headers.token) {
@@ -650,10 +650,10 @@ impl Decision<'_> {
             | Handler::LegacyAnyToken(_)
             | Handler::LegacyPersonal(_)
             | Handler::LegacyAnonymous(_)
-            | Handler::WhenSealed(_)
-            | Handler::Diagnostic(_)
-            | Handler::Local(_)
-            | Handler::Leader(_) => return Err(Failure::Unsupported),
+            | Handler::WhenSealed(..)
+            | Handler::Diagnostic(..)
+            | Handler::Local(..)
+            | Handler::Leader(..) => return Err(Failure::Unsupported),
         };
 
         self.refuse_ignored_fields(table, body, &outcome)?;

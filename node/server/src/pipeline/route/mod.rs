@@ -148,8 +148,8 @@ impl Route {
             | Handler::AnyToken(..)
             | Handler::Personal(..)
             | Handler::Anonymous(..) => Scope::Replicated,
-            Handler::WhenSealed(_) | Handler::Diagnostic(_) | Handler::Local(_) => Scope::Node,
-            Handler::Leader(_) => Scope::Leader,
+            Handler::WhenSealed(..) | Handler::Diagnostic(..) | Handler::Local(..) => Scope::Node,
+            Handler::Leader(..) => Scope::Leader,
         }
     }
 
@@ -170,7 +170,7 @@ impl Route {
     }
 
     pub fn works_when_sealed(&self) -> bool {
-        matches!(self.handler, Handler::WhenSealed(_))
+        matches!(self.handler, Handler::WhenSealed(..))
     }
 
     /// Whether a key share in the body can stand for the token.

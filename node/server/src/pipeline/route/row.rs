@@ -16,10 +16,16 @@
 //! | `personal` | `ctx, &Actor`, the query's fields | `Reply<T>` or `Plan<T>` |
 //! | `any_token` | `&MountTable, &Caller`, the path's variable part | `Reply<T>` |
 //! | `anonymous` | `ctx, &Decision` | `Decided<T>` |
+//! | `when_sealed` | `&Arc<Service>, &Call` | a boxed future of `Answer<T>` |
+//! | `diagnostic` | `&Service, &Call` | `Answer<T>` |
+//! | `local` | `&Arc<Service>, &Arc<Cluster>, &Call`, the path's variable part | a boxed future of `Answer<T>` |
+//! | `at_leader` | `&Node, &Arc<Cluster>, &Call`, the path's variable part | a boxed future of `Answer<T>` |
 //!
-//! A handler that reads the body takes it as its last argument, and its row uses `with_payload`,
-//! `personal_with_payload` or `anonymous_with_payload`. The argument is a `Payload<'_, Request>`, or a [`LazyPayload`]
-//! if the pipeline has not parsed the body as JSON by then. A write without a payload declares an empty body.
+//! An answer without an envelope is an `Answer<Bare<T>>`.
+//!
+//! A handler that reads the body takes it as its last argument, and its row uses `with_payload` in place of `on`, or
+//! else the form whose name ends in `_with_payload`. The argument is a `Payload<'_, Request>`, or a [`LazyPayload`] if
+//! the pipeline has not parsed the body as JSON by then. A write without a payload declares an empty body.
 //!
 //! `on` and `with_payload` accept an `Error` or a `Failure`. A closure that ends in `Ok(..)` does not say which, so
 //! such a handler is a named function.
@@ -31,7 +37,7 @@ use conclave_kernel::backend::endpoint::{AnyFunction, typed};
 use conclave_kernel::backend::schema::{Body, Fields, Groups, PAGE};
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, Planned, Reply};
 use conclave_schema::payload::{Contents, Payload};
-use conclave_schema::response::{ReplyData, Response, Schema};
+use conclave_schema::response::{ReplyData, Response, Schema, Undeclared};
 use conclave_system::seal::ceremony::{self, Step};
 use conclave_teams::Actor;
 use futures::future::BoxFuture;
@@ -41,6 +47,7 @@ use super::Label;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::node::Node;
+use crate::pipeline::answer::AnswerData;
 use crate::pipeline::decided::Decided;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::plan::{Decision, Permitted};
@@ -120,32 +127,40 @@ pub(crate) enum Handler {
     Anonymous(AnyFunction, CallAnonymous),
     LegacyAnonymous(AnonymousFn),
     /// This node answers, even while it is sealed. So nothing is checked.
-    WhenSealed(WhenSealedFn),
+    WhenSealed(AnyFunction, CallWhenSealed),
     /// This node answers. Diagnostics are needed most when it has no leader, so it then checks the token
     /// against its own state.
-    Diagnostic(fn(&Service, &Call) -> Result<Answer, Failure>),
+    Diagnostic(AnyFunction, CallDiagnostic),
     /// This node answers. A handler that commits must require its storage format itself.
-    Local(LocalFn),
+    Local(AnyFunction, CallLocal),
     /// The leader acts on the cluster itself. As with `Local`, a handler that commits must require its
     /// storage format itself.
-    Leader(LeaderFn),
+    Leader(AnyFunction, CallLeader),
 }
 
-// Each of these calls a handler's function, and erases the type of its reply.
+// Each of these calls a handler's function, and erases the type of its reply. A `&str` is the variable part of the
+// path.
 type CallPermitted = fn(AnyFunction, &mut Context<'_>, &Permitted<'_>) -> Result<PlanOutcome, Failure>;
 type CallAnyToken = fn(AnyFunction, &MountTable, &Caller, &str) -> Result<Reply, Failure>;
 type CallPersonal = fn(AnyFunction, &mut Context<'_>, &Actor<'_>, &Map<String, Value>) -> Result<Plan, Error>;
 type CallAnonymous = fn(AnyFunction, &mut Context<'_>, &Decision<'_>) -> Result<Decided, Failure>;
+type CallWhenSealed = for<'a> fn(AnyFunction, &'a Arc<Service>, &'a Call) -> Answering<'a>;
+type CallDiagnostic = fn(AnyFunction, &Service, &Call) -> Result<Answer, Failure>;
+type CallLocal =
+    for<'a> fn(AnyFunction, &'a Arc<Service>, &'a Arc<Cluster>, &'a Call, &'a str) -> Answering<'a>;
+type CallLeader = for<'a> fn(
+    AnyFunction,
+    &'a Node,
+    &'a Arc<Cluster>,
+    &'a Call,
+    &'a str,
+) -> Answering<'a, Undeclared, AttemptError>;
 
-// In these signatures, a `&str` is the variable part of the path.
-pub(crate) type Answering<'a, E = Failure> = BoxFuture<'a, Result<Answer, E>>;
+pub(crate) type Answering<'a, T = Undeclared, E = Failure> = BoxFuture<'a, Result<Answer<T>, E>>;
 type PermittedFn<T, E> = fn(&mut Context<'_>, &Permitted<'_>) -> Result<T, E>;
 type AnyTokenFn = fn(&MountTable, &Caller, &str) -> Result<Reply, Failure>;
 type PersonalFn = fn(&mut Context<'_>, &Actor<'_>, &Map<String, Value>) -> Result<Plan, Error>;
 type AnonymousFn = fn(&mut Context<'_>, &Decision<'_>) -> Result<Decided, Failure>;
-type WhenSealedFn = for<'a> fn(&'a Arc<Service>, &'a Call) -> Answering<'a>;
-type LocalFn = for<'a> fn(&'a Arc<Service>, &'a Arc<Cluster>, &'a Call, &'a str) -> Answering<'a>;
-type LeaderFn = for<'a> fn(&'a Node, &'a Arc<Cluster>, &'a Call, &'a str) -> Answering<'a, AttemptError>;
 type MiddlewareFn = for<'a> fn(&'a Arc<Service>, &'a Arc<Cluster>, &'static Route, &'a Call) -> Answering<'a>;
 
 /// The storage format that all members must read before a plan is committed: an earlier release would misread or lose its
@@ -305,6 +320,115 @@ impl Unhandled {
         self.declared(format, Handler::Anonymous(function, caller), Some(P::BODY), T::DECLARED).open()
     }
 
+    pub const fn when_sealed<F, T>(self, function: &'static F) -> Route
+    where
+        F: for<'a> Fn(&'a Arc<Service>, &'a Call) -> Answering<'a, T> + Send + Sync,
+        T: AnswerData + 'static,
+    {
+        let caller: CallWhenSealed = |function, service, call| erased(typed::<F>(function)(service, call));
+        self.answering::<T>(Handler::WhenSealed(function, caller), None).open()
+    }
+
+    pub const fn when_sealed_with_payload<F, P, T>(self, function: &'static F) -> Route
+    where
+        F: for<'a> Fn(&'a Arc<Service>, &'a Call, LazyPayload<'a, P>) -> Answering<'a, T> + Send + Sync,
+        P: Contents,
+        T: AnswerData + 'static,
+    {
+        let caller: CallWhenSealed =
+            |function, service, call| erased(typed::<F>(function)(service, call, LazyPayload::new(call)));
+        self.answering::<T>(Handler::WhenSealed(function, caller), Some(P::BODY)).open()
+    }
+
+    pub const fn diagnostic<F, T>(self, function: &'static F) -> Route
+    where
+        F: Fn(&Service, &Call) -> Result<Answer<T>, Failure> + Send + Sync,
+        T: AnswerData,
+    {
+        let caller: CallDiagnostic =
+            |function, service, call| typed::<F>(function)(service, call).map(Answer::erase_type);
+        self.answering::<T>(Handler::Diagnostic(function, caller), None)
+    }
+
+    pub const fn local<F, T>(self, function: &'static F) -> Route
+    where
+        F: for<'a> Fn(&'a Arc<Service>, &'a Arc<Cluster>, &'a Call, &'a str) -> Answering<'a, T>
+            + Send
+            + Sync,
+        T: AnswerData + 'static,
+    {
+        let caller: CallLocal = |function, service, cluster, call, name| {
+            erased(typed::<F>(function)(service, cluster, call, name))
+        };
+        self.answering::<T>(Handler::Local(function, caller), None)
+    }
+
+    pub const fn local_with_payload<F, P, T>(self, function: &'static F) -> Route
+    where
+        F: for<'a> Fn(
+            &'a Arc<Service>,
+            &'a Arc<Cluster>,
+            &'a Call,
+            &'a str,
+            LazyPayload<'a, P>,
+        ) -> Answering<'a, T>,
+        F: Send + Sync,
+        P: Contents,
+        T: AnswerData + 'static,
+    {
+        let caller: CallLocal = |function, service, cluster, call, name| {
+            erased(typed::<F>(function)(service, cluster, call, name, LazyPayload::new(call)))
+        };
+        self.answering::<T>(Handler::Local(function, caller), Some(P::BODY))
+    }
+
+    pub const fn at_leader<F, T>(self, function: &'static F) -> Route
+    where
+        F: for<'a> Fn(&'a Node, &'a Arc<Cluster>, &'a Call, &'a str) -> Answering<'a, T, AttemptError>
+            + Send
+            + Sync,
+        T: AnswerData + 'static,
+    {
+        let caller: CallLeader =
+            |function, node, cluster, call, name| erased(typed::<F>(function)(node, cluster, call, name));
+        self.answering::<T>(Handler::Leader(function, caller), None)
+    }
+
+    pub const fn at_leader_with_payload<F, P, T>(self, function: &'static F) -> Route
+    where
+        F: for<'a> Fn(
+            &'a Node,
+            &'a Arc<Cluster>,
+            &'a Call,
+            &'a str,
+            LazyPayload<'a, P>,
+        ) -> Answering<'a, T, AttemptError>,
+        F: Send + Sync,
+        P: Contents,
+        T: AnswerData + 'static,
+    {
+        let caller: CallLeader = |function, node, cluster, call, name| {
+            erased(typed::<F>(function)(node, cluster, call, name, LazyPayload::new(call)))
+        };
+        self.answering::<T>(Handler::Leader(function, caller), Some(P::BODY))
+    }
+
+    /// Makes the row a step of a key ceremony. The step's handler names the body and the response.
+    pub const fn step(self, step: Step, form: ceremony::Form) -> Route {
+        let payload = if has_write(self.operations) { Some(step.body()) } else { None };
+        self.declared(
+            Format::OfCeremony(step),
+            Handler::Ceremony(step, form),
+            payload,
+            Some(step.response(form)),
+        )
+    }
+
+    /// Makes the row of a handler that makes a whole `Answer<T>`.
+    const fn answering<T: AnswerData>(self, handler: Handler, payload: Option<Body>) -> Route {
+        Route { has_bare_answer: T::IS_BARE, ..self.declared(Format::Any, handler, payload, T::RESPONSE) }
+    }
+
     /// Makes the row of a handler whose signature names `payload` and `response`.
     const fn declared(
         self,
@@ -343,22 +467,6 @@ impl Unhandled {
 
     pub const fn legacy_anonymous(self, format: Format, handler: AnonymousFn) -> Route {
         self.handled(format, Handler::LegacyAnonymous(handler)).open()
-    }
-
-    pub const fn when_sealed(self, handler: WhenSealedFn) -> Route {
-        self.handled(Format::Any, Handler::WhenSealed(handler)).open()
-    }
-
-    pub const fn diagnostic(self, handler: fn(&Service, &Call) -> Result<Answer, Failure>) -> Route {
-        self.handled(Format::Any, Handler::Diagnostic(handler))
-    }
-
-    pub const fn local(self, handler: LocalFn) -> Route {
-        self.handled(Format::Any, Handler::Local(handler))
-    }
-
-    pub const fn at_leader(self, handler: LeaderFn) -> Route {
-        self.handled(Format::Any, Handler::Leader(handler))
     }
 
     pub const fn handled(self, format: Format, handler: Handler) -> Route {
@@ -438,9 +546,9 @@ impl Route {
         Self { response: Some(T::SCHEMA), ..self }
     }
 
-    /// Declares the response's type for a handler that makes the whole answer and leaves out the envelope.
-    pub(crate) const fn returns_bare<T: Response>(self) -> Self {
-        Self { has_bare_answer: true, ..self.returns::<T>() }
+    /// Declares the response of a route whose middleware makes it, from a reply that the handler does not declare.
+    pub(crate) const fn middleware_returns<T: Response>(self) -> Self {
+        Self { response: Some(T::SCHEMA), ..self }
     }
 
     pub(crate) const fn shape(self, shape: Shape) -> Self {
@@ -487,6 +595,10 @@ impl Route {
 
 /// Wraps a finished answer in a future, for a synchronous handler in a place that expects an asynchronous
 /// one.
-pub(crate) fn ready<'a>(answer: Result<Answer, Failure>) -> Answering<'a> {
+pub(crate) fn ready<'a, T: 'a>(answer: Result<Answer<T>, Failure>) -> Answering<'a, T> {
     Box::pin(std::future::ready(answer))
+}
+
+fn erased<'a, T: 'a, E: 'a>(answering: Answering<'a, T, E>) -> Answering<'a, Undeclared, E> {
+    Box::pin(async move { answering.await.map(Answer::erase_type) })
 }

@@ -256,7 +256,7 @@ impl Service {
         if cluster.seal.is_sealed() {
             return Err(AttemptError::NotLeader);
         }
-        let Handler::Leader(act) = route.handler else {
+        let Handler::Leader(function, act) = route.handler else {
             return self.plan_and_commit(cluster, route, call, None, PLANS_MAX, deadline).await;
         };
 
@@ -266,7 +266,7 @@ impl Service {
         if !route.open {
             self.admit(cluster, call, deadline).await?;
         }
-        act(&self.node, cluster, call, route.capture(&call.path).unwrap_or_default()).await
+        act(function, &self.node, cluster, call, route.capture(&call.path).unwrap_or_default()).await
     }
 
     /// Checks the caller's token and policies for an action outside the replicated state, and commits the use

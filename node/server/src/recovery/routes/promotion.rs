@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use conclave_api::cluster::site::{ZonePromotion, ZonePromotionCredential, ZonePromotionRequest};
 use conclave_kernel::time::time_text;
 use conclave_proto::peer::Promotion;
+use conclave_schema::Payload;
 use conclave_schema::field::Fields;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::root_token;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::pipeline::envelope::Shape;
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, LazyPayload, Service};
 use crate::raft::Member;
 use crate::raft::promotion::PromotionError;
 
@@ -26,17 +27,23 @@ pub(super) const MAY_BE_LOST: [&str; 6] = [
     "removals of nodes and new key shares: those nodes can rejoin, and the earlier shares unseal",
 ];
 
-pub async fn promote(cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
-    run(cluster, call.json()?).await
+pub async fn promote(
+    cluster: &Cluster,
+    payload: LazyPayload<'_, ZonePromotionRequest>,
+) -> Result<Answer<ZonePromotion>, Failure> {
+    run(cluster, payload.read()?).await
 }
 
 /// Promotes a zone for a caller with key shares or a root recovery proof, who could make a root token if
 /// there were a leader.
-pub async fn promote_without_token(service: &Service, call: &Call) -> Result<Answer, Failure> {
+pub async fn promote_without_token(
+    service: &Service,
+    payload: LazyPayload<'_, (ZonePromotionRequest, ZonePromotionCredential<'static>)>,
+) -> Result<Answer<ZonePromotion>, Failure> {
     let cluster = service.unsealed_cluster()?;
-    let credential = ZonePromotionCredential::parse(call.json()?)?;
-    let others =
-        call.json()?.iter().filter(|(name, _)| !Fields(&[ZonePromotionCredential::FIELDS]).has(name));
+    let sent = payload.read()?.json();
+    let credential = ZonePromotionCredential::parse(sent)?;
+    let others = sent.iter().filter(|(name, _)| !Fields(&[ZonePromotionCredential::FIELDS]).has(name));
     let body = others.map(|(name, value)| (name.clone(), value.clone())).collect();
 
     match (credential.keys, credential.proof) {
@@ -44,7 +51,7 @@ pub async fn promote_without_token(service: &Service, call: &Call) -> Result<Ans
         (None, Some(proof)) => root_token::check_promotion(service.node(), proof, &body)?,
         _ => return Err(Failure::invalid("this request needs either keys or proof")),
     }
-    run(&cluster, &body).await
+    run(&cluster, Payload::new(&body)).await
 }
 
 fn check_shares(cluster: &Cluster, keys: &str) -> Result<(), Failure> {
@@ -57,12 +64,15 @@ fn check_shares(cluster: &Cluster, keys: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn run(cluster: &Cluster, body: &Map<String, Value>) -> Result<Answer, Failure> {
+async fn run(
+    cluster: &Cluster,
+    payload: Payload<'_, ZonePromotionRequest>,
+) -> Result<Answer<ZonePromotion>, Failure> {
     // Refuse unknown fields, so that a misspelt `dry_run` does not promote.
-    if body.keys().any(|field| !Fields(&[ZonePromotionRequest::FIELDS]).has(field)) {
+    if payload.json().keys().any(|field| !Fields(&[ZonePromotionRequest::FIELDS]).has(field)) {
         return Err(Failure::invalid("this request takes only the fields zone and dry_run"));
     }
-    let ZonePromotionRequest { zone, dry_run } = ZonePromotionRequest::parse(body)?;
+    let ZonePromotionRequest { zone, dry_run } = payload.parse()?;
     if zone.trim().is_empty() {
         return Err(Failure::invalid("missing zone: name the zone to promote"));
     }

@@ -11,17 +11,20 @@ use crate::failure::Failure;
 use crate::node::Node;
 use crate::node::comparison::ANSWER_TIMEOUT;
 use crate::pipeline::envelope::Shape;
-use crate::pipeline::{Answer, Call};
+use crate::pipeline::{Answer, LazyPayload};
 use crate::raft::Member;
 use crate::raft::comparison::recovery::has_withdrawn;
 
-pub async fn recover(node: &Node, call: &Call) -> Result<Answer, Failure> {
+pub async fn recover(
+    node: &Node,
+    payload: LazyPayload<'_, ClusterRecoveryRequest>,
+) -> Result<Answer<ClusterRecovery>, Failure> {
     // Refuse unknown fields, so that a misspelt `dry_run` does not recover.
-    let body = call.json()?;
-    if body.keys().any(|field| !Fields(&[ClusterRecoveryRequest::FIELDS]).has(field)) {
+    let payload = payload.read()?;
+    if payload.json().keys().any(|field| !Fields(&[ClusterRecoveryRequest::FIELDS]).has(field)) {
         return Err(Failure::invalid("this request takes only the field dry_run"));
     }
-    let ClusterRecoveryRequest { dry_run } = ClusterRecoveryRequest::parse(body)?;
+    let ClusterRecoveryRequest { dry_run } = payload.parse()?;
 
     let survey = node.survey(ANSWER_TIMEOUT).await;
     let survey = survey

@@ -13,7 +13,7 @@ use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{NONCE_BYTES, cipher, decrypt_in_place, derive_key, encrypt_in_place};
 use conclave_proto::secret::Secret;
 use conclave_proto::txn::Outcome;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Object, Request, Response};
 use conclave_system::seal::{SealConfig, Slot};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ use crate::failure::Failure;
 use crate::membership::proof::{Offer, Role, SharedKey};
 use crate::membership::routes::handshake::parse;
 use crate::node::Node;
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, Bare, Call, LazyPayload, Service};
 use crate::seal::auto;
 
 pub const CHALLENGE_PATH: &str = "sys/recover-root/challenge";
@@ -108,10 +108,13 @@ impl ProofKey {
 
 /// Answers with a new secret, wrapped by the cluster's seals. The proof of the node's key is checked first,
 /// so that strangers cause no call to a KMS.
-pub async fn challenge(service: &Service, call: &Call) -> Result<Answer, Failure> {
+pub async fn challenge(
+    service: &Service,
+    payload: LazyPayload<'_, Proof>,
+) -> Result<Answer<Bare<Object>>, Failure> {
     let node = service.node();
     let key = ProofKey::of_data(node.tls.identity().key());
-    let proof = parse(&call.body)?;
+    let proof = parse(payload)?;
     let is_promotion = key.check(PROMOTION_PATH, &proof).is_ok();
     if !is_promotion {
         key.check(CHALLENGE_PATH, &proof)?;
@@ -138,7 +141,7 @@ pub async fn challenge(service: &Service, call: &Call) -> Result<Answer, Failure
              'conclave operator {command}'"
         )));
     }
-    Ok(Answer::bare(200, &Challenge { nonce, offers }))
+    Ok(Answer::message(&Challenge { nonce, offers }).assume_type())
 }
 
 /// Wraps `secret` with the seal of `slot`, but only if that seal opens the cluster now. Anybody who can edit
@@ -177,9 +180,13 @@ pub(super) fn check_promotion(
 
 /// Checks the proof and answers with an encrypted root token. As for every action of a node, the request is
 /// in the audit log before this runs.
-pub async fn token(service: &Service, call: &Call) -> Result<Answer, Failure> {
+pub async fn token(
+    service: &Service,
+    call: &Call,
+    payload: LazyPayload<'_, Proof>,
+) -> Result<Answer<Bare<EncryptedRootToken>>, Failure> {
     let node = service.node();
-    let proof = parse::<Proof>(&call.body)?;
+    let proof = parse(payload)?;
     let prover = &node.formation.prover;
     let key = ProofKey::of_data(node.tls.identity().key()).and_seal(&prover.secret_of(&proof.nonce));
     key.check(TOKEN_PATH, &proof)?;
@@ -205,5 +212,5 @@ pub async fn token(service: &Service, call: &Call) -> Result<Answer, Failure> {
 
     tracing::warn!(request_id = %call.request_id, "made a root token for the holder of this node's data and seal");
     let accessor = accessor_of(&unsealed.barrier, &unsealed.barrier.token_hash(token.expose().as_bytes()));
-    Ok(Answer::bare(200, &key.encrypt(token.expose(), accessor)))
+    Ok(Answer::message(&key.encrypt(token.expose(), accessor)))
 }

@@ -15,7 +15,7 @@ use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::backend::schema::{Body, Field, Type};
 use conclave_kernel::query::Query;
 use conclave_kernel::{Error, Operation, Reply};
-use conclave_schema::Request;
+use conclave_schema::{Object, Request};
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
@@ -39,7 +39,7 @@ struct DescriptionRequest {
     generic_mount_paths: bool,
 }
 
-pub fn answer(query: &Query) -> Result<Reply, Error> {
+pub fn answer(query: &Query) -> Result<Reply<Object>, Error> {
     // The two documents never change, and take far less memory as text than as a tree.
     static TEXTS: [OnceLock<Vec<u8>>; 2] = [OnceLock::new(), OnceLock::new()];
     let by_type = DescriptionRequest::parse(&query.fields())?.generic_mount_paths;

@@ -1,18 +1,13 @@
 //! Rate limits, CORS, the audit log, and alerts.
 
-use conclave_api::review::{LeakReport, LeakRequest};
-use conclave_api::system::{
-    Alerts, AuditDeviceRequest, AuditDevices, AuditQueryRequest, AuditQueryResponse, WebhookKey,
-};
+use conclave_api::system::{Alerts, WebhookKey};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, Error, Plan};
 use conclave_system::alert::WebhookRequest;
 use conclave_system::alert::api::{
     AlertRequest as A, AlertSilence, RuleRequest, RuleResponse, WebhookResponse,
 };
-use conclave_system::audit::{
-    AuditedHeaders, HeaderList, HeaderRequest as H, HeaderSettings, handle_headers,
-};
+use conclave_system::audit::{delete_header, list_headers, read_header, write_header};
 use conclave_system::cors::{Cors, CorsRequest as C, CorsResponse};
 use conclave_system::quota::api::{QuotaConfig, QuotaRequest as Q, RateLimit, RateLimitRequest};
 use conclave_system::quota::lease_api::{LeaseCountQuota, LeaseCountRequest, LeaseQuotaRequest as L};
@@ -43,15 +38,16 @@ pub(super) const ROUTES: &[Route] = &[
         .shape(Shape::Doubled)
         .sudo(),
     route(Sys, &[Read], "sys/audit", "List this node's audit devices.")
-        .local(|service, cluster, _, _| ready(audit::list(service, cluster)))
-        .returns::<AuditDevices>()
+        .local(&|service, cluster, _, _| ready(audit::list(service, cluster)))
         .sudo(),
     route(Sys, &[Write], "sys/audit/{id}", "Enable an audit device on all nodes.")
-        .local(|service, cluster, call, _| Box::pin(audit::enable(service, cluster, call)))
-        .unchecked_fields(&[AuditDeviceRequest::FIELDS])
+        .local_with_payload(&|service, cluster, call, _, payload| {
+            Box::pin(audit::enable(service, cluster, call, payload))
+        })
+        .allow_unknown_fields()
         .sudo(),
     route(Sys, &[Delete], "sys/audit/{id}", "Disable an audit device on all nodes.")
-        .local(|service, cluster, call, _| Box::pin(audit::disable(service, cluster, call)))
+        .local(&|service, cluster, call, _| Box::pin(audit::disable(service, cluster, call)))
         .sudo(),
     route(
         Sys,
@@ -59,13 +55,14 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/audit-hash/{id}",
         "Return the hash that stands for a text in an audit device's log.",
     )
-    .local(|service, cluster, call, _| ready(audit::hash(service, cluster, call)))
-    .unchecked_fields(&[audit::HashRequest::FIELDS])
-    .returns::<audit::AuditHash>(),
+    .local_with_payload(&|service, cluster, call, _, payload| {
+        ready(audit::hash(service, cluster, call, payload))
+    })
+    .allow_unknown_fields(),
     route(Sys, &[Write], "sys/audit-query", "Search the audit files of all nodes for requests.")
-        .local(|service, cluster, call, _| Box::pin(audit_query::handle(service, cluster, call)))
-        .fields(&[AuditQueryRequest::FIELDS])
-        .returns::<AuditQueryResponse>()
+        .local_with_payload(&|service, cluster, call, _, payload| {
+            Box::pin(audit_query::handle(service, cluster, call, payload))
+        })
         .sudo(),
     route(
         Sys,
@@ -73,9 +70,9 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/leaked",
         "Identify a credential and what it has read and created, or revoke all that.",
     )
-    .local(|service, cluster, call, _| Box::pin(leak::handle(service, cluster, call)))
-    .fields(&[LeakRequest::FIELDS])
-    .returns::<LeakReport>()
+    .local_with_payload(&|service, cluster, call, _, payload| {
+        Box::pin(leak::handle(service, cluster, call, payload))
+    })
     .sudo(),
     route(
         Sys,
@@ -83,8 +80,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/audit-anchors",
         "List the anchors of all nodes' audit logs, for `conclave audit verify --anchors`.",
     )
-    .local(|_, cluster, _, _| ready(audit::anchors(cluster)))
-    .returns::<audit::AuditAnchors>()
+    .local(&|_, cluster, _, _| ready(audit::anchors(cluster)))
     .sudo(),
     route(
         Sys,
@@ -92,8 +88,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/config/auditing/request-headers",
         "List the request headers that audit records contain.",
     )
-    .plan(Any, |ctx, request| header(ctx, request, H::List))
-    .returns::<HeaderList>()
+    .on(Any, &|ctx, _| list_headers(ctx))
     .shape(Shape::Doubled)
     .sudo(),
     route(
@@ -102,8 +97,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/config/auditing/request-headers/{name}",
         "Read how audit records show a request header.",
     )
-    .plan(Any, |ctx, request| header(ctx, request, H::Read))
-    .returns::<AuditedHeaders>()
+    .on(Any, &|ctx, request| read_header(ctx, request.captured))
     .shape(Shape::Doubled)
     .sudo()
     .in_lower_case(),
@@ -113,8 +107,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/config/auditing/request-headers/{name}",
         "Add a request header to audit records.",
     )
-    .plan(Any, |ctx, request| header(ctx, request, H::Write))
-    .fields(&[HeaderSettings::FIELDS])
+    .with_payload(Any, &|ctx, request, payload| write_header(ctx, request.captured, payload))
     .shape(Shape::Doubled)
     .sudo()
     .in_lower_case(),
@@ -124,7 +117,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/config/auditing/request-headers/{name}",
         "Remove a request header from audit records.",
     )
-    .plan(Any, |ctx, request| header(ctx, request, H::Delete))
+    .on(Any, &|ctx, request| delete_header(ctx, request.captured))
     .shape(Shape::Doubled)
     .sudo()
     .in_lower_case(),
@@ -205,10 +198,6 @@ pub(super) const ROUTES: &[Route] = &[
     route(Quota, &[Delete], "sys/quotas/lease-count/{name}", "Delete a lease count quota.")
         .plan(Any, |ctx, request| lease_count(ctx, request, L::Delete)),
 ];
-
-fn header(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: H) -> Result<Plan, Error> {
-    handle_headers(ctx, kind, request.captured, request.fields)
-}
 
 fn alert(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: A) -> Result<Plan, Error> {
     let api_path = |typed: &str| {

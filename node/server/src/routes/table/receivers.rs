@@ -26,8 +26,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/alerts/receivers/{name}/test",
         "Send a test message, and wait until it is accepted.",
     )
-    .local(|_, cluster, _, name| Box::pin(test(cluster, name)))
-    .no_fields()
+    .local(&|_, cluster, _, name| Box::pin(test(cluster, name)))
     .sudo(),
     route(Sys, &[Read], PATH, "Read a receiver, without its URL and key.")
         .reply(|ctx, request| api::read(ctx, request.captured))

@@ -21,7 +21,7 @@ use crate::failure::Failure;
 use crate::membership::routes::cluster_ca;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::question::Question;
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, Call, LazyPayload, Service};
 use crate::raft::Role;
 use crate::routes::questions::ask_members;
 use crate::seal::{Unsealed, auto};
@@ -32,9 +32,13 @@ const CONTEXT: &[u8] = b"conclave/next-root-key/1";
 /// seal's own key has just been replaced.
 const TRIES_MAX: usize = 3;
 
-pub async fn rotate(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
-    let RootKeyRotationRequest { keep_batch_tokens, replace_ca, ca_overlap } =
-        RootKeyRotationRequest::parse(call.json()?)?;
+pub async fn rotate(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    call: &Call,
+    payload: LazyPayload<'_, RootKeyRotationRequest>,
+) -> Result<Answer<RootKeyRotation>, Failure> {
+    let RootKeyRotationRequest { keep_batch_tokens, replace_ca, ca_overlap } = payload.parse()?;
     let overlap_s = ca_overlap.get()?.unwrap_or(cluster_ca::OVERLAP_S);
     cluster.require_format(format::HISTORY).await?;
     if replace_ca {
@@ -176,7 +180,7 @@ async fn confirm(
     cluster: &Cluster,
     config: &SealConfig,
     keep_batch_tokens: bool,
-) -> Result<Reply, Failure> {
+) -> Result<Reply<RootKeyRotation>, Failure> {
     cluster.refresh_keys()?;
     let mut nodes = Vec::new();
     let mut warnings = Vec::new();
@@ -193,7 +197,7 @@ async fn confirm(
         }
     }
 
-    let reply = Reply::legacy(&RootKeyRotation {
+    let reply = Reply::of(&RootKeyRotation {
         root_key_term: term,
         nodes: Some(nodes),
         seals: config.slots().iter().map(Slot::described).collect(),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_api::cluster::seals::{SealChangeRequest, SealList, TestedSeal};
+use conclave_api::cluster::seals::{SealChangeRequest, SealChangeStatus, SealList, TestedSeal};
 use conclave_kernel::{Plan, Reply};
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
@@ -23,7 +23,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::question::Question;
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, Call, LazyPayload, Service};
 use crate::routes::questions::ask_members;
 use crate::seal::Proof;
 use crate::seal::auto::{self, Seal, SealError, TOKEN_REMEDY};
@@ -58,7 +58,7 @@ pub enum Change {
     Remove,
 }
 
-pub async fn read(service: &Arc<Service>, cluster: &Cluster) -> Result<Answer, Failure> {
+pub async fn read(service: &Arc<Service>, cluster: &Cluster) -> Result<Answer<SealList>, Failure> {
     let (config, _) = load(cluster)?;
     Ok(Answer::of(list(service, cluster, &config).await, Shape::Envelope, None))
 }
@@ -68,9 +68,10 @@ pub async fn change(
     cluster: &Cluster,
     call: &Call,
     change: Change,
-) -> Result<Answer, Failure> {
+    payload: LazyPayload<'_, SealChangeRequest>,
+) -> Result<Answer<SealChangeStatus>, Failure> {
     let (config, revision) = load(cluster)?;
-    let name = SealChangeRequest::parse(call.json()?)?.name;
+    let name = payload.parse()?.name;
     let name = &name.ok_or_else(|| Failure::invalid("'name' must be the name of a seal"))?;
     cluster.require_format(SINCE_FORMAT).await?;
     service.record_before_effect(call).await?;
@@ -267,7 +268,7 @@ fn unused<'a>(
     })
 }
 
-async fn list(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig) -> Reply {
+async fn list(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig) -> Reply<SealList> {
     let answers = ask(service, cluster, config, None).await;
     let proven = || answers.iter().filter_map(|(member, answer)| Some((member, answer.as_ref().ok()?)));
     let describe = |slot: &Slot| {
@@ -282,7 +283,7 @@ async fn list(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig) ->
         TestedSeal { seal: slot.described(), key_name: slot.key_name.clone(), works_at, failures }
     };
 
-    let mut reply = Reply::legacy(&SealList {
+    let mut reply = Reply::of(&SealList {
         seals: config.slots().iter().map(describe).collect(),
         not_added: proven().flat_map(|(_, proven)| proven.unused.clone()).collect(),
         key_shares: config.shares(),

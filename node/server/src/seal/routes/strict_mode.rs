@@ -19,7 +19,7 @@ use crate::membership::routes::node_key::{KeySettings, catch_up};
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::question::Question;
 use crate::pipeline::route::Route;
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, Call, LazyPayload, Service};
 use crate::raft::Member;
 use crate::routes::questions::ask_members;
 
@@ -38,12 +38,15 @@ pub struct StrictMode {
     enabled: bool,
 }
 
-pub async fn answer(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> Result<Answer, Failure> {
+pub async fn answer(
+    service: &Arc<Service>,
+    cluster: &Cluster,
+    call: &Call,
+    payload: LazyPayload<'_, StrictModeRequest>,
+) -> Result<Answer<StrictMode>, Failure> {
     let mut warnings = Vec::new();
     if call.changes() {
-        let is_strict = StrictModeRequest::parse(call.json()?)?
-            .enabled
-            .ok_or_else(|| Failure::invalid("missing enabled"))?;
+        let is_strict = payload.parse()?.enabled.ok_or_else(|| Failure::invalid("missing enabled"))?;
         cluster.require_format(format::NODE_KEYS).await?;
         if is_strict {
             warnings.extend(check_restarts(service, cluster).await?);
@@ -60,7 +63,7 @@ pub async fn answer(service: &Arc<Service>, cluster: &Cluster, call: &Call) -> R
     if !call.changes() {
         warnings.extend(settings.strict_mode_gap(cluster));
     }
-    let reply = Reply::legacy(&StrictMode { enabled: settings.is_strict });
+    let reply = Reply::of(&StrictMode { enabled: settings.is_strict });
     Ok(Answer::of(Reply { warnings, ..reply }, Shape::Envelope, None))
 }
 

@@ -1,16 +1,7 @@
 //! The rows for unsealing and key rotation, and for what a quorum of key shares authorizes: new shares, root
 //! tokens and automatic seals.
 
-use conclave_api::cluster::ceremony::{
-    KeyShareBackup, KeyShareRequest, NewKeyShares, RekeyRequest, RekeyResult, RekeyStatus,
-    RekeyVerificationRequest, RekeyVerificationStatus, RootGenerationRequest, RootGenerationStatus,
-};
-use conclave_api::cluster::init::{CheckShareRequest, CheckedShare, SealStatus, UnsealRequest};
-use conclave_api::cluster::seals::{
-    RootKeyRotation, RootKeyRotationRequest, SealChangeRequest, SealChangeStatus, SealList, StaticSealRequest,
-};
 use conclave_kernel::Operation::{Delete, Read, Write};
-use conclave_schema::Either;
 use conclave_system::seal::ceremony::Form::{OpenBao, Vault};
 use conclave_system::seal::ceremony::{Form, Step, Target};
 
@@ -18,20 +9,17 @@ use super::{keys, root_key, seals, strict_mode, unseal};
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::route::Label::Sys;
 use crate::pipeline::route::row::Format::Any;
-use crate::pipeline::route::row::{Format, Handler, Route, Special, Unhandled, ready, route};
+use crate::pipeline::route::row::{Route, Special, Unhandled, ready, route};
 
 pub(crate) const ROUTES: &[Route] = &[
     route(Sys, &[Write], "sys/unseal", "Submit a key share to unseal this node.")
-        .when_sealed(|service, call| Box::pin(unseal::unseal(service, call)))
-        .unchecked_fields(&[UnsealRequest::FIELDS])
-        .returns_bare::<SealStatus>(),
+        .when_sealed_with_payload(&|service, _, payload| Box::pin(unseal::unseal(service, payload)))
+        .allow_unknown_fields(),
     route(Sys, &[Write], "sys/check-share", "Check that a key share is a current one, without using it.")
-        .when_sealed(|service, call| Box::pin(unseal::check_share(service, call)))
-        .unchecked_fields(&[CheckShareRequest::FIELDS])
-        .returns::<CheckedShare>(),
+        .when_sealed_with_payload(&|service, _, payload| Box::pin(unseal::check_share(service, payload)))
+        .allow_unknown_fields(),
     route(Sys, &[Write], "sys/seal", "Seal this node.")
-        .local(|_, cluster, _, _| ready(unseal::seal(cluster)))
-        .no_fields()
+        .local(&|_, cluster, _, _| ready(unseal::seal(cluster)))
         .sudo(),
     route(Sys, &[Read], "sys/key-status", "Read the active encryption key's term.")
         .on(Any, &keys::status)
@@ -48,144 +36,93 @@ pub(crate) const ROUTES: &[Route] = &[
     route(Sys, &[Write], "sys/rotate/keyring", "Rotate the encryption key.").on(Any, &keys::rotate).sudo(),
     route(Sys, &[Write], "sys/rotate", "Rotate the encryption key.").on(Any, &keys::rotate).sudo(),
     route(Sys, &[Write], "sys/rotate/root", "Replace the root key and the encryption key.")
-        .local(|service, cluster, call, _| Box::pin(root_key::rotate(service, cluster, call)))
-        .fields(&[RootKeyRotationRequest::FIELDS])
-        .sudo()
-        .returns::<RootKeyRotation>(),
+        .local_with_payload(&|service, cluster, call, _, payload| {
+            Box::pin(root_key::rotate(service, cluster, call, payload))
+        })
+        .sudo(),
     route(Sys, &[Read, Write], "sys/cluster/strict", "Read or set strict mode.")
-        .local(|service, cluster, call, _| Box::pin(strict_mode::answer(service, cluster, call)))
-        .fields(&[strict_mode::StrictModeRequest::FIELDS])
-        .sudo()
-        .returns::<strict_mode::StrictMode>(),
+        .local_with_payload(&|service, cluster, call, _, payload| {
+            Box::pin(strict_mode::answer(service, cluster, call, payload))
+        })
+        .sudo(),
     route(Sys, &[Read, Write, Delete], "sys/generate-root/attempt", MAKE_ROOT)
         .ceremony(Step::RootAttempt, Vault)
-        .unchecked_fields(&[RootGenerationRequest::FIELDS])
-        .shape(Shape::Bare)
-        .returns::<RootGenerationStatus>(),
+        .shape(Shape::Bare),
     route(Sys, &[Write], "sys/generate-root/update", GIVE_SHARE)
         .ceremony(Step::RootUpdate, Vault)
-        .unchecked_fields(&[KeyShareRequest::FIELDS])
-        .shape(Shape::Bare)
-        .returns::<RootGenerationStatus>(),
+        .shape(Shape::Bare),
     route(Sys, &[Read, Write, Delete], "sys/generate-root-token/attempt", MAKE_ROOT)
-        .ceremony(Step::RootAttempt, OpenBao)
-        .unchecked_fields(&[RootGenerationRequest::FIELDS])
-        .returns::<RootGenerationStatus>(),
-    route(Sys, &[Write], "sys/generate-root-token/update", GIVE_SHARE)
-        .ceremony(Step::RootUpdate, OpenBao)
-        .unchecked_fields(&[KeyShareRequest::FIELDS])
-        .returns::<RootGenerationStatus>(),
+        .ceremony(Step::RootAttempt, OpenBao),
+    route(Sys, &[Write], "sys/generate-root-token/update", GIVE_SHARE).ceremony(Step::RootUpdate, OpenBao),
     route(Sys, &[Read, Write, Delete], "sys/rekey/init", REKEY)
         .ceremony(Step::RekeyInit(Target::Unseal), Vault)
-        .unchecked_fields(&[RekeyRequest::FIELDS])
-        .shape(Shape::Bare)
-        .returns::<RekeyStatus>(),
+        .shape(Shape::Bare),
     route(Sys, &[Write], "sys/rekey/update", GIVE_SHARE)
         .ceremony(Step::RekeyUpdate(Target::Unseal), Vault)
-        .unchecked_fields(&[KeyShareRequest::FIELDS])
-        .shape(Shape::Bare)
-        .returns::<Either<RekeyStatus, NewKeyShares>>(),
+        .shape(Shape::Bare),
     route(Sys, &[Read, Write, Delete], "sys/rekey/verify", VERIFY)
         .ceremony(Step::RekeyVerify(Target::Unseal), Vault)
-        .unchecked_fields(&[RekeyVerificationRequest::FIELDS])
-        .shape(Shape::Bare)
-        .returns::<Either<RekeyVerificationStatus, RekeyResult>>(),
+        .shape(Shape::Bare),
     route(Sys, &[Read, Write, Delete], "sys/rekey-recovery-key/init", REKEY)
         .ceremony(Step::RekeyInit(Target::Recovery), Vault)
-        .unchecked_fields(&[RekeyRequest::FIELDS])
-        .shape(Shape::Bare)
-        .returns::<RekeyStatus>(),
+        .shape(Shape::Bare),
     route(Sys, &[Write], "sys/rekey-recovery-key/update", GIVE_SHARE)
         .ceremony(Step::RekeyUpdate(Target::Recovery), Vault)
-        .unchecked_fields(&[KeyShareRequest::FIELDS])
-        .shape(Shape::Bare)
-        .returns::<Either<RekeyStatus, NewKeyShares>>(),
+        .shape(Shape::Bare),
     route(Sys, &[Read, Write, Delete], "sys/rekey-recovery-key/verify", VERIFY)
         .ceremony(Step::RekeyVerify(Target::Recovery), Vault)
-        .unchecked_fields(&[RekeyVerificationRequest::FIELDS])
-        .shape(Shape::Bare)
-        .returns::<Either<RekeyVerificationStatus, RekeyResult>>(),
+        .shape(Shape::Bare),
     route(Sys, &[Read, Delete], "sys/rekey/backup", BACKUP)
         .ceremony(Step::RekeyBackup, Vault)
-        .shape(Shape::Doubled)
-        .returns::<KeyShareBackup>(),
+        .shape(Shape::Doubled),
     route(Sys, &[Read, Delete], "sys/rekey/recovery-key-backup", BACKUP)
         .ceremony(Step::RekeyBackup, Vault)
-        .shape(Shape::Doubled)
-        .returns::<KeyShareBackup>(),
-    route(Sys, &[Read, Delete], "sys/rotate/root/backup", BACKUP)
-        .ceremony(Step::RekeyBackup, OpenBao)
-        .returns::<KeyShareBackup>(),
-    route(Sys, &[Read, Delete], "sys/rotate/recovery/backup", BACKUP)
-        .ceremony(Step::RekeyBackup, OpenBao)
-        .returns::<KeyShareBackup>(),
+        .shape(Shape::Doubled),
+    route(Sys, &[Read, Delete], "sys/rotate/root/backup", BACKUP).ceremony(Step::RekeyBackup, OpenBao),
+    route(Sys, &[Read, Delete], "sys/rotate/recovery/backup", BACKUP).ceremony(Step::RekeyBackup, OpenBao),
     route(Sys, &[Read, Write, Delete], "sys/static-seal/init", STATIC_SEAL)
         .ceremony(Step::SealChangeInit, Vault)
-        .unchecked_fields(&[StaticSealRequest::FIELDS])
-        .shape(Shape::Bare)
-        .returns::<SealChangeStatus>(),
+        .shape(Shape::Bare),
     route(Sys, &[Write], "sys/static-seal/update", GIVE_SHARE)
         .ceremony(Step::SealChangeUpdate, Vault)
-        .unchecked_fields(&[KeyShareRequest::FIELDS])
-        .shape(Shape::Bare)
-        .returns::<SealChangeStatus>(),
+        .shape(Shape::Bare),
     route(Sys, &[Read], "sys/seals", "Try every automatic seal at every node.")
-        .local(|service, cluster, _, _| Box::pin(seals::read(service, cluster)))
-        .sudo()
-        .returns::<SealList>(),
+        .local(&|service, cluster, _, _| Box::pin(seals::read(service, cluster)))
+        .sudo(),
     route(Sys, &[Write], "sys/seals/add", "Add a seal of the nodes' configuration.")
-        .local(|service, cluster, call, _| {
-            Box::pin(seals::change(service, cluster, call, seals::Change::Add))
+        .local_with_payload(&|service, cluster, call, _, payload| {
+            Box::pin(seals::change(service, cluster, call, seals::Change::Add, payload))
         })
-        .fields(&[SealChangeRequest::FIELDS])
-        .sudo()
-        .returns::<SealChangeStatus>(),
+        .sudo(),
     route(Sys, &[Write], "sys/seals/remove", "Remove an automatic seal.")
-        .local(|service, cluster, call, _| {
-            Box::pin(seals::change(service, cluster, call, seals::Change::Remove))
+        .local_with_payload(&|service, cluster, call, _, payload| {
+            Box::pin(seals::change(service, cluster, call, seals::Change::Remove, payload))
         })
-        .fields(&[SealChangeRequest::FIELDS])
-        .sudo()
-        .returns::<SealChangeStatus>(),
+        .sudo(),
     route(Sys, &[Read, Delete], "sys/seals/change", SEAL_CHANGE)
         .ceremony(Step::SealChangeInit, Vault)
-        .shape(Shape::Bare)
-        .returns::<SealChangeStatus>(),
+        .shape(Shape::Bare),
     route(Sys, &[Write], "sys/seals/approve", GIVE_SHARE)
         .ceremony(Step::SealChangeUpdate, Vault)
-        .unchecked_fields(&[KeyShareRequest::FIELDS])
-        .shape(Shape::Bare)
-        .returns::<SealChangeStatus>(),
+        .shape(Shape::Bare),
     route(Sys, &[Read, Write, Delete], "sys/rotate/root/init", REKEY)
-        .ceremony(Step::RekeyInit(Target::Unseal), OpenBao)
-        .unchecked_fields(&[RekeyRequest::FIELDS])
-        .returns::<RekeyStatus>(),
+        .ceremony(Step::RekeyInit(Target::Unseal), OpenBao),
     route(Sys, &[Write], "sys/rotate/root/update", GIVE_SHARE)
-        .ceremony(Step::RekeyUpdate(Target::Unseal), OpenBao)
-        .unchecked_fields(&[KeyShareRequest::FIELDS])
-        .returns::<Either<RekeyStatus, NewKeyShares>>(),
+        .ceremony(Step::RekeyUpdate(Target::Unseal), OpenBao),
     route(Sys, &[Read, Write, Delete], "sys/rotate/root/verify", VERIFY)
-        .ceremony(Step::RekeyVerify(Target::Unseal), OpenBao)
-        .unchecked_fields(&[RekeyVerificationRequest::FIELDS])
-        .returns::<Either<RekeyVerificationStatus, RekeyResult>>(),
+        .ceremony(Step::RekeyVerify(Target::Unseal), OpenBao),
     route(Sys, &[Read, Write, Delete], "sys/rotate/recovery/init", REKEY)
-        .ceremony(Step::RekeyInit(Target::Recovery), OpenBao)
-        .unchecked_fields(&[RekeyRequest::FIELDS])
-        .returns::<Either<RekeyStatus, NewKeyShares>>(),
+        .ceremony(Step::RekeyInit(Target::Recovery), OpenBao),
     route(Sys, &[Write], "sys/rotate/recovery/update", GIVE_SHARE)
-        .ceremony(Step::RekeyUpdate(Target::Recovery), OpenBao)
-        .unchecked_fields(&[KeyShareRequest::FIELDS])
-        .returns::<Either<RekeyStatus, NewKeyShares>>(),
+        .ceremony(Step::RekeyUpdate(Target::Recovery), OpenBao),
     route(Sys, &[Read, Write, Delete], "sys/rotate/recovery/verify", VERIFY)
-        .ceremony(Step::RekeyVerify(Target::Recovery), OpenBao)
-        .unchecked_fields(&[RekeyVerificationRequest::FIELDS])
-        .returns::<Either<RekeyVerificationStatus, RekeyResult>>(),
+        .ceremony(Step::RekeyVerify(Target::Recovery), OpenBao),
 ];
 
 impl Unhandled {
     /// Makes the row a step of a key ceremony. Steps that replace the key shares pass through strict mode.
     const fn ceremony(self, step: Step, form: Form) -> Route {
-        let route = self.handled(Format::OfCeremony(step), Handler::Ceremony(step, form));
+        let route = self.step(step, form);
         match step {
             Step::RekeyInit(_) | Step::RekeyUpdate(_) | Step::RekeyVerify(_) => {
                 route.middleware(|service, cluster, route, call| {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_api::cluster::init::{CheckShareRequest, CheckedShare, UnsealRequest};
+use conclave_api::cluster::init::{CheckShareRequest, CheckedShare, SealStatus, UnsealRequest};
 use conclave_kernel::{Error, Reply};
 use conclave_system::seal::load_config;
 use tokio::time::Instant;
@@ -12,7 +12,7 @@ use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::pipeline::envelope::Shape;
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, Bare, LazyPayload, Service};
 use crate::routes::status::seal_status;
 use crate::seal::AttemptStatus;
 
@@ -21,8 +21,11 @@ const SHARE_BYTES_MIN: usize = 16;
 /// How long to wait for this node to catch up with its cluster, before a rejected share is tried again.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
-pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
-    let UnsealRequest { key, reset, migrate } = UnsealRequest::parse(call.json()?)?;
+pub async fn unseal(
+    service: &Service,
+    payload: LazyPayload<'_, UnsealRequest>,
+) -> Result<Answer<Bare<SealStatus>>, Failure> {
+    let UnsealRequest { key, reset, migrate } = payload.parse()?;
     let share = key.as_str();
     if share.is_empty() && !reset {
         return Err(Failure::invalid(
@@ -81,8 +84,11 @@ pub async fn unseal(service: &Service, call: &Call) -> Result<Answer, Failure> {
 }
 
 /// Handles `sys/check-share`. It only compares hashes, so an unseal attempt in progress is not affected.
-pub async fn check_share(service: &Service, call: &Call) -> Result<Answer, Failure> {
-    let share = CheckShareRequest::parse(call.json()?)?.key;
+pub async fn check_share(
+    service: &Service,
+    payload: LazyPayload<'_, CheckShareRequest>,
+) -> Result<Answer<CheckedShare>, Failure> {
+    let share = payload.parse()?.key;
     if share.is_empty() {
         return Err(Failure::invalid("'key' must be the key share to check"));
     }
@@ -92,7 +98,7 @@ pub async fn check_share(service: &Service, call: &Call) -> Result<Answer, Failu
     let is_current = service.try_read_index(&cluster).await?.is_some();
     let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
 
-    let mut reply = Reply::legacy(&CheckedShare {
+    let mut reply = Reply::of(&CheckedShare {
         number: config.check_share(&share)?,
         shares: config.shares(),
         threshold: config.threshold(),

@@ -8,7 +8,7 @@ use conclave_schema::{OneOf, Request};
 
 use crate::failure::Failure;
 use crate::pipeline::envelope::Shape;
-use crate::pipeline::{Answer, Call};
+use crate::pipeline::{Answer, Call, LazyPayload};
 use crate::telemetry::logging::{level_of, loggers};
 
 #[derive(Request)]
@@ -22,7 +22,11 @@ pub struct LevelRequest {
 pub type Levels = BTreeMap<String, String>;
 
 /// Reads, sets or resets the level of the logger `name`, or of all loggers if `name` is empty.
-pub fn answer(call: &Call, name: &str) -> Result<Answer, Failure> {
+pub fn answer(
+    call: &Call,
+    name: &str,
+    payload: LazyPayload<'_, LevelRequest>,
+) -> Result<Answer<Levels>, Failure> {
     let name = Some(name).filter(|name| !name.is_empty());
     let levels = loggers::levels();
     let meant = levels.iter().filter(|(own, _)| name.is_none_or(|name| name == *own));
@@ -34,7 +38,7 @@ pub fn answer(call: &Call, name: &str) -> Result<Answer, Failure> {
 
     let level = match call.operation {
         Operation::Write => {
-            let level = LevelRequest::parse(call.json()?)?.level.and_then(|level| level_of(level.as_str()));
+            let level = payload.parse()?.level.and_then(|level| level_of(level.as_str()));
             Some(level.ok_or_else(|| Failure::invalid("level must be trace, debug, info, warn or error"))?)
         }
         Operation::Delete => None,

@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::membership::autopilot::Settings;
 use crate::pipeline::answer::JSON;
 use crate::pipeline::route::Route;
-use crate::pipeline::{Answer, Call, Service};
+use crate::pipeline::{Answer, Bare, Call, Service};
 use crate::telemetry::metrics;
 use crate::telemetry::metrics::vault_counters::{self, INTERVAL, Summary};
 
@@ -105,7 +105,7 @@ pub async fn answer(
 ) -> Answer {
     if call.opens_metrics || service.node().config.unauthenticated_metrics_access {
         return render_answer(service, call, Extent::WithoutCallers)
-            .unwrap_or_else(|failure| Answer::failure(&failure));
+            .map_or_else(|failure| Answer::failure(&failure), Answer::erase_type);
     }
 
     call.trace = service.trace(lookup).await;
@@ -115,7 +115,8 @@ pub async fn answer(
     }
 
     // This node could not check or record the caller, so it serves only its health metrics.
-    render_answer(service, call, Extent::Public).unwrap_or_else(|failure| Answer::failure(&failure))
+    render_answer(service, call, Extent::Public)
+        .map_or_else(|failure| Answer::failure(&failure), Answer::erase_type)
 }
 
 fn without_callers(text: &str) -> String {
@@ -126,12 +127,12 @@ fn without_callers(text: &str) -> String {
 ///
 /// # Errors
 /// There is no such format.
-pub fn all(service: &Service, call: &Call) -> Result<Answer, Failure> {
+pub fn all(service: &Service, call: &Call) -> Result<Answer<Bare<Metrics>>, Failure> {
     render_answer(service, call, Extent::All)
 }
 
 /// Renders the metrics in the format that the query names, or else in the one that `Accept` asks for.
-fn render_answer(service: &Service, call: &Call, extent: Extent) -> Result<Answer, Failure> {
+fn render_answer(service: &Service, call: &Call, extent: Extent) -> Result<Answer<Bare<Metrics>>, Failure> {
     let accepted = call.headers.sent.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let accepted = Vec::from_iter(accepted).join(",");
     let is_prometheus = match MetricsQuery::parse(&call.query.first_fields())?.format {
@@ -155,7 +156,7 @@ fn render_answer(service: &Service, call: &Call, extent: Extent) -> Result<Answe
     let is_public_only = extent == Extent::Public;
     if is_prometheus {
         let text = metrics::with_vault_names(text, is_public_only);
-        return Ok(Answer { content_type: PROMETHEUS.into(), ..Answer::new(200, text) });
+        return Ok(Answer { content_type: PROMETHEUS.into(), ..Answer::new(200, text) }.assume_type());
     }
 
     let mut json = to_json(&text, is_public_only);
@@ -164,7 +165,7 @@ fn render_answer(service: &Service, call: &Call, extent: Extent) -> Result<Answe
     if accepted == JSON {
         (json.gauges, json.points) = std::mem::take(&mut json.gauges).into_iter().partition(is_always_whole);
     }
-    Ok(Answer::bare(200, &json.view()))
+    Ok(Answer::bare(200, &json))
 }
 
 /// Converts Prometheus text into Vault's JSON form, and adds the metrics with Vault's names.

@@ -6,64 +6,67 @@ use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply, hold};
 use conclave_proto::log::Txn;
-use conclave_schema::field::Fields;
+use conclave_schema::field::{Body, Fields};
 use conclave_schema::list::Keys;
-use serde_json::{Map, Value};
+use conclave_schema::payload::{Contents, Payload};
 
 use super::schedule::is_plain;
 use super::status::{self, Status};
-use super::{CONFIGURED, FIELDS, SCHEDULES_MAX, Schedule, Schedules};
+use super::{BackupSchedule, CONFIGURED, FIELDS, SCHEDULES_MAX, Schedule, Schedules};
 
 /// Longest name of a schedule, in bytes: it is a part of file names, and a label of metrics.
 const NAME_BYTES_MAX: usize = 64;
 const ONE_RETAINED: &str = "Only the newest backup is kept, so the first one after a mistake replaces the last good one. \
     To keep more, set retain, such as retain=7";
 
-/// The requests about schedules.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum BackupRequest {
-    List,
-    Read,
-    Write,
-    Delete,
-    Status,
-    /// Makes the next backup due at once.
-    Start,
+/// The body of a write: the settings of all storage types.
+pub struct ScheduleSettings;
+
+impl Contents for ScheduleSettings {
+    const BODY: Body = Body::Checked(Fields(FIELDS));
 }
 
-/// Plans a request about the schedule `named`. `configured` is the schedule in this node's configuration, if
-/// any.
-pub fn handle(
-    ctx: &mut Context<'_>,
-    request: BackupRequest,
+/// Lists the schedules. Here and below, `configured` is the schedule in this node's configuration, if any.
+pub fn list(ctx: &Context<'_>, configured: Option<&Schedule>) -> Result<Reply<Keys>, Error> {
+    let mut names: Vec<String> = Schedules::load(ctx.view, ctx.barrier)?.by_name.into_keys().collect();
+    if configured.is_some() {
+        names.push(CONFIGURED.to_owned());
+    }
+    if names.is_empty() {
+        return Err(Error::NotFound);
+    }
+
+    names.sort_unstable();
+    Ok(Reply::of(&Keys { keys: names }))
+}
+
+pub fn read(
+    ctx: &Context<'_>,
     named: &str,
-    body: &Map<String, Value>,
     configured: Option<&Schedule>,
-) -> Result<Plan, Error> {
+) -> Result<Reply<BackupSchedule>, Error> {
     let schedules = Schedules::load(ctx.view, ctx.barrier)?;
-    let configured = configured.filter(|_| named == CONFIGURED || request == BackupRequest::List);
-    let found = schedules.by_name.get(named).or(configured);
-    match request {
-        BackupRequest::List => {
-            let mut names: Vec<String> = schedules.by_name.keys().cloned().collect();
-            names.extend(configured.map(|_| CONFIGURED.to_owned()));
-            names.sort_unstable();
-            if names.is_empty() {
-                Err(Error::NotFound)
-            } else {
-                Ok(Reply::legacy(&Keys { keys: names }).into())
-            }
-        }
-        BackupRequest::Read => Ok(Reply::legacy(&found.ok_or(Error::NotFound)?.described()).into()),
-        BackupRequest::Status => {
-            let (status, _) = status::load(ctx.view, ctx.barrier, named)?;
-            let status = status.or_else(|| found.map(|_| Status::new(ctx.now_ms))).ok_or(Error::NotFound)?;
-            Ok(Reply::legacy(&describe_status(&status, ctx.now_ms)).into())
-        }
-        BackupRequest::Start => found.ok_or(Error::NotFound).and_then(|_| start(ctx, named)),
-        BackupRequest::Write => write(ctx, schedules, named, body),
-        BackupRequest::Delete if configured.is_some() => Err(set_by_configuration()),
-        BackupRequest::Delete => delete(ctx, schedules, named),
+    Ok(Reply::of(&find(&schedules, named, configured).ok_or(Error::NotFound)?.described()))
+}
+
+pub fn read_status(
+    ctx: &Context<'_>,
+    named: &str,
+    configured: Option<&Schedule>,
+) -> Result<Reply<BackupScheduleStatus>, Error> {
+    let schedules = Schedules::load(ctx.view, ctx.barrier)?;
+    let status = match status::load(ctx.view, ctx.barrier, named)? {
+        (Some(status), _) => status,
+        (None, _) if find(&schedules, named, configured).is_some() => Status::new(ctx.now_ms),
+        (None, _) => return Err(Error::NotFound),
+    };
+    Ok(Reply::of(&describe_status(&status, ctx.now_ms)))
+}
+
+fn find<'s>(schedules: &'s Schedules, named: &str, configured: Option<&'s Schedule>) -> Option<&'s Schedule> {
+    match schedules.by_name.get(named) {
+        None if named == CONFIGURED => configured,
+        stored => stored,
     }
 }
 
@@ -71,7 +74,15 @@ pub fn handle(
 ///
 /// If a backup is being made, the caller has to ask again: it has an older state than the caller wants, and
 /// its end sets when the next one is due.
-fn start(ctx: &mut Context<'_>, named: &str) -> Result<Plan, Error> {
+pub fn start(
+    ctx: &mut Context<'_>,
+    named: &str,
+    configured: Option<&Schedule>,
+) -> Result<Plan<BackupScheduleStatus>, Error> {
+    let schedules = Schedules::load(ctx.view, ctx.barrier)?;
+    if find(&schedules, named, configured).is_none() {
+        return Err(Error::NotFound);
+    }
     if hold::is_copy(ctx)? {
         return Err(Error::invalid(
             "this cluster is held, and its schedules make no backups until 'conclave operator activate': \
@@ -90,7 +101,7 @@ fn start(ctx: &mut Context<'_>, named: &str) -> Result<Plan, Error> {
         status.next_ms = status.next_ms.min(ctx.now_ms);
         status::put(ctx, &mut txn, named, &status, revision)?;
     }
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&describe_status(&status, ctx.now_ms)) } })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&describe_status(&status, ctx.now_ms)) } })
 }
 
 fn set_by_configuration() -> Error {
@@ -99,12 +110,12 @@ fn set_by_configuration() -> Error {
     ))
 }
 
-fn write(
+pub fn write(
     ctx: &mut Context<'_>,
-    mut schedules: Schedules,
     named: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, ScheduleSettings>,
 ) -> Result<Plan, Error> {
+    let mut schedules = Schedules::load(ctx.view, ctx.barrier)?;
     if named == CONFIGURED {
         return Err(set_by_configuration());
     }
@@ -118,6 +129,7 @@ fn write(
         return Err(Error::invalid(format!("a cluster has at most {SCHEDULES_MAX} backup schedules")));
     }
 
+    let body = payload.json();
     let schedule = Schedule::parse(body, before)?;
     let known: Vec<&str> = Fields(FIELDS).names().chain(["name"]).collect();
     let warnings = unknown_warning(body.keys().map(String::as_str), &known);
@@ -145,7 +157,12 @@ fn write(
 
 /// Deletes a schedule and its status, but not its backup files. The schedule of a section `[backup]` that was
 /// removed from the configuration is deleted in the same way.
-fn delete(ctx: &mut Context<'_>, mut schedules: Schedules, named: &str) -> Result<Plan, Error> {
+pub fn delete(ctx: &mut Context<'_>, named: &str, configured: Option<&Schedule>) -> Result<Plan, Error> {
+    let mut schedules = Schedules::load(ctx.view, ctx.barrier)?;
+    if named == CONFIGURED && configured.is_some() {
+        return Err(set_by_configuration());
+    }
+
     let mut txn = Txn::default();
     if schedules.by_name.remove(named).is_some() {
         schedules.plan_save(ctx, &mut txn)?;

@@ -1,11 +1,19 @@
 //! Schedules as operators write, read and delete them.
 
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use super::*;
 use crate::testing::engines::Harness;
 
 const FOLDER: &str = r#"{"interval": "24h", "storage_type": "local", "path_prefix": "/backups"}"#;
+
+enum BackupRequest {
+    List,
+    Read,
+    Write,
+    Delete,
+    Status,
+}
 
 fn send(
     harness: &mut Harness,
@@ -16,7 +24,16 @@ fn send(
 ) -> Result<Value, Error> {
     let body: Map<String, Value> =
         if body.is_empty() { Map::new() } else { serde_json::from_str(body).unwrap() };
-    let plan = handle(&mut harness.context(), request, name, &body, configured)?;
+    let plan: Plan = {
+        let ctx = &mut harness.context();
+        match request {
+            BackupRequest::List => list(ctx, configured)?.erase_type().into(),
+            BackupRequest::Read => read(ctx, name, configured)?.erase_type().into(),
+            BackupRequest::Status => read_status(ctx, name, configured)?.erase_type().into(),
+            BackupRequest::Write => write(ctx, name, Payload::new(&body))?,
+            BackupRequest::Delete => delete(ctx, name, configured)?,
+        }
+    };
     assert!(plan.txn.is_empty() || harness.view.apply(&plan.txn).is_ok());
     Ok(plan.reply.data.map_or(Value::Null, |data| serde_json::from_slice(&data).unwrap()))
 }
@@ -75,7 +92,7 @@ fn what_vault_would_warn_of_is_warned_of() {
     let mut harness = Harness::new(crate::tests::ENGINES);
     let body = r#"{"interval": 60, "storage_type": "local", "path_prefix": "/b", "intervall": 1}"#;
     let body = serde_json::from_str(body).unwrap();
-    let plan = handle(&mut harness.context(), BackupRequest::Write, "a", &body, None).unwrap();
+    let plan = write(&mut harness.context(), "a", Payload::new(&body)).unwrap();
     assert_eq!(plan.reply.warnings[0], "Endpoint ignored these unrecognized parameters: [intervall]");
     assert_eq!(plan.reply.warnings[1], r#""intervall" was ignored: did you mean "interval"?"#);
 }

@@ -19,12 +19,15 @@ mod seal_change;
 #[cfg(test)]
 mod tests;
 
-use conclave_api::cluster::ceremony::{KeyShareCredential, RootGenerationRequest};
+use conclave_api::cluster::ceremony::{KeyShareCredential, RekeyStatus, RootGenerationRequest};
+use conclave_kernel::backend::endpoint::{AnyFunction, typed};
 use conclave_kernel::crypto::{Kind, RootKey, plain_key};
 use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, fields, stored};
 use conclave_keys::pgp;
 use conclave_proto::log::Txn;
-use conclave_schema::field::Groups;
+use conclave_schema::field::Body;
+use conclave_schema::payload::{Contents, FieldGroup, Payload};
+use conclave_schema::response::{Response, Schema};
 use rand::CryptoRng;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -62,6 +65,72 @@ pub enum Step {
     SealChangeInit,
     /// Submit a share for the change of the seals.
     SealChangeUpdate,
+}
+
+impl Step {
+    /// Returns the description of a write's body.
+    pub const fn body(self) -> Body {
+        self.handler().body
+    }
+
+    /// Returns the description of the reply's `data`.
+    pub const fn response(self, form: Form) -> &'static Schema {
+        match (self, form) {
+            // Only this endpoint makes a cluster's first shares, which it returns at once.
+            (Self::RekeyInit(Target::Recovery), Form::OpenBao) => self.handler().response,
+            (Self::RekeyInit(_), _) => RekeyStatus::SCHEMA,
+            _ => self.handler().response,
+        }
+    }
+
+    const fn handler(self) -> Handler {
+        match self {
+            Self::RootAttempt => with_payload(&root_generation::attempt),
+            Self::RootUpdate => with_payload(&root_generation::update),
+            Self::RekeyInit(_) => with_payload(&rekey::init),
+            Self::RekeyUpdate(_) => with_payload(&rekey::update),
+            Self::RekeyVerify(_) => with_payload(&rekey::verification),
+            Self::RekeyBackup => without_payload(&rekey_backup::handle),
+            Self::SealChangeInit => with_payload(&seal_change::init),
+            Self::SealChangeUpdate => with_payload(&seal_change::update),
+        }
+    }
+}
+
+/// The function that plans a step, with the body and the response that its signature names.
+struct Handler {
+    function: AnyFunction,
+    call: CallHandler,
+    body: Body,
+    response: &'static Schema,
+}
+
+/// Calls a handler's function, and erases the type of its reply.
+type CallHandler =
+    fn(AnyFunction, &mut Context<'_>, &Ceremony<'_>, &Seal, &Map<String, Value>) -> Result<Plan, Error>;
+
+const fn with_payload<F, P, T>(function: &'static F) -> Handler
+where
+    F: Fn(&mut Context<'_>, &Ceremony<'_>, &Seal, Payload<'_, P>) -> Result<Plan<T>, Error> + Send + Sync,
+    P: Contents,
+    T: Response,
+{
+    let call: CallHandler = |function, ctx, ceremony, seal, body| {
+        typed::<F>(function)(ctx, ceremony, seal, Payload::new(body)).map(Plan::erase_type)
+    };
+
+    // The handlers warn of unknown fields themselves, because only OpenBao's form has such warnings.
+    Handler { function, call, body: P::BODY.unchecked(), response: T::SCHEMA }
+}
+
+const fn without_payload<F, T>(function: &'static F) -> Handler
+where
+    F: Fn(&Context<'_>, &Ceremony<'_>, &Seal) -> Result<Plan<T>, Error> + Send + Sync,
+    T: Response,
+{
+    let call: CallHandler =
+        |function, ctx, ceremony, seal, _| typed::<F>(function)(ctx, ceremony, seal).map(Plan::erase_type);
+    Handler { function, call, body: Body::Empty, response: T::SCHEMA }
 }
 
 /// Which shares are replaced.
@@ -133,21 +202,23 @@ pub fn handle(
         }
     }
 
-    match ceremony.step {
-        Step::RootAttempt | Step::RootUpdate => root_generation::handle(ctx, ceremony, &seal, body),
-        Step::SealChangeInit | Step::SealChangeUpdate => seal_change::handle(ctx, ceremony, &seal, body),
-        Step::RekeyBackup => rekey_backup::handle(ctx, ceremony, rekey::unverified_backup(ctx, &seal)?),
-        Step::RekeyInit(target) | Step::RekeyUpdate(target) | Step::RekeyVerify(target) => {
-            let is_recovery = seal.config.is_automatic();
-            match target {
-                Target::Unseal if is_recovery => Err(Error::invalid(
-                    "this cluster unseals automatically: its recovery keys are replaced at \
-                     sys/rekey-recovery-key",
-                )),
-                Target::Recovery if !is_recovery => Err(Error::invalid("recovery rekeying not supported")),
-                _ => rekey::handle(ctx, ceremony, &seal, body),
-            }
-        }
+    if let Step::RekeyInit(target) | Step::RekeyUpdate(target) | Step::RekeyVerify(target) = ceremony.step {
+        check_target(target, &seal.config)?;
+    }
+
+    let handler = ceremony.step.handler();
+    (handler.call)(handler.function, ctx, ceremony, &seal, body)
+}
+
+/// Refuses to replace a kind of shares that the cluster does not have.
+fn check_target(target: Target, config: &SealConfig) -> Result<(), Error> {
+    let is_recovery = config.is_automatic();
+    match target {
+        Target::Unseal if is_recovery => Err(Error::invalid(
+            "this cluster unseals automatically: its recovery keys are replaced at sys/rekey-recovery-key",
+        )),
+        Target::Recovery if !is_recovery => Err(Error::invalid("recovery rekeying not supported")),
+        _ => Ok(()),
     }
 }
 
@@ -235,12 +306,12 @@ fn plan_keep<T: Running>(ctx: &mut Context<'_>, seal: &Seal, state: &T, ends_ms:
 }
 
 /// Cancels a ceremony. It is no error if there is none.
-fn cancel<T: Running>(
+fn cancel<T: Running, D>(
     ctx: &Context<'_>,
     ceremony: &Ceremony<'_>,
     seal: &Seal,
     current: Option<&Stored<T>>,
-) -> Result<Plan, Error> {
+) -> Result<Plan<D>, Error> {
     let Some(current) = current else { return Ok(Reply::no_content().into()) };
     check_cancel(&ceremony.caller, current.value.begun_by())?;
     Ok(Plan { txn: plan_end::<T>(ctx, seal)?, reply: Reply::no_content() })
@@ -255,9 +326,9 @@ fn plan_end<T: Running>(ctx: &Context<'_>, seal: &Seal) -> Result<Txn, Error> {
 }
 
 /// Adds OpenBao's warning about unknown fields to a reply in OpenBao's form.
-fn with_field_warnings(reply: Reply, form: Form, body: &Map<String, Value>, known: Groups) -> Reply {
+fn with_field_warnings<T, P: FieldGroup>(reply: Reply<T>, form: Form, payload: Payload<'_, P>) -> Reply<T> {
     let warnings = match form {
-        Form::OpenBao => fields::body_warnings(body, known),
+        Form::OpenBao => fields::body_warnings(payload.json(), const { &[P::FIELDS] }),
         Form::Vault => Vec::new(),
     };
     Reply { warnings, ..reply }

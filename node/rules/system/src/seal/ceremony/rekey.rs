@@ -14,8 +14,8 @@ use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, format};
 use conclave_keys::pgp::{self, Recipient};
 use conclave_proto::log::Txn;
+use conclave_schema::{Either, Payload};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use super::super::config::SealConfig;
 use super::super::handout::Handout;
@@ -23,8 +23,8 @@ use super::super::init::replace_shares;
 use super::quorum::{SubmittedShares, recognise};
 use super::rekey_backup::Backup;
 use super::{
-    CEREMONY_MS, Caller, Ceremony, Form, Running, Seal, Step, begun_by, cancel, check_cancel, load,
-    new_nonce, plan_end, plan_keep, with_field_warnings,
+    CEREMONY_MS, Caller, Ceremony, Form, Running, Seal, begun_by, cancel, check_cancel, load, new_nonce,
+    plan_end, plan_keep, with_field_warnings,
 };
 
 /// A rekey that is in progress.
@@ -92,26 +92,40 @@ pub(super) fn unverified_backup(ctx: &Context<'_>, seal: &Seal) -> Result<Option
     Ok(load::<Rekey>(ctx, seal)?.and_then(|rekey| rekey.value.made?.backup))
 }
 
-pub(super) fn handle(
+/// The response of a step that may make the new shares.
+type StatusOrShares = Either<RekeyStatus, NewKeyShares>;
+/// The response of a step that may end the verification.
+type StatusOrResult = Either<RekeyVerificationStatus, RekeyResult>;
+
+/// Reads, begins or cancels the replacement.
+pub(super) fn init(
     ctx: &mut Context<'_>,
     ceremony: &Ceremony<'_>,
     seal: &Seal,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, RekeyRequest>,
+) -> Result<Plan<StatusOrShares>, Error> {
+    let current = load::<Rekey>(ctx, seal)?;
+    match ceremony.operation {
+        Operation::Read => Ok(status(current.as_ref().map(|found| &found.value), ceremony.form, seal).into()),
+        Operation::Write => begin(ctx, ceremony, seal, current.is_some(), payload),
+        Operation::Delete => cancel(ctx, ceremony, seal, current.as_ref()),
+        _ => Err(Error::Unsupported),
+    }
+}
+
+/// Reads, continues or restarts the verification of the new shares.
+pub(super) fn verification(
+    ctx: &mut Context<'_>,
+    ceremony: &Ceremony<'_>,
+    seal: &Seal,
+    payload: Payload<'_, RekeyVerificationRequest>,
+) -> Result<Plan<StatusOrResult>, Error> {
     let current = load::<Rekey>(ctx, seal)?;
     let errors = ErrorMessages(ceremony.form);
-    match (ceremony.step, ceremony.operation) {
-        (Step::RekeyInit(_), Operation::Read) => {
-            Ok(status(current.as_ref().map(|found| &found.value), ceremony.form, seal).into())
-        }
-        (Step::RekeyInit(_), Operation::Write) => begin(ctx, ceremony, seal, current.is_some(), body),
-        (Step::RekeyInit(_), Operation::Delete) => cancel(ctx, ceremony, seal, current.as_ref()),
-        (Step::RekeyUpdate(_), Operation::Write) => update(ctx, ceremony, seal, current, body),
-        (Step::RekeyVerify(_), Operation::Read) => {
-            Ok(verify_status(&current.ok_or_else(|| errors.no_configuration())?.value).into())
-        }
-        (Step::RekeyVerify(_), Operation::Write) => verify(ctx, ceremony, seal, current, body),
-        (Step::RekeyVerify(_), Operation::Delete) => restart_verify(ctx, ceremony, seal, current),
+    match ceremony.operation {
+        Operation::Read => Ok(verify_status(&current.ok_or_else(|| errors.no_configuration())?.value).into()),
+        Operation::Write => verify(ctx, ceremony, seal, current, payload),
+        Operation::Delete => restart_verify(ctx, ceremony, seal, current),
         _ => Err(Error::Unsupported),
     }
 }
@@ -121,22 +135,22 @@ fn begin(
     ceremony: &Ceremony<'_>,
     seal: &Seal,
     is_running: bool,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let request = RekeyRequest::parse(body)?;
+    payload: Payload<'_, RekeyRequest>,
+) -> Result<Plan<StatusOrShares>, Error> {
+    let request = payload.parse()?;
     if request.stored_shares != 0 {
         return Err(Error::invalid("stored_shares is not supported: key shares are never stored in clear"));
     }
     let (shares, threshold) = check_split(request.secret_shares, request.secret_threshold)?;
 
-    if pgp::is_given(body, "pgp_keys") {
+    if pgp::is_given(payload.json(), "pgp_keys") {
         ctx.view.spend(pgp::STEPS)?;
     } else if request.backup {
         return Err(Error::invalid(
             "cannot request a backup of the new keys without providing PGP keys for encryption",
         ));
     }
-    let holders = Recipient::for_shares(body, "pgp_keys", shares, ctx.now_ms)?;
+    let holders = Recipient::for_shares(payload.json(), "pgp_keys", shares, ctx.now_ms)?;
 
     if is_running {
         return Err(ErrorMessages(ceremony.form).already_running());
@@ -158,21 +172,13 @@ fn begin(
     if is_first {
         check_first(ceremony)?;
         let Plan { txn, reply } = make_shares(ctx, ceremony, seal, rekey, ctx.now_ms + CEREMONY_MS)?;
-        return Ok(Plan {
-            txn,
-            reply: with_field_warnings(reply, ceremony.form, body, &[RekeyRequest::FIELDS]),
-        });
+        return Ok(Plan { txn, reply: with_field_warnings(reply, ceremony.form, payload) });
     }
 
     let txn = plan_keep(ctx, seal, &rekey, ctx.now_ms + CEREMONY_MS)?;
     Ok(Plan {
         txn,
-        reply: with_field_warnings(
-            status(Some(&rekey), ceremony.form, seal),
-            ceremony.form,
-            body,
-            &[RekeyRequest::FIELDS],
-        ),
+        reply: with_field_warnings(status(Some(&rekey), ceremony.form, seal), ceremony.form, payload),
     })
 }
 
@@ -204,15 +210,19 @@ fn check_split(shares: i64, threshold: i64) -> Result<(u8, u8), Error> {
 }
 
 /// Takes one of the old shares. The share that completes the quorum makes the new ones.
-fn update(
+pub(super) fn update(
     ctx: &mut Context<'_>,
     ceremony: &Ceremony<'_>,
     seal: &Seal,
-    current: Option<Stored<Rekey>>,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, KeyShareRequest>,
+) -> Result<Plan<StatusOrShares>, Error> {
+    let current = load::<Rekey>(ctx, seal)?;
+    if ceremony.operation != Operation::Write {
+        return Err(Error::Unsupported);
+    }
+
     let errors = ErrorMessages(ceremony.form);
-    let KeyShareRequest { key: share, nonce } = KeyShareRequest::parse(body)?;
+    let KeyShareRequest { key: share, nonce } = payload.parse()?;
     if share.is_empty() {
         return Err(errors.no_key());
     }
@@ -227,14 +237,11 @@ fn update(
     if !rekey.shown.take(&seal.config, &share, errors.repeated())? {
         let txn = plan_keep(ctx, seal, &rekey, current.expires_at_ms)?;
         let reply = status(Some(&rekey), ceremony.form, seal);
-        return Ok(Plan {
-            txn,
-            reply: with_field_warnings(reply, ceremony.form, body, &[KeyShareRequest::FIELDS]),
-        });
+        return Ok(Plan { txn, reply: with_field_warnings(reply, ceremony.form, payload) });
     }
 
     let Plan { txn, reply } = make_shares(ctx, ceremony, seal, rekey, current.expires_at_ms)?;
-    Ok(Plan { txn, reply: with_field_warnings(reply, ceremony.form, body, &[KeyShareRequest::FIELDS]) })
+    Ok(Plan { txn, reply: with_field_warnings(reply, ceremony.form, payload) })
 }
 
 /// Makes the new shares and returns them in the reply. They become valid at once, unless they must be
@@ -245,7 +252,7 @@ fn make_shares(
     seal: &Seal,
     mut rekey: Rekey,
     ends_ms: u64,
-) -> Result<Plan, Error> {
+) -> Result<Plan<StatusOrShares>, Error> {
     ctx.view.spend(rekey.holders.len() * pgp::STEPS)?;
     let (mut config, shares) =
         replace_shares(&seal.config, ceremony.root_key, rekey.shares, rekey.threshold, ctx.now_ms, ctx.rng)?;
@@ -275,10 +282,10 @@ fn verify(
     ceremony: &Ceremony<'_>,
     seal: &Seal,
     current: Option<Stored<Rekey>>,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, RekeyVerificationRequest>,
+) -> Result<Plan<StatusOrResult>, Error> {
     let errors = ErrorMessages(ceremony.form);
-    let RekeyVerificationRequest { key: share, nonce } = RekeyVerificationRequest::parse(body)?;
+    let RekeyVerificationRequest { key: share, nonce } = payload.parse()?;
     if share.is_empty() {
         return Err(errors.no_key());
     }
@@ -299,16 +306,16 @@ fn verify(
     let config = SealConfig::from_bytes(made.config.as_bytes())?;
     let repeated = "given key has already been provided during this verify operation";
     let (txn, reply) = if made.shown.take(&config, &share, repeated)? {
-        let reply =
-            Reply::legacy(&RekeyResult { nonce: made.nonce.clone(), complete: true, warnings: Vec::new() });
+        let reply = Reply::of(&Either::Right(RekeyResult {
+            nonce: made.nonce.clone(),
+            complete: true,
+            warnings: Vec::new(),
+        }));
         (plan_seal(ctx, seal, &config, made.backup.as_ref())?, reply)
     } else {
         (plan_keep(ctx, seal, &rekey, current.expires_at_ms)?, verify_status(&rekey))
     };
-    Ok(Plan {
-        txn,
-        reply: with_field_warnings(reply, ceremony.form, body, &[RekeyVerificationRequest::FIELDS]),
-    })
+    Ok(Plan { txn, reply: with_field_warnings(reply, ceremony.form, payload) })
 }
 
 /// Ends the rekey and stores the shares of `prepared`. From then on the new shares open the seal, and the old
@@ -344,7 +351,7 @@ fn restart_verify(
     ceremony: &Ceremony<'_>,
     seal: &Seal,
     current: Option<Stored<Rekey>>,
-) -> Result<Plan, Error> {
+) -> Result<Plan<StatusOrResult>, Error> {
     let errors = ErrorMessages(ceremony.form);
     let current = current.ok_or_else(|| errors.no_configuration())?;
     let mut rekey = current.value;
@@ -357,16 +364,16 @@ fn restart_verify(
     Ok(Plan { txn, reply: verify_status(&rekey) })
 }
 
-fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply {
+fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply<StatusOrShares> {
     let required = seal.config.threshold();
     let is_vault = form == Form::Vault;
     let Some(rekey) = rekey else {
-        return Reply::legacy(&RekeyStatus {
+        return Reply::of(&Either::Left(RekeyStatus {
             required,
             attempt: is_vault.then(RekeyAttempt::default),
             encryption: is_vault.then(KeyShareEncryption::default),
             ..RekeyStatus::default()
-        });
+        }));
     };
 
     let attempt = RekeyAttempt {
@@ -375,7 +382,7 @@ fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply {
         progress: if rekey.made.is_some() { 0 } else { rekey.shown.count() },
         verification_required: rekey.verify,
     };
-    Reply::legacy(&RekeyStatus {
+    Reply::of(&Either::Left(RekeyStatus {
         started: true,
         threshold: rekey.threshold,
         shares: rekey.shares,
@@ -384,12 +391,12 @@ fn status(rekey: Option<&Rekey>, form: Form, seal: &Seal) -> Reply {
         encryption: (is_vault || !rekey.holders.is_empty()).then(|| rekey.encryption()),
         verification_nonce: rekey.verification_nonce(form),
         warnings: Vec::new(),
-    })
+    }))
 }
 
 /// Builds the response with the new shares, which are returned only once.
-fn new_shares_reply(rekey: &Rekey, handout: Handout, form: Form) -> Reply {
-    Reply::legacy(&NewKeyShares {
+fn new_shares_reply(rekey: &Rekey, handout: Handout, form: Form) -> Reply<StatusOrShares> {
+    Reply::of(&Either::Right(NewKeyShares {
         nonce: rekey.nonce.clone(),
         complete: true,
         keys: handout.hex,
@@ -398,19 +405,19 @@ fn new_shares_reply(rekey: &Rekey, handout: Handout, form: Form) -> Reply {
         verification_required: rekey.verify,
         verification_nonce: rekey.verification_nonce(form),
         warnings: Vec::new(),
-    })
+    }))
 }
 
-fn verify_status(rekey: &Rekey) -> Reply {
+fn verify_status(rekey: &Rekey) -> Reply<StatusOrResult> {
     let made = rekey.made.as_ref();
-    Reply::legacy(&RekeyVerificationStatus {
+    Reply::of(&Either::Left(RekeyVerificationStatus {
         nonce: made.map(|made| made.nonce.clone()).unwrap_or_default(),
         started: made.is_some(),
         threshold: rekey.threshold,
         shares: rekey.shares,
         progress: made.map_or(0, |made| made.shown.count()),
         warnings: Vec::new(),
-    })
+    }))
 }
 
 /// The error messages, in the words of each API.

@@ -11,7 +11,7 @@ use conclave_keys::pgp::Recipient;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
-use super::{Caller, Ceremony};
+use super::{Caller, Ceremony, Seal, rekey};
 use crate::seal::handout::Handout;
 
 /// The stored backup. The shares are listed by their holders' fingerprints.
@@ -46,14 +46,14 @@ impl Backup {
 
 /// Reads or deletes the backup.
 ///
-/// `unverified` is the backup of new shares that are not valid yet. A read shows it, but it replaces the
-/// stored backup only once these shares are valid: a cancelled rekey must not cost the backup of the valid
-/// shares.
+/// A read also shows the backup of new shares that are not valid yet. That backup replaces the stored one
+/// only once its shares are valid: a cancelled rekey must not cost the backup of the valid shares.
 pub(super) fn handle(
     ctx: &Context<'_>,
     ceremony: &Ceremony<'_>,
-    unverified: Option<Backup>,
-) -> Result<Plan, Error> {
+    seal: &Seal,
+) -> Result<Plan<KeyShareBackup>, Error> {
+    let unverified = rekey::unverified_backup(ctx, seal)?;
     let key = plain_key(Kind::RekeyBackup);
     match (&ceremony.caller, ceremony.operation) {
         (Caller::Keeper, _) => Err(Error::Denied),
@@ -62,7 +62,7 @@ pub(super) fn handle(
             let backup = unverified.or(kept.map(|kept| kept.value));
             let Backup { nonce, keys, keys_base64 } =
                 backup.ok_or_else(|| Error::invalid("no backed-up keys found"))?;
-            Ok(Reply::legacy(&KeyShareBackup { nonce, keys, keys_base64 }).into())
+            Ok(Reply::of(&KeyShareBackup { nonce, keys, keys_base64 }).into())
         }
         (_, Operation::Delete) if unverified.is_some() => Err(Error::invalid(
             "the backed-up keys are not verified yet: finish or cancel the rekey, then delete the backup",

@@ -10,16 +10,16 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use conclave_access::token;
 use conclave_api::cluster::ceremony::{KeyShareRequest, RootGenerationRequest, RootGenerationStatus};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored, base62};
+use conclave_kernel::{Context, Error, Operation, Plan, Reply, base62};
 use conclave_keys::pgp::{self, Recipient};
 use conclave_proto::secret::Secret;
+use conclave_schema::Payload;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::quorum::SubmittedShares;
 use super::{
-    CEREMONY_MS, Ceremony, Form, Running, Seal, Step, begun_by, cancel, load, new_nonce, plan_end, plan_keep,
+    CEREMONY_MS, Ceremony, Form, Running, Seal, begun_by, cancel, load, new_nonce, plan_end, plan_keep,
     with_field_warnings,
 };
 
@@ -55,24 +55,24 @@ impl Running for Generation {
     }
 }
 
-pub(super) fn handle(
+/// Reads, begins or cancels the generation.
+pub(super) fn attempt(
     ctx: &mut Context<'_>,
     ceremony: &Ceremony<'_>,
     seal: &Seal,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, RootGenerationRequest>,
+) -> Result<Plan<RootGenerationStatus>, Error> {
     let current = load::<Generation>(ctx, seal)?;
-    match (ceremony.step, ceremony.operation) {
-        (Step::RootAttempt, Operation::Read) => {
+    match ceremony.operation {
+        Operation::Read => {
             let progress = GenerationStatus {
                 generation: current.map(|found| found.value),
                 ..GenerationStatus::default()
             };
             Ok(progress.reply(ceremony.form, seal).into())
         }
-        (Step::RootAttempt, Operation::Write) => begin(ctx, ceremony, seal, current.is_some(), body),
-        (Step::RootAttempt, Operation::Delete) => cancel(ctx, ceremony, seal, current.as_ref()),
-        (Step::RootUpdate, Operation::Write) => update(ctx, ceremony, seal, current, body),
+        Operation::Write => begin(ctx, ceremony, seal, current.is_some(), payload),
+        Operation::Delete => cancel(ctx, ceremony, seal, current.as_ref()),
         _ => Err(Error::Unsupported),
     }
 }
@@ -82,22 +82,22 @@ fn begin(
     ceremony: &Ceremony<'_>,
     seal: &Seal,
     is_running: bool,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let request = RootGenerationRequest::parse(body)?;
+    payload: Payload<'_, RootGenerationRequest>,
+) -> Result<Plan<RootGenerationStatus>, Error> {
+    let request = payload.parse()?;
     let is_short = has_short_password(&request);
     let given = request.otp.filter(|otp| !otp.is_empty());
     if given.as_ref().is_some_and(|otp| otp.len() != token::TOKEN_CHARACTERS) && !is_short {
         return Err(Error::invalid("OTP string has incorrect length"));
     }
 
-    if pgp::is_given(body, "pgp_key") {
+    if pgp::is_given(payload.json(), "pgp_key") {
         if given.is_some() {
             return Err(Error::invalid("give either otp or pgp_key, not both"));
         }
         ctx.view.spend(pgp::STEPS)?;
     }
-    let recipient = Recipient::in_field(body, "pgp_key", ctx.now_ms)?;
+    let recipient = Recipient::in_field(payload.json(), "pgp_key", ctx.now_ms)?;
 
     if is_running {
         return Err(Error::invalid("root generation already in progress"));
@@ -113,15 +113,7 @@ fn begin(
 
     let progress =
         GenerationStatus { generation: Some(generation), otp: made, ..GenerationStatus::default() };
-    Ok(Plan {
-        txn,
-        reply: with_field_warnings(
-            progress.reply(ceremony.form, seal),
-            ceremony.form,
-            body,
-            &[RootGenerationRequest::FIELDS],
-        ),
-    })
+    Ok(Plan { txn, reply: with_field_warnings(progress.reply(ceremony.form, seal), ceremony.form, payload) })
 }
 
 pub(super) fn has_short_password(request: &RootGenerationRequest) -> bool {
@@ -129,14 +121,18 @@ pub(super) fn has_short_password(request: &RootGenerationRequest) -> bool {
 }
 
 /// Takes one share. The share that completes the quorum creates the root token.
-fn update(
+pub(super) fn update(
     ctx: &mut Context<'_>,
     ceremony: &Ceremony<'_>,
     seal: &Seal,
-    current: Option<Stored<Generation>>,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let KeyShareRequest { key: share, nonce } = KeyShareRequest::parse(body)?;
+    payload: Payload<'_, KeyShareRequest>,
+) -> Result<Plan<RootGenerationStatus>, Error> {
+    let current = load::<Generation>(ctx, seal)?;
+    if ceremony.operation != Operation::Write {
+        return Err(Error::Unsupported);
+    }
+
+    let KeyShareRequest { key: share, nonce } = payload.parse()?;
     match ceremony.form {
         Form::OpenBao if nonce.is_empty() => return Err(Error::invalid("nonce is required")),
         Form::OpenBao if share.is_empty() => return Err(Error::invalid("key is required")),
@@ -179,15 +175,7 @@ fn update(
     };
 
     progress.generation = Some(generation);
-    Ok(Plan {
-        txn,
-        reply: with_field_warnings(
-            progress.reply(ceremony.form, seal),
-            ceremony.form,
-            body,
-            &[KeyShareRequest::FIELDS],
-        ),
-    })
+    Ok(Plan { txn, reply: with_field_warnings(progress.reply(ceremony.form, seal), ceremony.form, payload) })
 }
 
 /// XORs the token with the one-time password, and encodes the result as `bao operator generate-root -decode`
@@ -210,7 +198,7 @@ struct GenerationStatus {
 }
 
 impl GenerationStatus {
-    fn reply(&self, form: Form, seal: &Seal) -> Reply {
+    fn reply(&self, form: Form, seal: &Seal) -> Reply<RootGenerationStatus> {
         let nonce = self.generation.as_ref().map(|generation| generation.nonce.as_str());
         let progress = self.generation.as_ref().map_or(0, |generation| generation.shown.count());
         let encoded = self.encoded_token.as_deref().unwrap_or_default();
@@ -226,7 +214,7 @@ impl GenerationStatus {
         let has_token = is_vault || self.is_update;
         let has_password = is_vault || !self.is_update;
 
-        Reply::legacy(&RootGenerationStatus {
+        Reply::of(&RootGenerationStatus {
             started,
             progress,
             required: seal.config.threshold(),

@@ -9,17 +9,17 @@
 use conclave_api::cluster::ceremony::KeyShareRequest;
 use conclave_api::cluster::seals::{SealAction, SealChangeQuorum, SealChangeStatus, StaticSealRequest};
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::{Context, Error, Operation, Plan, Reply, Stored};
+use conclave_kernel::{Context, Error, Operation, Plan, Reply};
+use conclave_schema::Payload;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use super::super::config::SealConfig;
 use super::super::init::{with_slot, without_slot};
 use super::super::slot::STATIC;
 use super::quorum::SubmittedShares;
 use super::{
-    CEREMONY_MS, Ceremony, Running, Seal, Step, begun_by, cancel, load, new_nonce, plan_end, plan_keep,
-    rekey, require_none,
+    CEREMONY_MS, Ceremony, Running, Seal, begun_by, cancel, load, new_nonce, plan_end, plan_keep, rekey,
+    require_none,
 };
 
 const REPEATED: &str = "given key has already been provided for this change of the seal";
@@ -57,20 +57,18 @@ impl Running for Change {
     }
 }
 
-pub(super) fn handle(
+/// Reads or cancels a change, or begins one that concerns the key file.
+pub(super) fn init(
     ctx: &mut Context<'_>,
     ceremony: &Ceremony<'_>,
     seal: &Seal,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, StaticSealRequest>,
+) -> Result<Plan<SealChangeStatus>, Error> {
     let current = load::<Change>(ctx, seal)?;
-    match (ceremony.step, ceremony.operation) {
-        (Step::SealChangeInit, Operation::Read) => {
-            Ok(status(current.as_ref().map(|found| &found.value), &seal.config).into())
-        }
-        (Step::SealChangeInit, Operation::Write) => begin_for_key_file(ctx, ceremony, seal, body),
-        (Step::SealChangeInit, Operation::Delete) => cancel(ctx, ceremony, seal, current.as_ref()),
-        (Step::SealChangeUpdate, Operation::Write) => update(ctx, seal, current, body),
+    match ceremony.operation {
+        Operation::Read => Ok(status(current.as_ref().map(|found| &found.value), &seal.config).into()),
+        Operation::Write => begin_for_key_file(ctx, ceremony, seal, payload),
+        Operation::Delete => cancel(ctx, ceremony, seal, current.as_ref()),
         _ => Err(Error::Unsupported),
     }
 }
@@ -87,7 +85,7 @@ pub fn plan_seal_change(
     name: &str,
     future: &SealConfig,
     revision: u64,
-) -> Result<Plan, Error> {
+) -> Result<Plan<SealChangeStatus>, Error> {
     let seal = Seal::load(ctx)?;
     if seal.revision != revision {
         return Err(Error::invalid(
@@ -107,16 +105,16 @@ pub fn plan_seal_change(
         name: Some(name.to_owned()),
         ..opened_by(future)
     };
-    Ok(Plan { txn: future.txn(revision), reply: Reply::legacy(&done) })
+    Ok(Plan { txn: future.txn(revision), reply: Reply::of(&done) })
 }
 
 fn begin_for_key_file(
     ctx: &mut Context<'_>,
     ceremony: &Ceremony<'_>,
     seal: &Seal,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let (action, config) = match StaticSealRequest::parse(body)?.action.known() {
+    payload: Payload<'_, StaticSealRequest>,
+) -> Result<Plan<SealChangeStatus>, Error> {
+    let (action, config) = match payload.parse()?.action.known() {
         Some(SealAction::Add) => {
             let key = ceremony.static_key.ok_or_else(|| {
                 Error::invalid(
@@ -147,7 +145,7 @@ fn begin(
     name: Option<String>,
     config: &SealConfig,
     begun_by: Option<String>,
-) -> Result<Plan, Error> {
+) -> Result<Plan<SealChangeStatus>, Error> {
     if load::<Change>(ctx, seal)?.is_some() {
         return Err(Error::invalid("a change of the seals is already in progress: finish or cancel it"));
     }
@@ -165,13 +163,18 @@ fn begin(
 }
 
 /// Takes one share. The share that completes the quorum applies the change.
-fn update(
+pub(super) fn update(
     ctx: &mut Context<'_>,
+    ceremony: &Ceremony<'_>,
     seal: &Seal,
-    current: Option<Stored<Change>>,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let KeyShareRequest { key: share, nonce } = KeyShareRequest::parse(body)?;
+    payload: Payload<'_, KeyShareRequest>,
+) -> Result<Plan<SealChangeStatus>, Error> {
+    let current = load::<Change>(ctx, seal)?;
+    if ceremony.operation != Operation::Write {
+        return Err(Error::Unsupported);
+    }
+
+    let KeyShareRequest { key: share, nonce } = payload.parse()?;
     if share.is_empty() {
         return Err(Error::invalid("'key' must be specified in request body as JSON"));
     }
@@ -212,16 +215,16 @@ fn update(
         nonce: Some(change.nonce),
         ..opened_by(&config)
     };
-    Ok(Plan { txn, reply: Reply::legacy(&done) })
+    Ok(Plan { txn, reply: Reply::of(&done) })
 }
 
-fn status(change: Option<&Change>, config: &SealConfig) -> Reply {
+fn status(change: Option<&Change>, config: &SealConfig) -> Reply<SealChangeStatus> {
     let quorum = SealChangeQuorum {
         started: change.is_some(),
         progress: change.map_or(0, |change| change.shown.count()),
         required: config.threshold(),
     };
-    Reply::legacy(&SealChangeStatus {
+    Reply::of(&SealChangeStatus {
         nonce: Some(change.map_or("", |change| &change.nonce).to_owned()),
         action: Some(change.map(|change| change.action.into()).unwrap_or_default()),
         name: change.and_then(|change| change.name.clone()),

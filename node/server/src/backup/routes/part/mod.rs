@@ -46,7 +46,7 @@ pub async fn restore_part(
     cluster: &Arc<Cluster>,
     call: &Call,
     path: &str,
-) -> Result<Answer, Failure> {
+) -> Result<Answer<RestoredPart>, Failure> {
     let PartRestoreQuery { to, dry_run: is_dry_run, exact: is_exact } =
         PartRestoreQuery::parse(&call.query.fields())?;
     let to = if to.is_empty() { path.to_owned() } else { to };
@@ -94,7 +94,7 @@ pub async fn restore_part(
     };
 
     let restored = RestoredPart { path: path.to_owned(), dry_run: is_dry_run, ..restored };
-    let reply = Reply::legacy(&restored);
+    let reply = Reply::of(&restored);
     let RestoredPart { secrets, objects, is_mount, mut warnings, .. } = restored;
     warnings.extend(upload::old_root_key_warning(&contents, &unsealed).map(str::to_owned));
     if !is_dry_run {

@@ -53,7 +53,7 @@ const RESTORED_THERE: &str =
     "The old site has restored a backup after the cut, so the list may have too much or too little";
 
 /// Lists the set-aside folders of all members, the most advanced first.
-pub async fn overview(service: &Arc<Service>, cluster: &Cluster) -> Result<Answer, Failure> {
+pub async fn overview(service: &Arc<Service>, cluster: &Cluster) -> Result<Answer<LostFolders>, Failure> {
     let mut folders = Vec::new();
     let mut unanswered = Vec::new();
     for (node, answer) in ask_members(service, cluster, &Question::SupersededFolders, ANSWER_TIMEOUT).await {
@@ -122,7 +122,7 @@ pub async fn changes(
     cluster: &Cluster,
     call: &Call,
     name: &str,
-) -> Result<Answer, Failure> {
+) -> Result<Answer<LostChanges>, Failure> {
     let (folder, barrier) = open(service, cluster, name).await?;
     let listed = plan::as_caller(&TABLE, cluster, call, |present, caller, table| {
         let present = &*present;
@@ -179,7 +179,7 @@ pub async fn changes(
         [(!has_all_deletions, LOG_IS_SHORT), (folder.marker.revision > folder.cut_index, RESTORED_THERE)];
     let warnings =
         warnings.iter().filter(|(applies, _)| *applies).map(|(_, text)| (*text).to_owned()).collect();
-    Ok(Answer::of(Reply { warnings, ..Reply::legacy(&data) }, Shape::Envelope, None))
+    Ok(Answer::of(Reply { warnings, ..Reply::of(&data) }, Shape::Envelope, None))
 }
 
 /// Returns up to `count` of a folder's revocations that this node's state lacks.
