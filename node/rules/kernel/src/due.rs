@@ -28,7 +28,7 @@ const TIME_BYTES: usize = 8;
 pub enum Item {
     /// The lease with this ID expires, or the creation of its secret was not completed in time.
     Lease(String),
-    /// All leases of this owner end: of a token, or of a mount.
+    /// All leases of this owner end. The owner is a token or a mount.
     Owner(String),
     /// The token with this hash may have expired before its descendants or its leases.
     Token(String),
@@ -66,7 +66,7 @@ impl Item {
 #[derive(Debug, Clone)]
 pub struct Entry {
     pub key: Vec<u8>,
-    /// Unix milliseconds of the cluster's time.
+    /// When the item is due, in Unix milliseconds of the cluster's time.
     pub due_ms: u64,
     pub item: Item,
     /// The revision of the entry's record.
@@ -130,6 +130,7 @@ pub fn next(ctx: &Context<'_>, after: Option<&[u8]>) -> Result<Option<Entry>, Er
     Ok(entries(ctx, after, 1)?.pop())
 }
 
+/// Returns the due time in the key of an entry, or `None` if the key is not one of the index.
 fn time_in(key: &[u8]) -> Option<u64> {
     let rest = key.strip_prefix(plain_key(Kind::Due).as_slice())?;
     rest.first_chunk::<TIME_BYTES>().map(|time| u64::from_be_bytes(*time))

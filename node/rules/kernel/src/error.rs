@@ -57,7 +57,8 @@ impl From<conclave_schema::Invalid> for Error {
     }
 }
 
-/// The state could not be read: the disk failed or a checksum did not match. Carries no content.
+/// The state could not be read: the disk failed or a checksum did not match. The message never contains a
+/// record's content.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the stored state cannot be read: {0}")]
 pub struct ViewError(pub String);

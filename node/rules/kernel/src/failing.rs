@@ -25,7 +25,7 @@ const FAILURES_SHOWN: u32 = 6;
 const SHOWN_AFTER_MS: u64 = 40_000;
 /// How long a rotation or password stays listed if it is not retried, for example because its mount is gone.
 const FORGOTTEN_MS: u64 = 15 * 60 * 1_000;
-/// The limit at which counting stops.
+/// The number of entries at which [`overview`] stops counting.
 const COUNT_MAX: u64 = 100_000;
 
 /// How often some work has failed, and the last error.
@@ -181,6 +181,7 @@ pub struct Overview {
     pub oldest_ms: Option<u64>,
 }
 
+/// Counts the unexpired entries on a list, and finds the time of the oldest.
 pub fn overview(view: &dyn View, barrier: &Barrier, work: Work, now_ms: u64) -> Result<Overview, Error> {
     let prefix = work.prefix(barrier);
     let mut seen = Overview::default();

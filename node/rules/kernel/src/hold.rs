@@ -38,7 +38,7 @@ pub enum Scope {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Hold {
     pub scope: Scope,
-    /// Unix milliseconds of the cluster's time.
+    /// When the hold began, in Unix milliseconds of the cluster's time.
     pub since_ms: u64,
     /// The reason that operators are shown.
     pub reason: String,

@@ -1,7 +1,8 @@
-//! A named CA demands verified TLS. This module describes settings that name a CA and then do not use it.
+//! Settings that name a CA, but turn off the TLS verification that would use it.
 //!
-//! New settings of that kind are refused, or the CA wins. Those that an earlier release has stored keep working,
-//! because an upgrade must cause no outage, and `doctor` reports them.
+//! Naming a CA demands verified TLS. So new settings of that kind are refused, or the server is verified
+//! anyway. Settings that an earlier release has stored keep working, because an upgrade must cause no outage,
+//! and `doctor` reports them.
 
 use crate::error::Error;
 use crate::finding::Finding;

@@ -6,8 +6,8 @@ use serde_json::{Map, Value};
 /// One thing that another server had, such as a token or a secret.
 pub struct Item<'a> {
     pub fields: &'a Map<String, Value>,
-    /// Whether an earlier run imported the item. If so, and the item is missing in this cluster, it has ended
-    /// here.
+    /// Whether an earlier run imported the item. If so, and the item is missing in this cluster, then
+    /// it has expired or was removed here.
     pub is_known: bool,
     /// The mark from the [`Outcome`] of the earlier run.
     pub mark: &'a str,

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The order of the hashes is not that of the names, so every child is visited and the names are sorted.
-//! Work and memory are bounded; the page size bounds the names that are kept, not the records visited.
+//! Work and memory are bounded. The page size limits the names that are kept, but not the records visited.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +62,7 @@ impl Listing<'_> {
             Ok(folder) => {
                 Ok(self.page.of_names(&folder.names).iter().map(|name| (name.clone(), None)).collect())
             }
-            // The whole list is too large for one answer; a page is not.
+            // The whole folder is too large to keep, so read it again and keep only the page.
             Err(Error::TooLarge(_)) => Ok(self.read(context)?.0.names),
             Err(error) => Err(error),
         }

@@ -1,4 +1,5 @@
-//! Who made a credential. It is stored in the credential's own record, so it costs no write and ends with it.
+//! Who made a credential. The maker is stored in the credential's own record, so it costs no extra write and
+//! is deleted with the credential.
 
 use serde::{Deserialize, Serialize};
 

@@ -43,7 +43,7 @@ pub enum StoredHash {
         #[serde(with = "hex")]
         hash: Vec<u8>,
     },
-    /// Imported by an operator.
+    /// A bcrypt hash that an operator has imported.
     Bcrypt(String),
 }
 
@@ -66,7 +66,7 @@ enum Task {
     },
 }
 
-/// The work's result.
+/// The result of a [`PasswordWork`].
 #[derive(Clone, PartialEq, Eq)]
 pub enum PasswordDone {
     Hashed(StoredHash),
@@ -94,7 +94,7 @@ impl PasswordWork {
         Self { password, task: Task::Change { current, new } }
     }
 
-    /// Hashes or verifies the password: takes 19 MiB and tens of milliseconds.
+    /// Hashes or verifies the password. This takes 19 MiB of memory and tens of milliseconds.
     ///
     /// # Errors
     /// [`Error::Invalid`]: the password is too long. [`Error::Corrupt`]: the stored hash is malformed.

@@ -22,10 +22,10 @@ pub struct Requester<'a> {
     /// token.
     pub owner: &'a str,
     pub display_name: &'a str,
-    /// Unix milliseconds of the cluster's time at which the token ends; 0: never.
+    /// When the token expires, in Unix milliseconds of the cluster's time, or 0 if it never does.
     pub expires_at_ms: u64,
     pub is_batch: bool,
-    /// Empty: the token has no entity.
+    /// The ID of the token's entity, or empty if it has none.
     pub entity_id: &'a str,
     /// The login that issued the token: the uuid of its mount, and its user or role.
     pub login: Option<(&'a str, &'a str)>,
@@ -221,7 +221,8 @@ pub struct Reply<T = Undeclared> {
     /// Whether this plan does only a part of the request. Once the part is committed, the request is decided
     /// again if time remains. Otherwise this reply is sent.
     pub has_more_steps: bool,
-    /// `T` is an argument here, so that a reply made from borrowed data counts as one of the `'static` type.
+    /// Makes the reply contravariant in `T`, so that a reply that was made from borrowed data can be returned
+    /// as a reply of the `'static` type.
     pub data_type: PhantomData<fn(T)>,
 }
 
@@ -243,7 +244,7 @@ impl<T> Reply<T> {
         Self::empty(204)
     }
 
-    /// A reply that has only a status.
+    /// Returns a reply that has only a status.
     pub fn empty(status: u16) -> Self {
         Self {
             status,

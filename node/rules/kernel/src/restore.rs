@@ -152,7 +152,7 @@ pub struct SecretPair<'a> {
     pub sealed_path: &'a str,
     pub old: Option<&'a [u8]>,
     pub present: Option<&'a [u8]>,
-    /// Time of the cut, until which both sites had the same history.
+    /// The time until which both sites had the same history.
     pub cut_ms: u64,
 }
 

@@ -40,6 +40,7 @@ impl<'t> Reader<'t> {
         if self.take(b'}') {
             return Some(members);
         }
+
         loop {
             self.peek()?;
             let name = self.string()?;
@@ -48,6 +49,7 @@ impl<'t> Reader<'t> {
             if members.insert(name, value).is_some() {
                 return None;
             }
+
             if self.take(b'}') {
                 return Some(members);
             }
@@ -61,6 +63,7 @@ impl<'t> Reader<'t> {
         if self.take(b']') {
             return Some(items);
         }
+
         loop {
             items.push(self.value(depth)?);
             if self.take(b']') {
@@ -83,6 +86,7 @@ impl<'t> Reader<'t> {
         self.parse(end + 1)
     }
 
+    /// Reads a number, `true`, `false` or `null`.
     fn scalar(&mut self) -> Option<Value> {
         let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.');
         let length = self.rest().find(|c| !is_part(c)).unwrap_or(self.rest().len());
@@ -104,11 +108,13 @@ impl<'t> Reader<'t> {
         self.at += self.rest().bytes().take_while(blanks).count();
     }
 
+    /// Skips whitespace, and returns the next byte without consuming it.
     fn peek(&mut self) -> Option<u8> {
         self.skip_blanks();
         self.rest().bytes().next()
     }
 
+    /// Consumes the next byte if it is `byte`, and returns whether it was.
     fn take(&mut self, byte: u8) -> bool {
         let found = self.peek() == Some(byte);
         self.at += usize::from(found);

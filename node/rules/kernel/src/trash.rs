@@ -17,6 +17,7 @@ pub const SINCE_FORMAT: u32 = 7;
 pub const RETENTION_DEFAULT_S: u64 = 7 * 86_400;
 /// The query parameter by which a deletion skips the trash.
 pub const PURGE: &str = "purge";
+/// The query parameters of an endpoint whose deletions go to the trash.
 pub const DELETION: &[Field] =
     &[boolean(PURGE, "Delete for good, without the trash.").only_for(Operation::Delete)];
 

@@ -30,7 +30,7 @@ use crate::view::View;
 /// `record_types` and `credential_types` have no default, because the guarantees of restores and offboarding
 /// depend on every engine declaring them.
 pub trait Engine: Sync {
-    /// The name that leases and due work store, and that the API description shows.
+    /// Returns the name that leases and due work store, and that the API description shows.
     fn name(&self) -> &'static str;
 
     fn endpoints(&self) -> &'static [Endpoint];

@@ -21,8 +21,8 @@ pub struct Importable {
     /// The ordinary paths whose writes the import replaces. The caller must be allowed to write all of them.
     pub writes: &'static [&'static str],
     /// Reads every part of the item that `plan` sets, if the item exists. The result shows whether the item
-    /// was changed or deleted in this cluster since the last import. Without this function, `plan` always
-    /// applies.
+    /// was changed or deleted in this cluster since the last import. Without this function, the item is
+    /// always imported.
     pub state: Option<StateFn>,
     /// Plans the import of one item. Must not contact another system.
     pub plan: PlanFn,

@@ -5,8 +5,9 @@
 //!     -> its handler(ctx, mount, Request) -> PlanOutcome: a Reply, or an Effect whose result it needs first
 //! ```
 //!
-//! A backend never commits or reads a clock, and its errors never contain a path or a value. A plan names the revisions of all
-//! records that it was decided from, the mount table's included, so that nothing lands in a mount that is gone (I7).
+//! A backend neither commits a transaction nor reads a clock, and its errors never contain a path or a value.
+//! A plan requires the revisions of all records that it was decided from, including the mount table, so that
+//! no write lands in a mount that is gone (I7).
 //!
 //! `node/docs/internals/engines.md` shows step by step how to add an engine.
 

@@ -18,10 +18,10 @@ pub const TARGETS_HEADER: &str = "x-conclave-targets";
 pub trait ReadRights {
     fn mounts(&self) -> &MountTable;
 
-    /// Whether a GET without parameters would be allowed.
+    /// Whether the caller may send a GET without parameters to `path`.
     fn may_read(&self, ctx: &Context<'_>, path: &ResolvedPath<'_>) -> Result<bool, Error>;
 
-    /// Whether references may resolve the path's key, although the caller may not read the secret.
+    /// Whether a reference may resolve this one key for the caller, who may not read the whole secret.
     fn may_resolve(&self, ctx: &Context<'_>, key: &ResolvedPath<'_>) -> Result<bool, Error>;
 
     /// Records that the response contains a value of this secret, for the secret's time of last read.
@@ -44,7 +44,7 @@ pub struct TargetRead {
     /// secrets.
     #[serde(skip)]
     pub keys: BTreeSet<String>,
-    /// Whether this is the secret that the request itself has named, by a former path.
+    /// Whether this is the secret that the request itself names, by a path from before a rename.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_requested: bool,
     /// All names of `data_path`, if it has several.

@@ -2,8 +2,9 @@
 //! from its rows, so a new feature gets their guarantees by declaring its records.
 //! `node/docs/internals/record-classes.md` explains the classes.
 
-use conclave_proto::log::Txn;
 use std::collections::HashMap;
+
+use conclave_proto::log::Txn;
 
 use super::Engines;
 use crate::context::Context;
@@ -40,7 +41,8 @@ pub struct RecordType {
 /// reference.
 pub type ReferencesFn = fn(&Context<'_>, &MountTable, &Source<'_>) -> Result<Vec<(String, Reference)>, Error>;
 
-/// Returns the CA that a record of a mount names and does not use, with the record's API path below the mount.
+/// Finds a CA that a mount's record configures, but that has no effect. Returns the record's API path below
+/// the mount, and the description of that CA.
 pub type IgnoredCaFn = fn(&Source<'_>) -> Result<Option<(String, IgnoredCa)>, Error>;
 
 /// Returns warnings about access that a restore opens by rolling these records back. Called once, after the
@@ -59,9 +61,9 @@ pub struct Replay<'a> {
     /// The backup's mount table, if only a part of a backup is restored.
     pub backup_mounts: Option<&'a MountTable>,
     pub author: Requester<'a>,
-    /// The API path that the request names. An object at this very path comes back as it was.
+    /// The API path that the request names. An object at exactly this path is restored unchanged.
     pub named: &'a str,
-    /// Whether all other objects also come back exactly as they were.
+    /// Whether the objects at all other paths are also restored unchanged.
     pub is_exact: bool,
     /// Whether the state comes from another server.
     pub is_import: bool,
@@ -70,10 +72,12 @@ pub struct Replay<'a> {
 /// A withdrawal or safeguard that a [`Replay`] would have undone.
 pub struct Kept {
     pub message: String,
-    /// The API path of an object that therefore does not come back.
+    /// The API path of the object that is not restored because of this withdrawal or safeguard, if any.
     pub withheld: Option<String>,
 }
 
+/// The class of a record type. It decides how a restore merges the records, and whether they have a history
+/// and go to the trash.
 #[derive(Clone, Copy)]
 pub enum Class {
     /// Data that users store. It has versions and a trash of its own.
@@ -199,6 +203,7 @@ pub struct RecordTypes {
     /// it has an area in place of the mount's uuid.
     pub common: &'static [&'static [RecordType]],
     pub engines: Engines,
+    /// Returns the rows that a mount's login method declares.
     pub of_login_mount: fn(&Mount) -> &'static [RecordType],
 }
 

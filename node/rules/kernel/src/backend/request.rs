@@ -39,7 +39,7 @@ pub struct Request<'a> {
     pub requester: Requester<'a>,
     /// The client's address, if it is known.
     pub from: Option<IpAddr>,
-    /// The client's certificates from the TLS handshake, its own first; `None`: there was no handshake.
+    /// The client's certificate chain from the TLS handshake, leaf first, or `None` if there was no handshake.
     pub certificates: Option<&'a [Bytes]>,
     /// Second factors that were sent with a login.
     pub codes: &'a Codes,
@@ -103,7 +103,7 @@ impl<'a> Request<'a> {
         self.results.password.as_ref()
     }
 
-    /// The result of the last change in another system.
+    /// Returns the result of the last change that this request has made in another system.
     pub fn changed(&self) -> Option<&'a ChangeResult> {
         self.results.change.as_deref()
     }

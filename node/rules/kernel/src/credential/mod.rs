@@ -70,9 +70,9 @@ pub struct Credential {
     /// else, or for nobody known.
     pub holder: String,
     pub maker: Maker,
-    /// Unix milliseconds; 0: unknown.
+    /// When the credential was issued, in Unix milliseconds, or 0 if that is unknown.
     pub issued_ms: u64,
-    /// Unix milliseconds; 0: never.
+    /// When the credential expires, in Unix milliseconds, or 0 if it never does.
     pub expires_ms: u64,
     /// Whether the credential is already revoked. Only [`Find`] visits revoked credentials.
     pub is_revoked: bool,
@@ -85,9 +85,9 @@ pub struct Credential {
 /// Selects credentials by their holder or by their maker.
 #[derive(Clone, Default)]
 pub struct Selection {
-    /// IDs of entities.
+    /// The IDs of the entities whose credentials are selected.
     pub holders: BTreeSet<String>,
-    /// IDs of entities and of credentials.
+    /// The IDs of entities and credentials. The credentials that they have made are selected.
     pub makers: BTreeSet<String>,
     /// Selects all credentials, for a caller that filters them by other means.
     pub everything: bool,

@@ -3,8 +3,8 @@
 //! restores.
 //!
 //! ```text
-//! Revocation [id]   of an entity, or of a credential
-//! Revocation        the time of the newest: whatever is newer needs no further lookup
+//! Revocation [id]   the revocation for one entity or one credential
+//! Revocation        the time of the newest revocation: a newer credential needs no further lookup
 //! ```
 
 use conclave_proto::log::Txn;

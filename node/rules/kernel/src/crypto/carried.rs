@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Any node seals such data without asking another, so the encryptions cannot be counted. Each value
-//! therefore has a key of its own, and no number of them wears out the keyring. The sub-key changes only with
-//! the root key, and seals nothing else. So a stored record cannot be mistaken for carried data, nor the
+//! therefore has a key of its own, so that no key reaches its limit of encryptions. The sub-key changes only
+//! with the root key, and seals nothing else. So a stored record cannot be mistaken for carried data, nor the
 //! reverse.
 
 use rand::CryptoRng;

@@ -30,9 +30,11 @@ const WRAPPED_FORMAT: u8 = 1;
 const PLAIN_FORMAT: u8 = 1;
 /// First byte of a plaintext in which retired root keys follow the terms.
 const PLAIN_FORMAT_RETIRED: u8 = 2;
+/// Bytes of a retired root key: the key, its `next_term` and its `kept_carried`.
 const RETIRED_BYTES: usize = KEY_BYTES + 4 + 1;
 const WRAPPED_HEADER_BYTES: usize = 1 + NONCE_BYTES;
 const PLAIN_HEADER_BYTES: usize = 1 + KEY_BYTES + 4;
+/// Bytes of a term: its ID, its time of creation, its key and its commitment.
 const TERM_BYTES: usize = 4 + 8 + KEY_BYTES + COMMITMENT_BYTES;
 const COMMITMENT_BYTES: usize = 32;
 const WRAP_DOMAIN: &[u8] = b"conclave/keyring/";
@@ -156,7 +158,8 @@ impl Keyring {
         self.unwrap_related(root_key, cluster_id, wrapped).filter(|found| self.has_all_of(found))
     }
 
-    /// Opens a keyring that the present root key or a retired one has wrapped. It may have terms that this one lacks.
+    /// Opens a keyring that the present root key or a retired one has wrapped. The result may have terms that
+    /// this keyring lacks.
     pub fn unwrap_related(&self, root_key: &RootKey, cluster_id: &ClusterId, wrapped: &[u8]) -> Option<Self> {
         let retired = self.retired.iter().rev().map(|retired| &retired.root_key);
         [root_key].into_iter().chain(retired).find_map(|key| Self::unwrap(key, cluster_id, wrapped).ok())
@@ -208,6 +211,7 @@ impl Keyring {
         self.sub_key_after(self.retired.iter().rfind(|retired| !retired.kept_carried), "carried")
     }
 
+    /// Derives a sub-key from the first term after a retired root key, or without one from the base key.
     fn sub_key_after(&self, retired: Option<&Retired>, label: &str) -> Zeroizing<[u8; KEY_BYTES]> {
         let key = retired.map_or(&self.base, |retired| &self.terms[retired.next_term as usize - 1].key);
         derive_key(key.expose(), label, b"")
@@ -255,6 +259,7 @@ impl Keyring {
         Self::decode(&plain)
     }
 
+    /// Appends the keyring's plaintext: `[format][base key][number of terms][terms][retired root keys]`.
     fn encode_onto(&self, buffer: &mut Vec<u8>) {
         let terms = u32::try_from(self.terms.len()).expect("TERMS_MAX fits into 32 bits");
         buffer.push(if self.retired.is_empty() { PLAIN_FORMAT } else { PLAIN_FORMAT_RETIRED });

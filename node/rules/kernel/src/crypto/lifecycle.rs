@@ -61,6 +61,7 @@ impl Kind {
             | Self::KubernetesRole | Self::GcpConfig | Self::GcpRole | Self::AzureConfig
             | Self::LdapConfig | Self::GithubConfig | Self::MappedUser | Self::MappedGroup
             | Self::AzureRole | Self::CertRole | Self::CertConfig | Self::CertCrl => Owner::Mount,
+
             Self::SealConfig | Self::Keyring | Self::SealCount | Self::RestoreMarker
             | Self::ClusterCa | Self::NodeRegistry | Self::JoinToken | Self::Initialization
             | Self::RotateConfig | Self::Hold | Self::Lineage | Self::RolledBack | Self::Revocation
@@ -100,6 +101,7 @@ impl Kind {
             | Self::GcpRole | Self::AzureRole | Self::CertRole | Self::AwsRole | Self::TokenRole => Backup::Restored("users and roles"),
             Self::SecretId => Backup::Restored("secret IDs"),
             Self::Entity | Self::Group => Backup::Restored("entities and groups"),
+
             Self::PolicyEpoch | Self::Cors | Self::CloudApis | Self::AccessKey | Self::Quotas
             | Self::LeaseQuotas | Self::AppRoleId | Self::AppRoleClearing | Self::SecretIdAccessor | Self::SecretIdLogin
             | Self::JwtConfig | Self::KubernetesConfig | Self::GcpConfig | Self::AzureConfig
@@ -114,12 +116,15 @@ impl Kind {
             | Self::CertificateStatus | Self::PurgedRecord | Self::TokenShared | Self::TokenChild
             | Self::LdapConfig | Self::GithubConfig | Self::ImportJournal | Self::ImportedAccessor | Self::ImportedToken
             | Self::Project | Self::ProjectIndex | Self::Sponsors | Self::Grant | Self::Invitation
-            // A change that is repeated was made only if the state has it.
+            // The answer to a repeated request must be rolled back together with that request's change.
             | Self::Dedup => Backup::Restored("others"),
+
             Self::SealConfig | Self::Keyring | Self::SealCount | Self::RotateConfig | Self::RekeyBackup => Backup::Keys,
+
             Self::ClusterCa | Self::NodeRegistry | Self::RestoreMarker | Self::Hold
             | Self::AuditAnchors | Self::AuditDevices | Self::AuditHeaders | Self::BackupSchedules
             | Self::AlertSettings => Backup::Own,
+
             Self::JoinToken | Self::Initialization | Self::UserpassFailures | Self::RootGeneration
             | Self::Rekey | Self::StaticSealChange | Self::Cubbyhole | Self::TokenTidying
             | Self::BackupStatus | Self::OidcState | Self::TokenReplaced | Self::TotpAttempts

@@ -15,7 +15,8 @@ use crate::error::Error;
 /// Bytes of the code at the end of a snapshot.
 pub const SNAPSHOT_MAC_BYTES: usize = 32;
 
-/// Takes a snapshot's bytes in order, in pieces of any size; made by [`Barrier::snapshot_mac`].
+/// Computes the MAC of a snapshot from its bytes, which are given in order and in pieces of any size.
+/// [`Barrier::snapshot_mac`] creates one.
 ///
 /// [`Barrier::snapshot_mac`]: crate::crypto::Barrier::snapshot_mac
 pub struct SnapshotMac(Hmac<Sha256>);

@@ -1,4 +1,5 @@
-//! Where the proof of an ACME challenge is fetched from. The driver only fetches it; the PKI engine judges it.
+//! Describes where the proof of an ACME challenge is fetched from. The driver only fetches the proof, and the
+//! PKI engine verifies it.
 
 use std::net::SocketAddr;
 
@@ -20,6 +21,7 @@ pub enum ChallengeType {
     TlsAlpn,
 }
 
+/// The settings for fetching the proof of one challenge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probe {
     pub challenge_type: ChallengeType,
@@ -28,6 +30,7 @@ pub struct Probe {
     /// The networks that may be connected to. If empty, all addresses are allowed except the node's own and
     /// link-local ones.
     pub permitted: Vec<IpNet>,
+    /// The networks that must not be connected to, even if they are permitted.
     pub excluded: Vec<IpNet>,
     /// Whether the ACME account has neither an external account binding nor a certificate. Such probes wait
     /// in a queue of their own.

@@ -11,12 +11,12 @@ pub struct Session {
     pub start_tls: bool,
     pub skips_verification: bool,
     pub needs_tls13: bool,
-    /// The client's certificate and key, in PEM; empty: none.
+    /// The client's certificate and key, as PEM. Empty if there is none.
     pub identity: Zeroizing<String>,
     /// The timeout for connecting to each server. 0 selects the default.
     pub connect_timeout_s: u64,
     pub request_timeout_s: u64,
-    /// `derefAliases` of all searches.
+    /// The value of `derefAliases` in all searches.
     pub dereference: u8,
     pub operations: Vec<Operation>,
     /// Whether the first operation is a user's bind. Such a bind is sent only once, because each attempt may
@@ -45,6 +45,7 @@ pub struct Search {
     pub page_size: u32,
 }
 
+/// The result of one [`Operation`].
 #[derive(Default, Serialize, Deserialize)]
 pub struct Outcome {
     /// The LDAP result code. 0 means success.
@@ -81,6 +82,8 @@ pub fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let digits = length.to_be_bytes();
     // Allocate the full size at once: a buffer that grows would leave a copy of a password in freed memory.
     let mut encoded = Vec::with_capacity(2 + digits.len() + length);
+
+    // A length below 128 takes one byte. Any other is written as the marker 0x84 and four bytes.
     match u8::try_from(length) {
         Ok(short) if short < 0x80 => encoded.extend([tag, short]),
         _ => {
@@ -88,6 +91,7 @@ pub fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
             encoded.extend(&digits[digits.len() - 4..]);
         }
     }
+
     for part in parts {
         encoded.extend_from_slice(part);
     }

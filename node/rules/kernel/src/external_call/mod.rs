@@ -100,7 +100,7 @@ pub enum PodFile {
 #[derive(Clone)]
 pub struct ExternalResponse {
     pub status: u16,
-    /// Empty: the response has none.
+    /// The `Content-Type` header, or empty if the response has none.
     pub content_type: String,
     /// How long the server has asked us to wait before the next request.
     pub retry_after: Option<Duration>,
@@ -108,6 +108,7 @@ pub struct ExternalResponse {
 }
 
 impl ExternalResponse {
+    /// Wraps content that did not come by HTTP as a successful response.
     pub fn of_file(content: Vec<u8>) -> Self {
         Self { status: 200, content_type: String::new(), retry_after: None, body: content.into() }
     }
@@ -168,6 +169,7 @@ impl ExternalResponses {
         self.0.last().map(|(request, outcome)| (&**request, &**outcome))
     }
 
+    /// Whether the decision may send another request without exceeding [`EXTERNAL_CALLS_MAX`].
     pub fn has_room(&self) -> bool {
         self.0.len() < EXTERNAL_CALLS_MAX
     }
@@ -211,7 +213,7 @@ impl ExternalRequest {
         Self { url: url.to_owned(), authorities: authorities.to_owned(), headers: Vec::new(), task }
     }
 
-    /// A request for a document that is the same for all callers.
+    /// Builds a request for a document that is the same for all callers.
     pub fn document(url: &str, authorities: &str, anew: bool) -> Self {
         Self::new(url, authorities, Task::Document { anew })
     }

@@ -97,7 +97,8 @@ pub struct ExternalChange {
     pub memo: Zeroizing<Vec<u8>>,
     /// Texts that no error message may contain.
     pub secrets: Vec<Zeroizing<String>>,
-    /// A password for which the statements contain only a prefix of the hash: see [`ExternalChange::hashed`].
+    /// A password that is not hashed yet. The statements contain a placeholder for its hash, which
+    /// [`ExternalChange::hashed`] replaces.
     pub unhashed: Option<ScramPassword>,
     /// Whether the change may share a transaction with other changes that set this flag. Such changes must be
     /// independent and idempotent.
@@ -123,7 +124,7 @@ pub struct NewPassword {
     pub password: Zeroizing<String>,
 }
 
-/// A user that a system has.
+/// A user that exists in another system.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExternalUser {
     pub name: String,

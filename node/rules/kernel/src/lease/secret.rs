@@ -1,14 +1,14 @@
 //! Leases of secrets that an engine has made on demand in another system, such as users of a database.
 //!
 //! ```text
-//! Lease       [path segments, id]      the lease, with all that is needed to end it
-//! LeaseOwner  [token, id]              so that it ends with the token that asked for it
-//!             [mount, group, id]       and before the mount, and what the engine needs to end it
-//! Due         time, id                 when to look at it next (due.rs)
+//! Lease       [path segments, id]      the lease, with all that is needed to revoke its secret
+//! LeaseOwner  [token, id]              an index, so that the lease ends with the token that requested it
+//!             [mount, group, id]       an index, so that the lease ends before its mount and its group
+//! Due         time, id                 when the leader processes the lease next (due.rs)
 //! ```
 //!
-//! Such a lease never expires in storage: the leader first revokes what was made, and then deletes the lease. While the other
-//! system cannot be reached, it tries again, with ever longer pauses.
+//! Such a lease never expires in storage: the leader first revokes the secret, and then deletes the lease.
+//! While the other system cannot be reached, the leader retries with a growing backoff.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

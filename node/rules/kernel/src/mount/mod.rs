@@ -45,7 +45,7 @@ pub const MOVES_KEPT: usize = 16;
 /// with a uuid.
 const TABLE_PATH: &str = "mounts";
 
-/// The version that mounts report: there are no plugins, so it is this program's.
+/// The plugin version that mounts report. It is this program's version, because there are no plugins.
 pub const RUNNING_VERSION: &str = concat!("v", env!("CARGO_PKG_VERSION"), "+builtin.conclave");
 /// The type of KV mounts of both versions, as it is stored and shown.
 pub const KV_TYPE: &str = "kv";
@@ -177,6 +177,7 @@ impl MountTable {
         self.mounts.values()
     }
 
+    /// Returns the mount whose path is `path` or a prefix of it. `path` may lack the mount's final slash.
     fn at_or_above(&self, path: &str) -> Option<&Mount> {
         // Mounts never nest, so nothing sorts between a mount's path and a path below it.
         let last = self.mounts.range::<str, _>((Bound::Unbounded, Bound::Included(path))).next_back();

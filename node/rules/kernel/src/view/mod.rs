@@ -46,7 +46,7 @@ pub trait View {
         Ok(record.map(|Record { revision, expires_at_ms, .. }| Stamp { revision, expires_at_ms }))
     }
 
-    /// Whether everything that was read so far is of one state. Ask this before caching a result under the
+    /// Whether all reads so far have seen the same state. Ask this before caching a result under the
     /// revision of one record if it was also made from others. A view that wraps another view must delegate
     /// this method if requests are decided on it.
     fn is_consistent(&self) -> bool {
@@ -65,7 +65,7 @@ pub trait View {
         ClockJump::default()
     }
 
-    /// A cursor over the keys in byte order.
+    /// Returns a cursor over all keys, in byte order.
     fn cursor(&self) -> Box<dyn Cursor + '_>;
 
     /// Returns a cursor for the keys that begin with `prefix`. The cursor may also return later keys, but
@@ -100,7 +100,7 @@ pub trait View {
     }
 }
 
-/// Opens the record and decodes its value; `None`: there is no record.
+/// Opens a record and decodes its value. Returns `None` if there is no value to cache.
 pub type OpenValue<'a> = dyn FnMut() -> Result<Option<Value>, Error> + 'a;
 
 /// A decoded value, with the revision of its record.

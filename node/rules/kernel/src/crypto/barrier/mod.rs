@@ -166,6 +166,7 @@ impl Barrier {
         if sealed_bytes > RECORD_BYTES_MAX {
             return Err(too_large());
         }
+
         if self.is_retired.load(Ordering::Relaxed) {
             return Err(corrupt("the root key was replaced meanwhile: try again"));
         }
@@ -210,6 +211,7 @@ impl Barrier {
         let (term, nonce) =
             term_and_nonce.split_first_chunk::<TERM_BYTES>().ok_or_else(|| corrupt("it is cut short"))?;
         let nonce = nonce.first_chunk::<NONCE_BYTES>().ok_or_else(|| corrupt("it is cut short"))?;
+
         let term = u32::from_be_bytes(*term);
         let cipher = usize::try_from(term)
             .ok()
@@ -225,6 +227,7 @@ impl Barrier {
         let path_bytes = usize::from(u16::from_be_bytes(*path_bytes));
         let path = rest.get(..path_bytes).ok_or_else(|| corrupt("its path is cut short"))?;
         let path = str::from_utf8(path).map_err(|_| corrupt("its path is not text"))?.to_owned();
+
         // Keep the payload in the same buffer, so that wiping it wipes every copy.
         plain.drain(..PATH_LENGTH_BYTES + path_bytes);
         Ok(Opened { path, payload: plain })
