@@ -107,8 +107,10 @@ impl CloudApis {
 
     /// Returns the mount that is configured for this region.
     pub fn mount_of(&self, region: &str) -> Option<&str> {
-        let own = (region == self.aws_region).then_some(&self.aws_mount);
-        own.or_else(|| self.aws_regions.get(region)).map(String::as_str)
+        if region == self.aws_region {
+            return Some(&self.aws_mount);
+        }
+        self.aws_regions.get(region).map(String::as_str)
     }
 
     /// Returns the region in the ARNs of a mount's secrets, or `None` if AWS's API does not serve the mount.

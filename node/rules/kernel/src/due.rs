@@ -100,6 +100,7 @@ pub const ANSWER_MS_MAX: u64 = 12_000;
 pub fn key(barrier: &Barrier, due_ms: u64, item: &Item) -> Vec<u8> {
     let mut key = plain_key(Kind::Due);
     key.extend_from_slice(&due_ms.to_be_bytes());
+    // The hash of the item's name follows, without the kind's byte.
     key.extend_from_slice(&barrier.key(Kind::Due, [item.name().as_str()])[1..]);
     key
 }
@@ -114,10 +115,11 @@ pub fn put(ctx: &mut Context<'_>, txn: &mut Txn, due_ms: u64, item: &Item) -> Re
 pub fn entries(ctx: &Context<'_>, after: Option<&[u8]>, count: usize) -> Result<Vec<Entry>, Error> {
     let mut entries = Vec::new();
     scan(ctx.view, &plain_key(Kind::Due), after.map(right_after).as_deref(), |key, record| {
-        let Some(due_ms) = time_in(key).filter(|due_ms| *due_ms <= ctx.now_ms && entries.len() < count)
-        else {
+        let Some(due_ms) = time_in(key) else { return Ok(ControlFlow::Break(())) };
+        if due_ms > ctx.now_ms || entries.len() >= count {
             return Ok(ControlFlow::Break(()));
-        };
+        }
+
         let item = item(ctx.barrier, key, record)?;
         entries.push(Entry { key: key.to_vec(), due_ms, item, revision: record.revision });
         Ok(ControlFlow::Continue(()))
@@ -164,7 +166,8 @@ pub fn park(ctx: &mut Context<'_>, txn: &mut Txn, entry: &Entry, mount_uuid: &st
 /// Puts a mount's parked entries back into the index. They keep their due times, because their items' records
 /// find them by those times.
 pub fn unpark(ctx: &mut Context<'_>, txn: &mut Txn, mount_uuid: &str) -> Result<(), Error> {
-    let (view, barrier) = (ctx.view, ctx.barrier);
+    let view = ctx.view;
+    let barrier = ctx.barrier;
     let prefix = barrier.key(Kind::ParkedDue, [mount_uuid]);
     txn.require(prefix.clone(), view.stamp(&prefix)?.map_or(0, |stamp| stamp.revision));
 

@@ -79,7 +79,7 @@ impl Work {
 
     /// Returns the name of the list for this kind of work. In keys, the name takes the place of a lease
     /// owner.
-    fn list(self) -> &'static str {
+    fn list_name(self) -> &'static str {
         match self {
             Self::Revocation => "irrevocable",
             Self::Rotation => "unrotated",
@@ -94,16 +94,16 @@ impl Work {
     }
 
     fn prefix(self, barrier: &Barrier) -> Vec<u8> {
-        barrier.key(Kind::LeaseOwner, [self.list()])
+        barrier.key(Kind::LeaseOwner, [self.list_name()])
     }
 
     /// Returns the key of a list entry. The time precedes the name's hash, so that the oldest entry sorts
     /// first.
     fn key(self, barrier: &Barrier, since_ms: u64, name: &str) -> Vec<u8> {
         let mut key = self.prefix(barrier);
-        let named = barrier.key(Kind::LeaseOwner, [self.list(), name]).split_off(key.len());
+        let name_hash = barrier.key(Kind::LeaseOwner, [self.list_name(), name]).split_off(key.len());
         key.extend_from_slice(&since_ms.to_be_bytes());
-        key.extend_from_slice(&named);
+        key.extend_from_slice(&name_hash);
         key
     }
 }
@@ -117,13 +117,14 @@ pub fn list(
     failure: &Failure,
 ) -> Result<(), Error> {
     let is_old = ctx.now_ms.saturating_sub(failure.since_ms) >= SHOWN_AFTER_MS;
-    let (is_news, expires_ms) = match work {
+    let (needs_write, expires_ms) = match work {
+        // This entry never expires, so it is written only once.
         Work::Revocation if failure.times >= FAILURES_SHOWN => (failure.times == FAILURES_SHOWN, 0),
-        // These entries expire. That includes a revocation that is listed only for its age, because an
+        // All other entries expire. That includes a revocation that is listed only for its age, because an
         // earlier release would not take it off the list.
         _ => (is_old || failure.times >= work.failures_shown(), ctx.now_ms.saturating_add(FORGOTTEN_MS)),
     };
-    if !is_news {
+    if !needs_write {
         return Ok(());
     }
 

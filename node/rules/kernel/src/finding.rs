@@ -25,12 +25,11 @@ pub struct Finding {
 
 impl Finding {
     pub fn new(code: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
-        let (code, problem, remedy) = (code.to_owned(), problem.into(), remedy.into());
         Self {
-            code,
-            problem,
+            code: code.to_owned(),
+            problem: problem.into(),
             nodes: Vec::new(),
-            remedy,
+            remedy: remedy.into(),
             commands: Vec::new(),
             objects: Vec::new(),
             due_ms: None,

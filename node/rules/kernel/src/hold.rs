@@ -80,7 +80,8 @@ impl Hold {
             // revision marks the restore.
             let Scope::Mounts(held) = hold.scope else { return Ok(()) };
             mounts.extend(held);
-            (since_ms, revision) = (hold.since_ms, hold.revision);
+            since_ms = hold.since_ms;
+            revision = hold.revision;
         }
 
         txn.require(plain_key(Kind::Hold), revision);
@@ -112,10 +113,14 @@ impl Hold {
     /// Whether the hold delays a lease's revocation: the lease belongs to the other cluster, and no request
     /// to this cluster has revoked it.
     pub fn keeps(&self, StoredLease { revision, lease, .. }: &StoredLease) -> bool {
-        let is_untouched = *revision < self.revision;
-        let is_older = lease.issued_ms <= self.since_ms && lease.state != State::Ending;
-        let is_imported = lease.is_imported && lease.state != State::Ending && self.covers(&lease.mount_uuid);
-        is_imported || (self.scope == Scope::Cluster && (is_untouched || is_older))
+        let is_ending = lease.state == State::Ending;
+        if lease.is_imported && !is_ending && self.covers(&lease.mount_uuid) {
+            return true;
+        }
+
+        let is_unchanged_since_restore = *revision < self.revision;
+        let is_issued_before_restore = lease.issued_ms <= self.since_ms && !is_ending;
+        self.scope == Scope::Cluster && (is_unchanged_since_restore || is_issued_before_restore)
     }
 
     /// Whether another cluster may still use the systems of a mount.

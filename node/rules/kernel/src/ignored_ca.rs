@@ -24,7 +24,11 @@ impl IgnoredCa {
     /// certificates, or if `url` uses TLS.
     pub fn of_url(setting: &'static str, authorities: &str, url: &str) -> Option<Self> {
         let is_plain = url.split_once("://").is_some_and(|(scheme, _)| scheme.eq_ignore_ascii_case("http"));
-        (is_plain && !authorities.is_empty()).then(|| Self {
+        if !is_plain || authorities.is_empty() {
+            return None;
+        }
+
+        Some(Self {
             setting,
             remedy: "use an address with https://",
             values: [url.to_owned(), authorities.to_owned()],

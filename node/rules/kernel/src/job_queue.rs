@@ -26,13 +26,13 @@ pub fn next_batch<N: DeserializeOwned>(
 ) -> Result<Option<Txn>, Error> {
     let jobs = plain_key(kind);
     let mut from = jobs.clone();
-    let mut failed = None;
+    let mut first_error = None;
     for _ in 0..JOBS_SCANNED_MAX {
         let found = ctx.view.cursor_below(&jobs).seek(&from)?.filter(|(key, _)| key.starts_with(&jobs));
         let Some((key, _)) = found else { break };
 
         let mut txn = Txn::default();
-        let planned = stored::load(ctx.view, ctx.barrier, &key, 0).and_then(|note| match note {
+        let planned = stored::load(ctx.view, ctx.barrier, &key, 0).and_then(|job| match job {
             Some(Stored { revision, value, .. }) => {
                 txn.require(key.clone(), revision);
                 plan_batch(ctx, &mut txn, &key, value)
@@ -44,11 +44,11 @@ pub fn next_batch<N: DeserializeOwned>(
             Ok(true) => return Ok(Some(txn)),
             Ok(false) => {}
             // Keep the first error and go on, so that one broken job does not block the queue.
-            Err(error) => failed = failed.or(Some(error)),
+            Err(error) => first_error = first_error.or(Some(error)),
         }
         from = right_after(&key);
     }
-    failed.map_or(Ok(None), Err)
+    first_error.map_or(Ok(None), Err)
 }
 
 #[cfg(test)]

@@ -22,9 +22,8 @@ const SHORT_NAME_BYTES: usize = 5;
 /// A 204 response stays a 204, as in Vault, because programs expect that status and some send fields that no
 /// server knows. Only a misspelling of a known field turns it into a 200 that shows the warnings.
 pub fn warn_of_unknown(reply: &mut Reply, body: &Map<String, Value>, known: Fields) {
-    if !body.keys().all(|name| known.has(name))
-        && !reply.warnings.iter().any(|text| text.starts_with(IGNORED))
-    {
+    let has_unknown = body.keys().any(|name| !known.has(name));
+    if has_unknown && !reply.warnings.iter().any(|text| text.starts_with(IGNORED)) {
         warn_of_others(reply, body, &known.names().collect::<Vec<_>>());
     }
 }
@@ -32,6 +31,7 @@ pub fn warn_of_unknown(reply: &mut Reply, body: &Map<String, Value>, known: Fiel
 /// As [`warn_of_unknown`], for a handler whose fields depend on the request.
 pub fn warn_of_others(reply: &mut Reply, body: &Map<String, Value>, known: &[&str]) {
     let warnings = unknown_warning(body.keys().map(String::as_str), known);
+    // The first warning lists the unknown fields, and each further one is about a misspelling.
     let has_misspelling = warnings.len() > 1;
     reply.warnings.extend(warnings);
     if has_misspelling {
@@ -69,18 +69,19 @@ pub fn unknown_warning<'a>(names: impl Iterator<Item = &'a str>, known: &[&str])
 
     unknown.sort_unstable();
     unknown.dedup();
-    let meant = unknown.iter().take(COMPARED_MAX).filter_map(|name| {
+    let suggestions = unknown.iter().take(COMPARED_MAX).filter_map(|name| {
         nearest(name, known).map(|meant| format!("{name:?} was ignored: did you mean {meant:?}?"))
     });
-    std::iter::once(format!("{IGNORED}: [{}]", unknown.join(" "))).chain(meant).collect()
+    std::iter::once(format!("{IGNORED}: [{}]", unknown.join(" "))).chain(suggestions).collect()
 }
 
 /// Returns the known name that `name` is probably a misspelling of.
 pub fn nearest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
     let name = name.trim();
     let edits_max = if name.len() <= SHORT_NAME_BYTES { 1 } else { 2 };
-    let of_its_length = known.iter().filter(|known| known.len().abs_diff(name.len()) <= edits_max);
+
+    let candidates = known.iter().filter(|known| known.len().abs_diff(name.len()) <= edits_max);
     let edits = |known: &str| strsim::osa_distance(&name.to_ascii_lowercase().replace('-', "_"), known);
-    let found = of_its_length.map(|known| (edits(known), *known)).min();
-    found.filter(|(edits, _)| *edits <= edits_max).map(|(_, known)| known)
+    let closest = candidates.map(|known| (edits(known), *known)).min();
+    closest.filter(|(edits, _)| *edits <= edits_max).map(|(_, known)| known)
 }

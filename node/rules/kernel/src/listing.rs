@@ -43,53 +43,59 @@ pub struct Listing<'a> {
     pub with_payloads: bool,
 }
 
+/// The result of visiting a folder's children.
+struct Children {
+    names: Names,
+    /// Whether any record that was visited has an expiry time.
+    expires: bool,
+}
+
 impl Listing<'_> {
     /// Returns the names directly below the prefix: `name` for a record, and `name/` if there are records
     /// below it.
-    pub fn children(self, context: &Context<'_>) -> Result<Names, Error> {
+    pub fn children(self, ctx: &Context<'_>) -> Result<Names, Error> {
         if self.page.limit.is_none() || self.with_payloads {
-            return Ok(self.read(context)?.0.names);
+            return Ok(self.read_children(ctx)?.names);
         }
 
         // The client will ask for the next page too, so read the whole folder, which the view may cache.
-        let parent = self.parent_key(context);
+        let parent = self.parent_key(ctx);
         let whole = Self { page: Page::default(), prefix: self.prefix.clone(), ..self };
         let read = &mut || {
-            let (found, expires) = whole.read(context)?;
-            Ok(Folder { names: found.names.into_keys().collect(), expires })
+            let Children { names, expires } = whole.read_children(ctx)?;
+            Ok(Folder { names: names.into_keys().collect(), expires })
         };
-        match context.view.folder(&parent, read) {
+        match ctx.view.folder(&parent, read) {
             Ok(folder) => {
                 Ok(self.page.of_names(&folder.names).iter().map(|name| (name.clone(), None)).collect())
             }
             // The whole folder is too large to keep, so read it again and keep only the page.
-            Err(Error::TooLarge(_)) => Ok(self.read(context)?.0.names),
+            Err(Error::TooLarge(_)) => Ok(self.read_children(ctx)?.names),
             Err(error) => Err(error),
         }
     }
 
-    /// Visits all children. Also returns whether any of them expires.
-    fn read(&self, context: &Context<'_>) -> Result<(Collector<'_>, bool), Error> {
-        let parent = self.parent_key(context);
+    /// Visits all children, and keeps the names of those on the page.
+    fn read_children(&self, ctx: &Context<'_>) -> Result<Children, Error> {
+        let parent = self.parent_key(ctx);
         let depth = self.depth();
         let mut expires = false;
         let mut collector = Collector::new(&self.page, self.with_payloads);
 
-        let mut cursor = context.view.cursor_below(&parent);
+        let mut cursor = ctx.view.cursor_below(&parent);
         let mut found = cursor.seek(&right_after(&parent))?;
         while let Some((key, record)) = found.take() {
             let Some(child) = child_key(&parent, &key).map(<[u8]>::to_vec) else { break };
             collector.count_visit()?;
             expires |= record.expires_at_ms != 0;
-            if has_expired(record.expires_at_ms, context.now_ms) {
+            if has_expired(record.expires_at_ms, ctx.now_ms) {
                 found = cursor.seek(&right_after(&key))?;
                 continue;
             }
 
             // The child's name is the first segment below the parent in the record's sealed path.
-            let (mut segments, payload) = open(context, &key, &record, depth)?;
-            segments.truncate(segments.find('/').unwrap_or(segments.len()));
-            let name = segments;
+            let (mut name, payload) = open(ctx, &key, &record, depth)?;
+            name.truncate(name.find('/').unwrap_or(name.len()));
 
             // If this is the child's own record, the next record shows whether the child is also a folder.
             let mut has_children = key.len() > child.len();
@@ -98,6 +104,8 @@ impl Listing<'_> {
                 has_children = found.as_ref().is_some_and(|(next, _)| next.starts_with(&child));
                 collector.add(name.clone(), payload)?;
             }
+
+            // A folder is listed once, and the rest of its subtree is skipped.
             if has_children {
                 collector.add(name + "/", Zeroizing::default())?;
                 found = match after_prefix(&child) {
@@ -106,32 +114,32 @@ impl Listing<'_> {
                 };
             }
         }
-        Ok((collector, expires))
+        Ok(Children { names: collector.names, expires })
     }
 
     /// Returns the names of all records below the prefix, at any depth.
-    pub fn descendants(self, context: &Context<'_>) -> Result<Names, Error> {
-        let parent = self.parent_key(context);
+    pub fn descendants(self, ctx: &Context<'_>) -> Result<Names, Error> {
+        let parent = self.parent_key(ctx);
         let depth = self.depth();
         let mut collector = Collector::new(&self.page, self.with_payloads);
 
-        let mut cursor = context.view.cursor_below(&parent);
+        let mut cursor = ctx.view.cursor_below(&parent);
         let mut from = right_after(&parent);
         while let Some((key, record)) = cursor.seek(&from)? {
             if !key.starts_with(&parent) {
                 break;
             }
             collector.count_visit()?;
-            let (name, payload) = open(context, &key, &record, depth)?;
+            let (name, payload) = open(ctx, &key, &record, depth)?;
             collector.add(name, payload)?;
             from = right_after(&key);
         }
         Ok(collector.names)
     }
 
-    fn parent_key(&self, context: &Context<'_>) -> Vec<u8> {
+    fn parent_key(&self, ctx: &Context<'_>) -> Vec<u8> {
         let below = self.prefix.iter().flat_map(SecretPath::segments);
-        context.barrier.key(self.kind, self.root.iter().copied().chain(below))
+        ctx.barrier.key(self.kind, self.root.iter().copied().chain(below))
     }
 
     /// Returns how many leading segments of a sealed path belong to the root and the prefix.
@@ -151,12 +159,12 @@ pub fn keys_reply(names: &Names) -> Reply {
 
 /// Opens a record, and returns its path without the first `depth` segments, and its payload.
 fn open(
-    context: &Context<'_>,
+    ctx: &Context<'_>,
     key: &[u8],
     record: &Record,
     depth: usize,
 ) -> Result<(String, Zeroizing<Vec<u8>>), Error> {
-    let opened = context.barrier.open(key, &record.sealed)?;
+    let opened = ctx.barrier.open(key, &record.sealed)?;
     let below = opened.path.splitn(depth + 1, '/').nth(depth);
     let below =
         below.ok_or_else(|| Error::Corrupt("its path is shorter than its key".to_owned()))?.to_owned();

@@ -67,20 +67,17 @@ impl Maker {
     /// Makes `entity_id` the maker's entity, and remembers the previous one among the earlier entities.
     pub(crate) fn pass_to(&mut self, entity_id: &str) {
         let earlier = std::mem::replace(&mut self.entity_id, entity_id.to_owned());
-        if !earlier.is_empty()
-            && self.earlier_entity_ids.len() < CHAIN_MAX
-            && self.ids().all(|id| *id != earlier)
-        {
+        let has_room = self.earlier_entity_ids.len() < CHAIN_MAX;
+        let is_new = !earlier.is_empty() && self.ids().all(|id| *id != earlier);
+        if has_room && is_new {
             self.earlier_entity_ids.push(earlier);
         }
     }
 
     /// Returns the IDs of all credentials in the chain, and of all entities.
     pub fn ids(&self) -> impl Iterator<Item = &String> {
-        self.chain
-            .iter()
-            .chain(&self.earlier_entity_ids)
-            .chain(Some(&self.entity_id).filter(|id| !id.is_empty()))
+        let entity_id = Some(&self.entity_id).filter(|id| !id.is_empty());
+        self.chain.iter().chain(&self.earlier_entity_ids).chain(entity_id)
     }
 }
 

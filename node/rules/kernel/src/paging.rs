@@ -34,7 +34,7 @@ impl Page {
     }
 
     /// Like `of_names`, but consumes the list, and returns `Error::NotFound` for an empty page.
-    fn cut(self, mut names: Vec<String>) -> Result<Vec<String>, Error> {
+    fn select(self, mut names: Vec<String>) -> Result<Vec<String>, Error> {
         names.retain(|name| self.after.as_deref().is_none_or(|after| name.as_str() > after));
         names.truncate(self.limit.unwrap_or(usize::MAX));
         if names.is_empty() { Err(Error::NotFound) } else { Ok(names) }
@@ -46,7 +46,7 @@ impl Page {
 /// # Errors
 /// [`Error::Invalid`]: `limit` is not a number. [`Error::NotFound`]: the page is empty.
 pub fn page(names: Vec<String>, query: &Query) -> Result<Vec<String>, Error> {
-    Page::of(query)?.cut(names)
+    Page::of(query)?.select(names)
 }
 
 /// Cuts a complete list reply down to the requested page, both in `keys` and in `key_info`.
@@ -58,22 +58,22 @@ pub fn page_of(reply: Reply, query: &Query) -> Result<Reply, Error> {
         return Ok(reply);
     }
 
-    let told = reply.data.as_ref().and_then(|data| serde_json::from_slice::<Value>(data).ok());
-    let Some(Value::Object(mut told)) = told else { return Ok(reply) };
-    let Some(keys) = told.get("keys").and_then(Value::as_array).cloned() else { return Ok(reply) };
+    let data = reply.data.as_ref().and_then(|data| serde_json::from_slice::<Value>(data).ok());
+    let Some(Value::Object(mut data)) = data else { return Ok(reply) };
+    let Some(keys) = data.get("keys").and_then(Value::as_array).cloned() else { return Ok(reply) };
 
     let mut names: Vec<String> = keys.iter().filter_map(|key| key.as_str().map(str::to_owned)).collect();
     names.sort_unstable();
     let names = page(names, query)?;
 
-    if let Some(Value::Object(info)) = told.get_mut("key_info") {
+    if let Some(Value::Object(info)) = data.get_mut("key_info") {
         info.retain(|name, _| names.binary_search(name).is_ok());
     }
     // Replace `keys` and every copy of it, because some responses repeat the list under an older name.
-    for same in told.values_mut().filter(|value| value.as_array() == Some(&keys)) {
-        *same = names.clone().into();
+    for list in data.values_mut().filter(|value| value.as_array() == Some(&keys)) {
+        *list = names.clone().into();
     }
-    Ok(Reply { data: Reply::json(&told).data, ..reply })
+    Ok(Reply { data: Reply::json(&data).data, ..reply })
 }
 
 #[cfg(test)]

@@ -125,8 +125,12 @@ impl PasswordWork {
                 Ok(PasswordDone::Verified { against: against.clone(), matches })
             }
             Task::Change { current, new } => {
-                let new = current.matches(password, memory)?.then(|| argon2id(new.as_bytes(), salt, memory));
-                Ok(PasswordDone::Changed { from: current.clone(), new: new.transpose()? })
+                let new = if current.matches(password, memory)? {
+                    Some(argon2id(new.as_bytes(), salt, memory)?)
+                } else {
+                    None
+                };
+                Ok(PasswordDone::Changed { from: current.clone(), new })
             }
         }
     }
@@ -143,9 +147,11 @@ impl StoredHash {
         if parts.get_cost() > BCRYPT_COST_MAX {
             return Err(Error::invalid(format!("a bcrypt hash has a cost of at most {BCRYPT_COST_MAX}")));
         }
-        let is_of_form = text.len() == BCRYPT_TEXT_BYTES
+
+        // The salt and the hash follow the first 7 bytes, and use bcrypt's alphabet.
+        let is_well_formed = text.len() == BCRYPT_TEXT_BYTES
             && text.bytes().skip(7).all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'/'));
-        if is_of_form { Ok(Self::Bcrypt(text.to_owned())) } else { Err(invalid()) }
+        if is_well_formed { Ok(Self::Bcrypt(text.to_owned())) } else { Err(invalid()) }
     }
 
     fn matches(&self, password: &[u8], memory: &mut HashMemory) -> Result<bool, Error> {
@@ -153,18 +159,18 @@ impl StoredHash {
         match self {
             Self::Argon2id { memory_kib, iterations, lanes, salt, hash } => {
                 let params = Params::new(*memory_kib, *iterations, *lanes, Some(hash.len()));
-                let mut made = Zeroizing::new(vec![0; hash.len()]);
+                let mut computed = Zeroizing::new(vec![0; hash.len()]);
                 params
-                    .and_then(|params| memory.hash(params, password, salt, &mut made))
+                    .and_then(|params| memory.hash(params, password, salt, &mut computed))
                     .map_err(|_| unknown())?;
-                Ok(made.ct_eq(hash).into())
+                Ok(computed.ct_eq(hash).into())
             }
             // A password beyond bcrypt's length limit never matches, but its check takes as long as any
             // other.
             Self::Bcrypt(text) => {
-                let looked_at = &password[..password.len().min(BCRYPT_PASSWORD_BYTES_MAX)];
-                let matches = bcrypt::verify(looked_at, text).map_err(|_| unknown())?;
-                Ok(matches && looked_at.len() == password.len())
+                let prefix = &password[..password.len().min(BCRYPT_PASSWORD_BYTES_MAX)];
+                let matches = bcrypt::verify(prefix, text).map_err(|_| unknown())?;
+                Ok(matches && prefix.len() == password.len())
             }
         }
     }

@@ -311,10 +311,9 @@ impl<T> Reply<T> {
     /// Wipes and drops the reply, faster than `drop` does. `zeroize` wipes a vector's content byte by byte
     /// but its spare capacity all at once, so the vectors are cleared first.
     pub fn wipe(mut self) {
-        [&mut self.data, &mut self.auth, &mut self.granted]
-            .into_iter()
-            .flatten()
-            .for_each(|text| text.clear());
+        for text in [&mut self.data, &mut self.auth, &mut self.granted].into_iter().flatten() {
+            text.clear();
+        }
     }
 }
 

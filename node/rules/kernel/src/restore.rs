@@ -136,8 +136,9 @@ impl Difference<'_> {
 
     /// Writes a merged value, with the record's path and expiry.
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, value: &impl Serialize) -> Result<(), Error> {
-        let (path, record) = (self.path(ctx)?, self.restored.or(self.present));
-        stored::put(ctx, txn, self.key, &path, value, record.map_or(0, |record| record.expires_at_ms))
+        let path = self.path(ctx)?;
+        let expires_at_ms = self.restored.or(self.present).map_or(0, |record| record.expires_at_ms);
+        stored::put(ctx, txn, self.key, &path, value, expires_at_ms)
     }
 
     pub fn count(&mut self, outcome: Outcome, name: &'static str, count: u64) {

@@ -55,7 +55,8 @@ impl ScramPassword {
         pbkdf2::<Hmac<Sha256>>(self.password.as_bytes(), &self.salt, ITERATIONS, &mut *salted)
             .expect("a key of any length is valid");
 
-        let stored = Sha256::digest(hmac(&*salted).chain_update(b"Client Key").finalize().into_bytes());
+        let client_key = hmac(&*salted).chain_update(b"Client Key").finalize().into_bytes();
+        let stored = Sha256::digest(client_key);
         let server = hmac(&*salted).chain_update(b"Server Key").finalize().into_bytes();
         let [stored, server] = [stored, server].map(|key| STANDARD.encode(key));
         Zeroizing::new(format!("{}{stored}:{server}", self.beginning().as_str()))

@@ -68,7 +68,7 @@ impl<Row> SortedPage<Row> {
     }
 
     pub fn into_rows(self) -> Rows<Row> {
-        let next = self.rows.last_key_value().filter(|_| self.has_more).map(|(key, _)| key.clone());
+        let next = if self.has_more { self.rows.keys().next_back().cloned() } else { None };
         Rows { rows: self.rows.into_values().collect(), total: self.total, next }
     }
 }

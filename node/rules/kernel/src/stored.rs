@@ -16,6 +16,8 @@ use crate::view::{Record, View};
 
 /// Largest record whose value [`load_cached`] keeps, in bytes: the cache counts values, not their memory.
 const CACHED_BYTES_MAX: usize = 2 * 1024;
+/// Maximum number of names in one response.
+const NAMES_MAX: usize = 100_000;
 
 /// A record that was read.
 #[derive(Debug, Clone)]
@@ -70,7 +72,10 @@ pub fn load_cached<T: DeserializeOwned + Clone + Send + Sync + 'static>(
 
     // The value may have expired since it was cached.
     let found: &Stored<T> = cached.downcast_ref().ok_or_else(unknown)?;
-    Ok((!has_expired(found.expires_at_ms, now_ms)).then(|| found.clone()))
+    if has_expired(found.expires_at_ms, now_ms) {
+        return Ok(None);
+    }
+    Ok(Some(found.clone()))
 }
 
 /// Like [`load_cached`], for a record of any size that never expires. All callers share one value, which may
@@ -194,9 +199,6 @@ pub fn first_names_below(
     names.sort_unstable();
     Ok(names)
 }
-
-/// Maximum number of names in one response.
-const NAMES_MAX: usize = 100_000;
 
 /// Returns the error for a record that this release cannot interpret, such as one written by a later release.
 pub fn unknown() -> Error {

@@ -42,7 +42,7 @@ impl<'t> Reader<'t> {
         }
 
         loop {
-            self.peek()?;
+            self.skip_blanks();
             let name = self.string()?;
             self.expect(b':')?;
             let value = self.value(depth)?;

@@ -37,17 +37,20 @@ impl Deletion {
     /// Returns the warning that the trash is off, for a deletion that did not go to the trash. Returns `None`
     /// if the client asked to skip the trash.
     pub fn trash_off_warning(&self) -> Option<String> {
-        (!self.skips_trash).then(|| WARNING_TRASH_OFF.to_owned())
+        if self.skips_trash { None } else { Some(WARNING_TRASH_OFF.to_owned()) }
     }
 
     /// Returns the time until which the trash keeps an item that is deleted now, in Unix milliseconds.
     /// Returns `None` if the item does not go to the trash.
     pub fn purge_ms(&self, ctx: &Context<'_>, retention_s: u64) -> Option<u64> {
+        if retention_s == 0 || self.skips_trash {
+            return None;
+        }
+
         // Add a pending clock jump, so that the item is still in the trash if the cluster's time follows the
         // clocks.
         let now_ms = ctx.now_ms + ctx.view.clock_jump().ahead_ms;
-        (retention_s > 0 && !self.skips_trash)
-            .then(|| now_ms.saturating_add(retention_s.saturating_mul(1_000)))
+        Some(now_ms.saturating_add(retention_s.saturating_mul(1_000)))
     }
 }
 

@@ -12,6 +12,8 @@ use crate::error::Error;
 use crate::external_call::{ExternalRequest, Task, holds_authorities, is_secret, is_url};
 use crate::ignored_ca::IgnoredCa;
 
+/// The header with a message's ID, which stays the same when the message is sent again.
+pub const ID_HEADER: &str = "webhook-id";
 /// The prefix of a signing key. The key's bytes follow in Base64.
 const KEY_PREFIX: &str = "whsec_";
 const KEY_BYTES: usize = 32;
@@ -109,9 +111,6 @@ fn signature(key: &[u8], id: &str, unix_s: u64, body: &[u8]) -> String {
     mac.update(body);
     format!("v1,{}", STANDARD.encode(mac.sign()))
 }
-
-/// The header with a message's ID, which stays the same when the message is sent again.
-pub const ID_HEADER: &str = "webhook-id";
 
 #[cfg(test)]
 mod tests {

@@ -271,7 +271,10 @@ pub fn capture<'p>(mut pattern: &str, path: &'p str) -> Option<&'p str> {
 
         // Any other variable takes one segment, which must not be empty.
         (captured, path) = path.split_at(path.find('/').unwrap_or(path.len()));
-        pattern = pattern.split_once('}').filter(|_| !captured.is_empty())?.1;
+        if captured.is_empty() {
+            return None;
+        }
+        (_, pattern) = pattern.split_once('}')?;
     }
 }
 

@@ -98,20 +98,27 @@ impl Codes {
 
     /// Formats the codes as header values for [`Codes::add_header`].
     pub fn to_headers(&self) -> Vec<Zeroizing<String>> {
-        let value = |method: &str, code: &str| Zeroizing::new(format!("{method}:{code}"));
-        self.0
-            .iter()
-            .flat_map(|(method, codes)| match codes.as_slice() {
-                [] => vec![Zeroizing::new(method.clone())],
-                codes => codes.iter().map(|code| value(method, code)).collect(),
-            })
-            .collect()
+        let mut headers = Vec::new();
+        for (method, codes) in &self.0 {
+            if codes.is_empty() {
+                headers.push(Zeroizing::new(method.clone()));
+            }
+            for code in codes {
+                headers.push(Zeroizing::new(format!("{method}:{}", code.as_str())));
+            }
+        }
+        headers
     }
 
     /// Returns the codes that were sent for a method, under its ID or else under its name.
     pub fn of_method(&self, id: &str, name: &str) -> Option<&[Zeroizing<String>]> {
-        let by_name = || self.0.get(name).filter(|_| !name.is_empty());
-        self.0.get(id).or_else(by_name).map(Vec::as_slice)
+        if let Some(codes) = self.0.get(id) {
+            return Some(codes.as_slice());
+        }
+        if name.is_empty() {
+            return None;
+        }
+        self.0.get(name).map(Vec::as_slice)
     }
 }
 

@@ -210,17 +210,17 @@ pub struct RecordTypes {
 impl RecordTypes {
     /// Returns the rows of a mount, or of the cluster itself, in the order in which a restore merges them.
     pub fn rows(self, mount: Option<&Mount>) -> impl Iterator<Item = &'static RecordType> + use<> {
-        let own = match mount {
+        let backend_rows = match mount {
             Some(mount) if mount.is_auth() => (self.of_login_mount)(mount),
             Some(mount) => self.engines.of(mount).map_or(&[][..], |engine| engine.record_types()),
             None => &[],
         };
 
         let is_mount = mount.is_some();
-        let is_of_mounts =
+        let applies_to_mounts =
             |row: &RecordType| row.kind.lifecycle().owner == Owner::Mount && row.area.is_empty();
         let common = self.common.iter().copied().flatten();
-        own.iter().chain(common.filter(move |row| is_of_mounts(row) == is_mount))
+        backend_rows.iter().chain(common.filter(move |row| applies_to_mounts(row) == is_mount))
     }
 
     /// Builds an index of the key ranges of the cluster and of `mounts`. This costs a few hashes for each
@@ -232,11 +232,9 @@ impl RecordTypes {
     ) -> RecordIndex<'m> {
         let mut ranges = Vec::new();
         for mount in std::iter::once(None).chain(mounts.into_iter().map(Some)) {
-            ranges.extend(self.rows(mount).map(|row| RecordRange {
-                prefix: row.prefix(barrier, mount),
-                mount,
-                row,
-            }));
+            for row in self.rows(mount) {
+                ranges.push(RecordRange { prefix: row.prefix(barrier, mount), mount, row });
+            }
         }
 
         let by_prefix = ranges.iter().enumerate().map(|(at, range)| (range.prefix.clone(), at)).collect();

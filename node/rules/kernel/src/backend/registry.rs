@@ -87,10 +87,12 @@ impl Engines {
         engine.since_format_of_write(rest, body)
     }
 
+    /// Returns the warnings about a policy rule from the engine of the mount that the rule's path lies in.
     pub fn rule_warnings(self, table: &MountTable, rule: &PathRule<'_>) -> Vec<String> {
         let found = table.iter().find_map(|mount| Some((mount, rule.path.strip_prefix(mount.path())?)));
-        let found = found.and_then(|(mount, below)| Some((mount, below, self.of(mount).ok()?)));
-        found.map_or_else(Vec::new, |(mount, below, engine)| engine.rule_warnings(mount.path(), below, rule))
+        let Some((mount, below)) = found else { return Vec::new() };
+        let Ok(engine) = self.of(mount) else { return Vec::new() };
+        engine.rule_warnings(mount.path(), below, rule)
     }
 
     /// Returns a name for the record that a write to this path changes. The table may be outdated, because

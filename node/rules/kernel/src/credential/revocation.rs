@@ -13,10 +13,11 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 use crate::crypto::{Barrier, Kind, plain_key};
 use crate::error::Error;
+use crate::format;
 use crate::maker::Maker;
 use crate::restore::{Difference, Outcome};
+use crate::stored::{self, Stored};
 use crate::view::View;
-use crate::{format, stored};
 
 /// The name of these records in reports for operators.
 pub const NAME: &str = "revocations by holder";
@@ -94,13 +95,14 @@ pub fn covers(
 /// Merges a revocation record in a restore. The record with the later times wins, whichever state is newer.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let is_later = if difference.key == plain_key(Kind::Revocation) {
-        let [restored, present] = [difference.load_restored::<u64>(ctx)?, difference.load_present(ctx)?]
-            .map(|found| found.map(|found| found.value));
+        // This record holds the time of the newest revocation.
+        let restored = difference.load_restored::<u64>(ctx)?.map(|found| found.value);
+        let present = difference.load_present::<u64>(ctx)?.map(|found| found.value);
         present > restored
     } else {
-        let [restored, present] =
-            [difference.load_restored::<Revocation>(ctx)?, difference.load_present(ctx)?]
-                .map(|found| found.map(|found| (found.value.made_ms, found.value.held_ms)));
+        let times = |found: Stored<Revocation>| (found.value.made_ms, found.value.held_ms);
+        let restored = difference.load_restored(ctx)?.map(times);
+        let present = difference.load_present(ctx)?.map(times);
         if present > restored {
             difference.count(Outcome::Kept, NAME, 1);
         }

@@ -52,7 +52,8 @@ impl Carrier {
     }
 
     pub(super) fn seal(&self, what: Carried, payload: &[u8], rng: &mut dyn CryptoRng) -> Vec<u8> {
-        let (mut salt, mut nonce) = ([0; SALT_BYTES], [0; NONCE_BYTES]);
+        let mut salt = [0; SALT_BYTES];
+        let mut nonce = [0; NONCE_BYTES];
         rng.fill_bytes(&mut salt);
         rng.fill_bytes(&mut nonce);
 
@@ -61,22 +62,27 @@ impl Carrier {
         sealed.extend_from_slice(&salt);
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(payload);
-        encrypt_in_place(&cipher(&self.key_of(&salt)), &nonce, &[what as u8], &mut sealed, HEADER_BYTES);
+        encrypt_in_place(&cipher(&self.salted_key(&salt)), &nonce, &[what as u8], &mut sealed, HEADER_BYTES);
         sealed
     }
 
     /// Returns the payload, or `None` if the data was sealed in another cluster or as another kind, or has
     /// been changed.
     pub(super) fn open(&self, what: Carried, sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
-        let ([first, salt_and_nonce @ ..], text) = sealed.split_first_chunk::<HEADER_BYTES>()?;
+        let ([kind, salt_and_nonce @ ..], text) = sealed.split_first_chunk::<HEADER_BYTES>()?;
         let (salt, nonce) = salt_and_nonce.split_first_chunk::<SALT_BYTES>()?;
+
         let mut plain = Zeroizing::new(text.to_vec());
-        let cipher = cipher(&self.key_of(salt));
-        decrypt_in_place(&cipher, nonce.first_chunk::<NONCE_BYTES>()?, &[*first], &mut plain).ok()?;
-        (*first == what as u8).then_some(plain)
+        let cipher = cipher(&self.salted_key(salt));
+        decrypt_in_place(&cipher, nonce.first_chunk::<NONCE_BYTES>()?, &[*kind], &mut plain).ok()?;
+        if *kind != what as u8 {
+            return None;
+        }
+        Some(plain)
     }
 
-    fn key_of(&self, salt: &[u8; SALT_BYTES]) -> Zeroizing<[u8; KEY_BYTES]> {
+    /// Derives the key of the one value that has this salt.
+    fn salted_key(&self, salt: &[u8; SALT_BYTES]) -> Zeroizing<[u8; KEY_BYTES]> {
         derive_key(&self.key, "carried", &[salt.as_slice(), self.cluster_id.as_slice()].concat())
     }
 }

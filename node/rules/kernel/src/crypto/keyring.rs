@@ -213,7 +213,10 @@ impl Keyring {
 
     /// Derives a sub-key from the first term after a retired root key, or without one from the base key.
     fn sub_key_after(&self, retired: Option<&Retired>, label: &str) -> Zeroizing<[u8; KEY_BYTES]> {
-        let key = retired.map_or(&self.base, |retired| &self.terms[retired.next_term as usize - 1].key);
+        let key = match retired {
+            Some(retired) => &self.terms[retired.next_term as usize - 1].key,
+            None => &self.base,
+        };
         derive_key(key.expose(), label, b"")
     }
 
@@ -292,7 +295,8 @@ impl Keyring {
         // The format with retired root keys must have more bytes after the terms, and the other must have
         // none.
         let expected = if format == PLAIN_FORMAT { Ordering::Equal } else { Ordering::Greater };
-        if count == 0 || count > TERMS_MAX || reader.0.len().cmp(&(count * TERM_BYTES)) != expected {
+        let is_count_valid = (1..=TERMS_MAX).contains(&count);
+        if !is_count_valid || reader.0.len().cmp(&(count * TERM_BYTES)) != expected {
             return Err(corrupt("its number of terms does not fit its length"));
         }
 

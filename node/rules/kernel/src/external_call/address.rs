@@ -17,13 +17,13 @@ pub fn is_url(text: &str) -> bool {
 /// Whether a request to `url` is safe from being read or changed on the network: it uses TLS, or stays within
 /// this machine.
 pub fn is_secret(url: &Url) -> bool {
-    let is_here = match url.host() {
+    let is_loopback = match url.host() {
         Some(Host::Domain(name)) => name == "localhost",
         Some(Host::Ipv4(address)) => address.is_loopback(),
         Some(Host::Ipv6(address)) => address.is_loopback(),
         None => false,
     };
-    url.scheme() == "https" || (url.scheme() == "http" && is_here)
+    url.scheme() == "https" || (url.scheme() == "http" && is_loopback)
 }
 
 /// Whether `pem` holds at least one certificate, and only well-formed ones. An empty text is also accepted:

@@ -57,7 +57,7 @@ impl Parameter<'_> {
 impl<'a> ConnectionUrl<'a> {
     pub fn parse(text: &'a str) -> Self {
         if begins_with_parameter(text) {
-            return Self { text, base: "", parameters: listed(text) };
+            return Self { text, base: "", parameters: parse_list(text) };
         }
 
         // A password may contain a question mark, so the query starts at the first one that a parameter
@@ -68,20 +68,16 @@ impl<'a> ConnectionUrl<'a> {
             return Self { text, base: text.trim_end_matches('?'), parameters: Vec::new() };
         };
 
-        let (mut parameters, mut at) = (Vec::new(), mark + 1);
-        for written in text[at..].split('&') {
-            let (name, value) = written.split_once('=').unwrap_or((written, ""));
-            let end = at + written.len();
+        let mut parameters = Vec::new();
+        let mut start = mark + 1;
+        for written in text[start..].split('&') {
+            let end = start + written.len();
             if !written.is_empty() {
-                let decoded = decoded(&Zeroizing::new(value.replace('+', " ")));
-                parameters.push(Parameter {
-                    name,
-                    value: decoded,
-                    written,
-                    value_at: end - value.len()..end,
-                });
+                let (name, encoded) = written.split_once('=').unwrap_or((written, ""));
+                let value = percent_decode(&Zeroizing::new(encoded.replace('+', " ")));
+                parameters.push(Parameter { name, value, written, value_at: end - encoded.len()..end });
             }
-            at = end + 1;
+            start = end + 1;
         }
         Self { text, base: &text[..mark], parameters }
     }
@@ -106,8 +102,12 @@ impl<'a> ConnectionUrl<'a> {
 
     /// Returns the byte ranges of the user and the password that precede the host.
     fn credentials_at(&self) -> Option<(Range<usize>, Range<usize>)> {
+        if self.is_list() {
+            return None;
+        }
+
+        // A data source name has no scheme, and its password may contain what looks like a query.
         let (from, within) = match self.base.find("://") {
-            _ if self.is_list() => return None,
             Some(scheme) => (scheme + "://".len(), self.base),
             None => (0, self.text),
         };
@@ -121,19 +121,23 @@ impl<'a> ConnectionUrl<'a> {
     /// Returns the decoded user and password that precede the host. Each is empty if it is missing.
     pub fn credentials(&self) -> (String, Zeroizing<String>) {
         let (user, password) = self.credentials_at().unwrap_or_default();
-        (decoded(&self.text[user]).to_string(), decoded(&self.text[password]))
+        (percent_decode(&self.text[user]).to_string(), percent_decode(&self.text[password]))
     }
 
     /// Returns the byte ranges of all passwords, in order. The placeholder `{{password}}` does not count as
     /// one.
     fn passwords_at(&self) -> Vec<Range<usize>> {
-        let first = self.credentials_at().map(|(_, password)| password);
-        let end = first.as_ref().map_or(0, |first| first.end);
-        let named = self.parameters.iter().filter(|parameter| parameter.is_one_of(&SECRET));
-        let named = named.map(|parameter| parameter.value_at.clone()).filter(|at| at.start >= end);
+        let before_host = self.credentials_at().map(|(_, password)| password);
+
+        // A parameter that begins inside that password is a part of it.
+        let end = before_host.as_ref().map_or(0, |password| password.end);
+        let secret_parameters = self.parameters.iter().filter(|parameter| parameter.is_one_of(&SECRET));
+        let in_parameters =
+            secret_parameters.map(|parameter| parameter.value_at.clone()).filter(|at| at.start >= end);
+
         let is_password =
             |at: &Range<usize>| !["", "{{password}}"].contains(&self.text[at.clone()].trim_matches('\''));
-        first.into_iter().chain(named).filter(is_password).collect()
+        before_host.into_iter().chain(in_parameters).filter(is_password).collect()
     }
 
     pub fn has_password(&self) -> bool {
@@ -142,7 +146,8 @@ impl<'a> ConnectionUrl<'a> {
 
     /// Returns the text with its passwords masked, for showing to operators.
     pub fn without_passwords(&self) -> String {
-        let (mut shown, mut from) = (String::new(), 0);
+        let mut shown = String::new();
+        let mut from = 0;
         for password in self.passwords_at() {
             shown.extend([&self.text[from..password.start], MASK]);
             from = password.end;
@@ -159,7 +164,7 @@ impl<'a> ConnectionUrl<'a> {
     }
 }
 
-fn decoded(text: &str) -> Zeroizing<String> {
+fn percent_decode(text: &str) -> Zeroizing<String> {
     Zeroizing::new(percent_decode_str(text).decode_utf8_lossy().into_owned())
 }
 
@@ -170,28 +175,13 @@ fn begins_with_parameter(text: &str) -> bool {
 }
 
 /// Parses a list of parameters such as `host=a password='b c'`.
-fn listed(text: &str) -> Vec<Parameter<'_>> {
-    let (mut parameters, mut rest) = (Vec::new(), text.trim_start());
+fn parse_list(text: &str) -> Vec<Parameter<'_>> {
+    let mut parameters = Vec::new();
+    let mut rest = text.trim_start();
     while !rest.is_empty() {
         let (name, after) = rest.split_once('=').unwrap_or((rest, ""));
         let after = after.trim_start();
-
-        // The value ends at its closing quote, or without quotes at whitespace. A backslash escapes the next
-        // character.
-        let is_quoted = after.starts_with('\'');
-        let (mut value, mut length) = (Zeroizing::new(String::new()), after.len());
-        let mut characters = after.char_indices().skip(usize::from(is_quoted));
-        while let Some((at, character)) = characters.next() {
-            if if is_quoted { character == '\'' } else { character.is_whitespace() } {
-                length = at + usize::from(is_quoted);
-                break;
-            }
-            value.extend(if character == '\\' {
-                characters.next().map(|(_, next)| next)
-            } else {
-                Some(character)
-            });
-        }
+        let (value, length) = read_list_value(after);
 
         let value_from = text.len() - after.len();
         let written = &rest[..rest.len() - after.len() + length];
@@ -204,6 +194,32 @@ fn listed(text: &str) -> Vec<Parameter<'_>> {
         rest = after[length..].trim_start();
     }
     parameters
+}
+
+/// Reads the value at the start of `text`. Returns the value without quotes and escapes, and the number of
+/// bytes that it takes in `text`.
+///
+/// The value ends at its closing quote, or without quotes at whitespace. A backslash escapes the next
+/// character.
+fn read_list_value(text: &str) -> (Zeroizing<String>, usize) {
+    let is_quoted = text.starts_with('\'');
+    let mut value = Zeroizing::new(String::new());
+    let mut characters = text.char_indices().skip(usize::from(is_quoted));
+    while let Some((at, character)) = characters.next() {
+        if is_quoted && character == '\'' {
+            return (value, at + 1);
+        }
+        if !is_quoted && character.is_whitespace() {
+            return (value, at);
+        }
+
+        if character != '\\' {
+            value.push(character);
+        } else if let Some((_, escaped)) = characters.next() {
+            value.push(escaped);
+        }
+    }
+    (value, text.len())
 }
 
 #[cfg(test)]

@@ -171,11 +171,13 @@ impl ChangeResult {
 
     /// Builds the result of listing users. The memo holds the users as a JSON array.
     pub fn of_users(users: Result<Vec<ExternalUser>, String>) -> Self {
-        let listed = users.and_then(|users| match users.len() {
-            0..=USERS_MAX => Ok(serde_json::to_vec(&users).expect("texts always become JSON")),
-            _ => Err(format!("it has more than {USERS_MAX} users, too many to compare")),
-        });
-        let (memo, result) = listed.map_or_else(|message| (Vec::new(), Err(message)), |memo| (memo, Ok(())));
+        let (memo, result) = match users {
+            Ok(users) if users.len() > USERS_MAX => {
+                (Vec::new(), Err(format!("it has more than {USERS_MAX} users, too many to compare")))
+            }
+            Ok(users) => (serde_json::to_vec(&users).expect("texts always become JSON"), Ok(())),
+            Err(message) => (Vec::new(), Err(message)),
+        };
         Self::with_memo(Zeroizing::new(memo), result)
     }
 }
@@ -207,9 +209,10 @@ impl ExternalChange {
     #[must_use]
     pub fn hashed(mut self) -> Self {
         let Some(password) = self.unhashed.take() else { return self };
-        let (beginning, hash) = (password.beginning(), password.hash());
+        let placeholder = password.beginning();
+        let hash = password.hash();
         for statement in &mut self.statements {
-            *statement = Zeroizing::new(statement.replace(beginning.as_str(), &hash));
+            *statement = Zeroizing::new(statement.replace(placeholder.as_str(), &hash));
         }
         self.secrets.push(hash);
         self

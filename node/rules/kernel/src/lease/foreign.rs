@@ -41,15 +41,18 @@ pub struct Adopted {
 pub fn split_id(id: &str) -> Result<(&str, &str), Error> {
     let is_usable =
         SecretPath::parse(id).is_ok() && !id.split('/').any(str::is_empty) && record::hash_in(id).is_none();
-    let parts = id.rsplit_once('/').filter(|_| is_usable);
-    parts.ok_or_else(|| Error::invalid("lease_id is not the ID of a lease of Vault or OpenBao"))
+    match id.rsplit_once('/') {
+        Some(parts) if is_usable => Ok(parts),
+        _ => Err(Error::invalid("lease_id is not the ID of a lease of Vault or OpenBao")),
+    }
 }
 
+/// Refuses imported times and durations that are too large to be milliseconds.
 pub fn check_times(times_ms: &[u64]) -> Result<(), Error> {
-    match times_ms.iter().all(|time_ms| *time_ms <= TIME_MS_MAX) {
-        true => Ok(()),
-        false => Err(Error::invalid("a time or duration is too large: give it in milliseconds")),
+    if times_ms.iter().any(|time_ms| *time_ms > TIME_MS_MAX) {
+        return Err(Error::invalid("a time or duration is too large: give it in milliseconds"));
     }
+    Ok(())
 }
 
 /// Converts wall-clock times to the cluster's time, which may be ahead. The offset is rounded down to whole

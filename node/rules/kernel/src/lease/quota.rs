@@ -44,10 +44,10 @@ impl LeaseRule {
     /// Whether the rule covers a lease at `path`. `role` is the login's role, if the lease comes from a
     /// login.
     pub fn fits(&self, path: &str, role: Option<&str>) -> bool {
-        self.is_above(path) && (self.role.is_empty() || role == Some(&self.role))
+        self.covers_path(path) && (self.role.is_empty() || role == Some(&self.role))
     }
 
-    fn is_above(&self, path: &str) -> bool {
+    fn covers_path(&self, path: &str) -> bool {
         let mut path = record::segments(path);
         record::segments(&self.path).all(|segment| path.next() == Some(segment))
     }
@@ -108,8 +108,10 @@ impl LeaseQuotas {
         Ok(())
     }
 
+    /// Plans to store the rules. `before` is the revision that they were loaded with.
     pub fn plan_save(&self, ctx: &mut Context<'_>, before: u64) -> Result<Txn, Error> {
-        let (key, mut txn) = (record_key(), Txn::default());
+        let key = record_key();
+        let mut txn = Txn::default();
         txn.require(key.clone(), before);
         stored::put(ctx, &mut txn, &key, "lease quotas", self, 0)?;
         Ok(txn)
@@ -123,8 +125,10 @@ pub fn record_key() -> Vec<u8> {
 /// Requires that the quota allows one more lease, for a secret that is made on demand at `path`.
 pub fn admit_at(ctx: &mut Context<'_>, txn: &mut Txn, path: &str) -> Result<(), Error> {
     let quotas = required(ctx, txn)?;
-    let rule = quotas.rules.iter().find(|rule| rule.fits(path, None));
-    rule.map_or(Ok(()), |rule| limit(ctx, txn, rule, "", path))
+    match quotas.rules.iter().find(|rule| rule.fits(path, None)) {
+        Some(rule) => limit(ctx, txn, rule, "", path),
+        None => Ok(()),
+    }
 }
 
 /// Loads all rules, and makes `txn` require their revision, so that a rule which is created meanwhile also

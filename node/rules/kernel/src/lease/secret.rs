@@ -40,6 +40,9 @@ pub const BATCH: usize = 128;
 /// The longest backoff before a failed revocation is retried.
 const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
 const MS_PER_S: u64 = 1_000;
+/// The key segment that progress records have in place of an owner. Such a record says how far an owner's
+/// leases have been ended.
+const PROGRESS: &str = "progress";
 
 /// The lease of a secret that was made on demand.
 #[derive(Clone, Serialize, Deserialize)]
@@ -107,7 +110,9 @@ impl SecretLease {
     /// Stores a keyed hash of the secret that the client was given, so that a leaked password can be traced
     /// to its lease.
     pub fn note_secret(&mut self, barrier: &Barrier, handed_out: &str) {
-        if let Some(data) = self.data.as_object_mut().filter(|_| !handed_out.is_empty()) {
+        if !handed_out.is_empty()
+            && let Some(data) = self.data.as_object_mut()
+        {
             data.insert("secret_mac".to_owned(), barrier.token_hash(handed_out.trim().as_bytes()).into());
         }
     }
@@ -179,10 +184,13 @@ pub fn find(view: &dyn View, barrier: &Barrier, id: &str) -> Result<Option<Store
 
     let key = record::key(barrier, id);
     let found = stored::load_named::<Record>(view, barrier, &key, 0)?;
-    Ok(found.filter(|(path, _)| path == id).and_then(|(id, Stored { revision, value, .. })| {
-        let LeaseType::Secret(lease) = value.of?;
-        Some(StoredLease { id, revision, lease })
-    }))
+    let Some((path, Stored { revision, value, .. })) = found else { return Ok(None) };
+
+    // The key ignores empty segments, so other spellings of the ID lead to the same record.
+    if path != id {
+        return Ok(None);
+    }
+    Ok(value.of.map(|LeaseType::Secret(lease)| StoredLease { id: path, revision, lease }))
 }
 
 /// Records that a secret is about to be created, and returns its lease. If the lease is not activated in
@@ -216,7 +224,8 @@ pub fn grant(
 ) -> Result<ReplyLease, Error> {
     let mut found = admit(ctx, txn, mount, requester, new)?;
     found.lease.due_ms = active_until_ms(&found.lease, requester);
-    (found.lease.state, found.lease.renewable) = (State::Active, false);
+    found.lease.state = State::Active;
+    found.lease.renewable = false;
     write(ctx, txn, &found)?;
     Ok(found.terms(ctx.now_ms))
 }
@@ -241,7 +250,8 @@ fn admit(
 ) -> Result<StoredLease, Error> {
     let mount_max_s = mount.effective_max_lease_s();
     let max_ttl_s = if new.max_ttl_s > 0 { new.max_ttl_s.min(mount_max_s) } else { mount_max_s };
-    let ttl_s = if new.ttl_s > 0 { new.ttl_s } else { mount.effective_default_lease_s() }.min(max_ttl_s);
+    let wanted_ttl_s = if new.ttl_s > 0 { new.ttl_s } else { mount.effective_default_lease_s() };
+    let ttl_s = wanted_ttl_s.min(max_ttl_s);
     let mut expires_ms = ctx.now_ms.saturating_add(ttl_s * MS_PER_S);
     if requester.is_batch && requester.expires_at_ms > 0 {
         // A batch token has no record whose end could end the lease, so the lease must expire with the token.
@@ -311,7 +321,8 @@ pub fn activate_until(
     let mut found = found.ok_or(Error::Denied)?;
 
     if let Some(ends_ms) = ends_ms {
-        (found.lease.expires_ms, found.lease.renewable) = (found.lease.expires_ms.min(ends_ms), false);
+        found.lease.expires_ms = found.lease.expires_ms.min(ends_ms);
+        found.lease.renewable = false;
     }
     found.lease.note_secret(ctx.barrier, handed_out);
 
@@ -360,7 +371,9 @@ fn delete(ctx: &Context<'_>, txn: &mut Txn, found: &StoredLease) {
     txn.require(key.clone(), found.revision);
     txn.delete(key);
     txn.delete(due::key(ctx.barrier, found.lease.due_ms, &found.item()));
-    owner_keys(ctx.barrier, found).into_iter().for_each(|key| txn.delete(key));
+    for key in owner_keys(ctx.barrier, found) {
+        txn.delete(key);
+    }
     if let Some(failure) = &found.lease.failure {
         failing::unlist(ctx.barrier, txn, Work::Revocation, &found.id, failure);
     }
@@ -495,10 +508,10 @@ pub fn end_some_of(
     for id in ids {
         let Some(found) = find(ctx.view, ctx.barrier, &id)? else { continue };
         // Spare leases that are newer than the entry: a mount that was moved may have issued them since.
-        let is_meant = found.lease.state != State::Ending && found.lease.issued_ms <= entry.due_ms;
+        let must_end = found.lease.state != State::Ending && found.lease.issued_ms <= entry.due_ms;
         if revoked.contains(&id) {
             delete(ctx, &mut txn, &found);
-        } else if is_meant {
+        } else if must_end {
             end(ctx, &mut txn, found)?;
         }
     }
@@ -530,10 +543,6 @@ pub fn some_of(
     Ok((ids, next))
 }
 
-/// The key segment that progress records have in place of an owner. Such a record says how far an owner's
-/// leases have been ended.
-const PROGRESS: &str = "progress";
-
 /// Calls `visit` with the leases whose secrets could not be revoked.
 pub fn each_irrevocable(
     view: &dyn View,
@@ -549,7 +558,9 @@ pub fn each_irrevocable(
 /// Stores a lease from the state before a restore, as one that has ended.
 pub fn insert_ending(ctx: &mut Context<'_>, txn: &mut Txn, mut found: StoredLease) -> Result<(), Error> {
     found.lease.due_ms = found.lease.revocable_ms(ctx.now_ms);
-    (found.revision, found.lease.failure, found.lease.state) = (0, None, State::Ending);
+    found.revision = 0;
+    found.lease.failure = None;
+    found.lease.state = State::Ending;
     insert(ctx, txn, &found)
 }
 

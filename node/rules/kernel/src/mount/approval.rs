@@ -45,8 +45,11 @@ impl Mount {
     /// Refuses a change that needs approval. `change` holds the arguments of `project propose` that the error
     /// message suggests.
     pub fn check_approved(&self, path: &str, change: &str) -> Result<(), Error> {
-        let folder = self.approval_folder(path).filter(|_| !planted::is(Bug::ApprovalSkipped));
-        let Some(folder) = folder else { return Ok(()) };
+        let Some(folder) = self.approval_folder(path) else { return Ok(()) };
+        if planted::is(Bug::ApprovalSkipped) {
+            return Ok(());
+        }
+
         Err(Error::refused(format!(
             "changes need approval in {folder}. To ask for it, run: {}",
             propose_command(folder, path, change)
@@ -54,10 +57,14 @@ impl Mount {
     }
 
     /// Refuses an operation that would change values which need approval, and that cannot be proposed. `path`
-    /// is the affected secret, or `None` for the whole mount.
+    /// is the affected secret, or `None` for the whole mount. `act` names the operation in the error message.
     pub fn check_no_approval(&self, path: Option<&str>, act: &str) -> Result<(), Error> {
-        let first = self.record.approval_folders.first().map(String::as_str);
-        let Some(folder) = path.map_or(first, |path| self.approval_folder(path)) else { return Ok(()) };
+        let folder = match path {
+            Some(path) => self.approval_folder(path),
+            None => self.record.approval_folders.first().map(String::as_str),
+        };
+        let Some(folder) = folder else { return Ok(()) };
+
         Err(Error::refused(format!(
             "changes need approval in {}{folder}: before {act}, an administrator must turn that off with 'conclave project update'",
             self.path()

@@ -15,6 +15,9 @@ pub const TOKEN_TYPE: &str = "token";
 /// The type of the tokens from a mount's logins unless it is configured otherwise.
 pub const TOKEN_TYPE_DEFAULT: &str = "default-service";
 
+/// Length of the hash at the end of an accessor, in bytes.
+const ACCESSOR_BYTES: usize = 4;
+
 /// Builds the mount `auth/token/` with its stored settings. Its uuid and accessor are derived from the
 /// cluster's keys, as [`crate::mount::system`] does for `sys/`.
 pub fn token_mount(barrier: &Barrier, stored: Option<MountRecord>, table_revision: u64) -> Mount {
@@ -56,12 +59,10 @@ impl Mount {
     }
 }
 
+/// Whether `path` lies below `auth/`.
 pub fn is_below(path: &str) -> bool {
     path.starts_with(AUTH_PREFIX)
 }
-
-/// Length of the hash at the end of an accessor, in bytes.
-const ACCESSOR_BYTES: usize = 4;
 
 /// Returns the accessor of `auth/token/`. It is derived from the cluster's keys instead of being stored, so
 /// it is specific to the cluster and the same on every node.

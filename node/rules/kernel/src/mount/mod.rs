@@ -181,21 +181,22 @@ impl MountTable {
     fn at_or_above(&self, path: &str) -> Option<&Mount> {
         // Mounts never nest, so nothing sorts between a mount's path and a path below it.
         let last = self.mounts.range::<str, _>((Bound::Unbounded, Bound::Included(path))).next_back();
-        let above =
-            last.filter(|(mount_path, _)| path.starts_with(mount_path.as_str())).map(|(_, mount)| mount);
-        above.or_else(|| self.find(path))
+        match last {
+            Some((mount_path, mount)) if path.starts_with(mount_path.as_str()) => Some(mount),
+            _ => self.find(path),
+        }
     }
 
     /// Returns a mount at, above or below `path`, which would prevent a new mount there. `path` must end in a
     /// slash.
     pub fn conflict(&self, path: &str) -> Option<&Mount> {
-        let below = || {
-            self.mounts
-                .range::<str, _>((Bound::Included(path), Bound::Unbounded))
-                .next()
-                .map(|(_, mount)| mount)
-        };
-        self.at_or_above(path).or_else(|| below().filter(|mount| mount.path().starts_with(path)))
+        if let Some(mount) = self.at_or_above(path) {
+            return Some(mount);
+        }
+
+        // If any mount is below `path`, then so is the first mount that sorts after it.
+        let (_, next) = self.mounts.range::<str, _>((Bound::Included(path), Bound::Unbounded)).next()?;
+        next.path().starts_with(path).then_some(next)
     }
 
     /// Changes the mount with this uuid.
@@ -210,8 +211,8 @@ impl MountTable {
 
     /// Returns the transaction that stores this table. It conflicts if another request has changed the table
     /// since it was loaded.
-    pub fn into_txn(self, context: &mut Context<'_>) -> Result<Txn, Error> {
-        let key = Self::record_key(context.barrier);
+    pub fn into_txn(self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
+        let key = Self::record_key(ctx.barrier);
         let record = TableRecord {
             mounts: self.mounts.into_values().map(|mount| mount.record).collect(),
             dropped: self.dropped,
@@ -224,13 +225,12 @@ impl MountTable {
         };
 
         let payload = Zeroizing::new(record.encode_to_vec());
-        let sealed =
-            context.barrier.seal(&key, TABLE_PATH, &payload, context.rng).map_err(|error| match error {
-                Error::TooLarge(_) => {
-                    Error::TooLarge("the mount table is full: disable a mount first".to_owned())
-                }
-                other => other,
-            })?;
+        let sealed = ctx.barrier.seal(&key, TABLE_PATH, &payload, ctx.rng).map_err(|error| match error {
+            Error::TooLarge(_) => {
+                Error::TooLarge("the mount table is full: disable a mount first".to_owned())
+            }
+            other => other,
+        })?;
 
         let mut txn = Txn::default();
         txn.require(key.clone(), self.revision);
@@ -313,9 +313,12 @@ impl Mount {
     /// Returns the settings for locking users out after wrong passwords. The cluster's defaults fill in what
     /// the mount does not set.
     pub fn lockout(&self) -> LockoutConfig {
-        let of_ldap = self.defaults.ldap_lockout.filter(|_| self.engine_type() == "ldap");
+        let defaults = match self.defaults.ldap_lockout {
+            Some(ldap_defaults) if self.engine_type() == "ldap" => ldap_defaults,
+            _ => self.defaults.lockout,
+        };
+
         let own = self.record.lockout.unwrap_or_default();
-        let defaults = of_ldap.unwrap_or(self.defaults.lockout);
         LockoutConfig {
             threshold: or_default(own.threshold, defaults.threshold),
             duration_s: or_default(own.duration_s, defaults.duration_s),
@@ -326,9 +329,9 @@ impl Mount {
 
     /// Starts a transaction that conflicts if the mount is disabled, moved or reconfigured before it is
     /// applied (I7).
-    pub fn guarded_txn(&self, context: &Context<'_>) -> Txn {
+    pub fn guarded_txn(&self, ctx: &Context<'_>) -> Txn {
         let mut txn = Txn::default();
-        txn.require(MountTable::record_key(context.barrier), self.table_revision);
+        txn.require(MountTable::record_key(ctx.barrier), self.table_revision);
         txn
     }
 

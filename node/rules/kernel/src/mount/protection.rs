@@ -8,23 +8,26 @@ use crate::shell::quoted;
 impl MountTable {
     /// As [`Mount::check_deletable`], for the cluster's own objects.
     pub fn check_deletable(&self, path: &str) -> Result<(), Error> {
-        check(&self.protected, "", path)
+        check_unprotected(&self.protected, "", path)
     }
 }
 
 impl Mount {
     /// Refuses to delete a secret or an object that is protected, or lies in a folder that is.
     pub fn check_deletable(&self, path: &str) -> Result<(), Error> {
-        check(&self.record.protected, self.path(), path)
+        check_unprotected(&self.record.protected, self.path(), path)
     }
 
     /// Refuses to destroy a key or a password if the mount itself is protected. `noun` names the object that
     /// holds it.
     pub fn check_keys_deletable(&self, noun: &str) -> Result<(), Error> {
+        // The empty path stands for the mount itself.
         if !self.record.protected.iter().any(String::is_empty) {
             return Ok(());
         }
-        let (path, remedy) = (self.path(), remedy(self.path()));
+
+        let path = self.path();
+        let remedy = remedy(path);
         Err(Error::invalid(format!("{path} is protected from deletion, and so is this {noun}: {remedy}")))
     }
 
@@ -45,7 +48,9 @@ pub fn is_at_or_below(path: &str, folder: &str) -> bool {
     path.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-fn check(protected: &[String], mount_path: &str, path: &str) -> Result<(), Error> {
+/// Refuses `path` if it is at or below one of the `protected` paths. The mount's own protection does not
+/// count here.
+fn check_unprotected(protected: &[String], mount_path: &str, path: &str) -> Result<(), Error> {
     let found = protected.iter().find(|folder| !folder.is_empty() && is_at_or_below(path, folder));
     let Some(path) = found.map(|folder| format!("{mount_path}{folder}")) else { return Ok(()) };
     Err(Error::invalid(format!("{path} is protected from deletion: {}", remedy(&path))))

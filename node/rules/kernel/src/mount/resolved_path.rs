@@ -56,9 +56,10 @@ impl MountTable {
         if api_path.starts_with("sys/") {
             let typed = SECRET_ROUTES.iter().find_map(|route| api_path.strip_prefix(route));
             return match typed.and_then(|typed| self.resolve_kv(typed)) {
-                Some((mount, secret)) => {
-                    ResolvedPath { kv_mount: None, ..ResolvedPath::of_secret(api_path.into(), mount, secret) }
-                }
+                Some((mount, secret)) => ResolvedPath {
+                    kv_mount: None,
+                    ..ResolvedPath::for_secret(api_path.into(), mount, secret)
+                },
                 None => ResolvedPath::without_secret(api_path),
             };
         }
@@ -67,11 +68,13 @@ impl MountTable {
             return ResolvedPath::without_secret(api_path);
         };
         if !mount.is_versioned() {
-            return ResolvedPath::of_secret(api_path.into(), mount, rest);
+            return ResolvedPath::for_secret(api_path.into(), mount, rest);
         }
+
+        // In KV v2, the secret's path follows the endpoint, such as `data/`. `rotators/` names no secret.
         match rest.split_once('/') {
             Some((endpoint, secret)) if endpoint != "rotators" => {
-                ResolvedPath::of_secret(api_path.into(), mount, secret)
+                ResolvedPath::for_secret(api_path.into(), mount, secret)
             }
             _ => ResolvedPath { kv_mount: Some(mount), ..ResolvedPath::without_secret(api_path) },
         }
@@ -81,9 +84,9 @@ impl MountTable {
     pub fn resolve_secret<'a>(&'a self, typed: &'a str) -> ResolvedPath<'a> {
         match self.resolve_kv(typed) {
             Some((mount, secret)) if mount.is_versioned() => {
-                ResolvedPath::of_secret([mount.path(), "data/", secret].concat().into(), mount, secret)
+                ResolvedPath::for_secret([mount.path(), "data/", secret].concat().into(), mount, secret)
             }
-            Some((mount, secret)) => ResolvedPath::of_secret(typed.into(), mount, secret),
+            Some((mount, secret)) => ResolvedPath::for_secret(typed.into(), mount, secret),
             None => ResolvedPath::without_secret(typed),
         }
     }
@@ -107,7 +110,8 @@ impl<'a> ResolvedPath<'a> {
     }
 
     /// Resolves `given`, which must end with `secret`.
-    fn of_secret(given: Cow<'a, str>, mount: &'a Mount, secret: &str) -> Self {
+    fn for_secret(given: Cow<'a, str>, mount: &'a Mount, secret: &str) -> Self {
+        debug_assert!(given.ends_with(secret), "the secret's path is the end of the API path");
         let start = given.len() - secret.len();
         let present = mount.moved_to(secret).map(|present| [&given[..start], present.as_str()].concat());
         Self { given, present, key: None, kv_mount: Some(mount), subject: Subject::Secret { mount, start } }
@@ -153,7 +157,10 @@ impl<'a> ResolvedPath<'a> {
     pub fn path_of_values(&self) -> Option<String> {
         let (mount, secret) = self.secret()?;
         let endpoint = if mount.is_versioned() { "data/" } else { "" };
-        (self.endpoint()? == endpoint).then(|| [mount.path(), secret].concat())
+        if self.endpoint()? != endpoint {
+            return None;
+        }
+        Some([mount.path(), secret].concat())
     }
 
     /// Returns the part between the mount and the secret's path, such as `data/`.
@@ -172,7 +179,11 @@ impl<'a> ResolvedPath<'a> {
             }
             Subject::Other(former) => former.clone(),
         };
-        (!former.is_empty()).then(|| PathNames::new(present, former))
+
+        if former.is_empty() {
+            return None;
+        }
+        Some(PathNames::new(present, former))
     }
 
     /// Refuses a former name in a request that deletes, moves or protects secrets. Somebody who tidies up the

@@ -58,22 +58,22 @@ impl MountTable {
     /// Like [`MountTable::find`], but also finds the built-in mounts.
     pub fn find_shown(&self, path: &str) -> Option<&Mount> {
         let path = super::with_slash(path);
-        self.shown().find(|mount| mount.path() == path).or_else(|| self.find(&path))
+        self.built_in_and_token().find(|mount| mount.path() == path).or_else(|| self.find(&path))
     }
 
     /// Returns the mount that serves `path`, which may be a built-in mount.
     pub fn resolve_shown(&self, path: &str) -> Option<&Mount> {
         let is_at =
             |mount: &&Mount| path.starts_with(mount.path()) || path == mount.path().trim_end_matches('/');
-        self.shown().find(is_at).or_else(|| self.resolve(path).map(|(mount, _)| mount))
+        self.built_in_and_token().find(is_at).or_else(|| self.resolve(path).map(|(mount, _)| mount))
     }
 
     /// Returns all mounts, including the built-in ones.
     pub fn iter_shown(&self) -> impl Iterator<Item = &Mount> {
-        self.iter().chain(self.shown())
+        self.iter().chain(self.built_in_and_token())
     }
 
-    fn shown(&self) -> impl Iterator<Item = &Mount> {
+    fn built_in_and_token(&self) -> impl Iterator<Item = &Mount> {
         self.built_in.iter().chain([&self.token])
     }
 }

@@ -19,15 +19,15 @@ impl Values {
     pub fn opened(&self, key: &[u8], stamp: Stamp, open: &mut OpenValue<'_>) -> Result<Option<Value>, Error> {
         let is_current =
             |(revision, _): &Value| *revision == stamp.revision || planted::is(Bug::OpenedKeyRemembered);
-        if let Some(kept) = self.0.get(key).filter(is_current) {
-            return Ok(Some(kept));
+        if let Some(cached) = self.0.get(key).filter(is_current) {
+            return Ok(Some(cached));
         }
 
-        let made = open()?;
-        if let Some(value) = &made {
+        let opened = open()?;
+        if let Some(value) = &opened {
             self.0.insert(key.to_vec(), value.clone());
         }
-        Ok(made)
+        Ok(opened)
     }
 }
 

@@ -190,6 +190,7 @@ impl Barrier {
         sealed.extend_from_slice(path.as_bytes());
         sealed.extend_from_slice(payload);
 
+        debug_assert_eq!(self.ciphers.len(), term as usize, "the last cipher is that of the active term");
         let cipher = self.ciphers.last().expect("a keyring has at least one term");
         encrypt_in_place(cipher, &nonce, &self.context(term, key), &mut sealed, HEADER_BYTES);
         debug_assert_eq!(sealed.len(), sealed_bytes, "a buffer that grew has left plaintext behind");
