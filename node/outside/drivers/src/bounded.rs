@@ -24,6 +24,7 @@ impl Allowance {
     }
 }
 
+/// A TCP stream that counts the bytes it reads against an [`Allowance`].
 pub struct Bounded {
     stream: TcpStream,
     allowance: Allowance,
@@ -47,6 +48,7 @@ impl AsyncRead for Bounded {
         let before = buffer.filled().len();
         let polled = Pin::new(&mut self.stream).poll_read(cx, buffer);
         let read = buffer.filled().len() - before;
+
         let take = |left: usize| left.checked_sub(read);
         if self.allowance.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
             let message = format!("it answered with more than {ANSWER_BYTES_MAX} bytes");

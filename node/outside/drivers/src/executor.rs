@@ -67,11 +67,12 @@ pub async fn execute(
     };
 
     let is_unanswered = result.as_ref().is_err_and(|error| error.is_unanswered);
+    let is_refused = result.as_ref().is_err_and(|error| error.is_refused);
     let is_login_refused = result.as_ref().is_err_and(|error| error.is_login_refused);
     ChangeResult {
         is_unanswered,
         is_login_refused,
-        is_refused: result.as_ref().is_err_and(|error| error.is_refused),
+        is_refused,
         answers: answers.into_inner(),
         ..ChangeResult::of(change, result.map_err(|error| error.message))
     }

@@ -42,19 +42,21 @@ impl Kubernetes {
             given => given.to_owned(),
         };
 
-        let (has_tls, uses_pod) = (url.starts_with("https:"), !system.username.is_empty());
-        let (mut token, mut authorities) =
-            (system.password.clone(), Zeroizing::new(system.tls.authorities.clone()));
+        let has_tls = url.starts_with("https:");
+        let uses_pod = !system.username.is_empty();
+        let mut token = system.password.clone();
+        let mut authorities = Zeroizing::new(system.tls.authorities.clone());
         if token.is_empty() {
             if !uses_pod || !has_tls {
                 return Err("service_account_jwt must be set".into());
             }
-            // The pod's token must reach no other server than that of its own cluster, whatever the mount names.
-            let without = |why| format!("service_account_jwt must be set, since the node has none: {why}");
-            token = pod_file(pod_dir, "token").await.map_err(without)?;
-            authorities = pod_file(pod_dir, "ca.crt").await.map_err(without)?;
+
+            // The pod's token must reach only its own cluster, so the pod's CA replaces the configured one.
+            let no_token = |why| format!("service_account_jwt must be set, since the node has none: {why}");
+            token = pod_file(pod_dir, "token").await.map_err(no_token)?;
+            authorities = pod_file(pod_dir, "ca.crt").await.map_err(no_token)?;
             if authorities.is_empty() {
-                return Err(without("ca.crt is empty".to_owned()).into());
+                return Err(no_token("ca.crt is empty".to_owned()).into());
             }
         } else if authorities.is_empty() && uses_pod {
             authorities = pod_file(pod_dir, "ca.crt").await.unwrap_or_default();
@@ -85,8 +87,8 @@ impl Kubernetes {
 
         let refusal = answer.json().unwrap_or_default();
         // The 404 of a proxy, or of another server, says nothing about the object.
-        if method != Method::POST && refusal["reason"] == "NotFound" && refusal["details"]["name"].is_string()
-        {
+        let is_object_missing = refusal["reason"] == "NotFound" && refusal["details"]["name"].is_string();
+        if method != Method::POST && is_object_missing {
             return Ok(None);
         }
 
@@ -111,7 +113,7 @@ impl Kubernetes {
         Err(format!("{path} is still there after its deletion: it may have a finalizer").into())
     }
 
-    async fn carry_out(
+    async fn execute(
         &self,
         statement: &str,
         deadline: Instant,
@@ -143,7 +145,7 @@ impl Session for Kubernetes {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Zeroizing<String>, ChangeError>> {
         Box::pin(async move {
-            Ok(self.carry_out(statement, deadline).await?.unwrap_or_else(|| "null".to_owned().into()))
+            Ok(self.execute(statement, deadline).await?.unwrap_or_else(|| "null".to_owned().into()))
         })
     }
 }

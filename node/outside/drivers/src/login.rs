@@ -20,7 +20,8 @@ pub enum Login {
     Own,
     /// The cluster's own user, with the password that was to replace the configured one.
     Next,
-    /// See [`conclave_kernel::external_change::ExternalChange::is_trial`].
+    /// Another user, whose password is only tested: see
+    /// [`conclave_kernel::external_change::ExternalChange::is_trial`].
     Trial,
 }
 
@@ -68,14 +69,15 @@ pub async fn log_in_at_first_host<'a, Host: Sync, Session>(
     log_in: impl Fn(&'a Host, Login) -> BoxFuture<'a, Result<Session, LoginError>> + Send + Sync,
 ) -> Result<Session, LoginError> {
     let deadline = Instant::now() + CONNECT_MAX;
-    let (mut messages, mut verdict) = (Vec::new(), Verdict::Unknown);
+    let mut messages = Vec::new();
+    let mut verdict = Verdict::Unknown;
     for (index, host) in hosts.iter().enumerate() {
-        let left = u32::try_from(hosts.len() - index).unwrap_or(u32::MAX);
-        let share = deadline.saturating_duration_since(Instant::now()) / left;
-        let share = share.min(limit.unwrap_or(if left > 1 { HOST_MAX } else { CONNECT_MAX }));
+        let hosts_left = u32::try_from(hosts.len() - index).unwrap_or(u32::MAX);
+        let share = deadline.saturating_duration_since(Instant::now()) / hosts_left;
+        let share = share.min(limit.unwrap_or(if hosts_left > 1 { HOST_MAX } else { CONNECT_MAX }));
 
         // A rotation may have changed the password already, so a refusal is retried with the next password.
-        let with_either = async {
+        let attempt = async {
             let refused = match log_in(host, login).await {
                 Err(error) if error.verdict == Verdict::Refused => error,
                 opened => return opened,
@@ -83,7 +85,7 @@ pub async fn log_in_at_first_host<'a, Host: Sync, Session>(
             let has_next = login == Login::Own && !system.next_password.is_empty();
             if has_next { log_in(host, Login::Next).await } else { Err(refused) }
         };
-        let error = match tokio::time::timeout(share, with_either).await {
+        let error = match tokio::time::timeout(share, attempt).await {
             Ok(Ok(session)) => return Ok(session),
             Ok(Err(error)) => error,
             Err(_) => "it did not answer in time".into(),
@@ -94,6 +96,8 @@ pub async fn log_in_at_first_host<'a, Host: Sync, Session>(
         } else {
             error.message
         });
+
+        // One host that accepts the password outweighs all hosts that refuse it.
         if verdict != Verdict::Accepted && error.verdict != Verdict::Unknown {
             verdict = error.verdict;
         }

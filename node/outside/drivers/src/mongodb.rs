@@ -42,8 +42,10 @@ const NOT_REPLICATED: &str = "writeConcernError";
 pub struct MongoDb {
     client: Client,
     write_concern: Document,
-    /// The cluster's own user, and the database in which that user is defined.
-    own: (String, String),
+    /// The name of the cluster's own user.
+    own_user: String,
+    /// The database in which the cluster's own user is defined.
+    own_database: String,
     /// The databases in which the users of static roles are looked for, in this order.
     homes: Vec<String>,
 }
@@ -79,7 +81,13 @@ impl MongoDb {
             }
             log_in(options).await?
         };
-        Ok(Self { client, write_concern, own: (configured.username.unwrap_or_default(), source), homes })
+        Ok(Self {
+            client,
+            write_concern,
+            own_user: configured.username.unwrap_or_default(),
+            own_database: source,
+            homes,
+        })
     }
 
     /// Checks that the server responds. Call this before a change, because a server that hangs would
@@ -100,16 +108,12 @@ impl MongoDb {
                 Err(_) => Ok(WriteOutcome::Made),
             },
             // An earlier attempt may have made the change at the primary alone.
-            Err(error)
-                if error
-                    .server_response()
-                    .is_some_and(|answer| answer.get_document(NOT_REPLICATED).is_ok()) =>
-            {
-                not_replicated(&describe(&error))
+            Err(error) if is_not_replicated(&error) => not_replicated(&describe(&error)),
+            Err(error) if has_code(&error, USER_NOT_FOUND) => Ok(WriteOutcome::NoSuchUser),
+            Err(error) if has_code(&error, UNAUTHORIZED) => {
+                Ok(WriteOutcome::NotAllowed(change_error(&error)))
             }
-            Err(error) if is_code(&error, USER_NOT_FOUND) => Ok(WriteOutcome::NoSuchUser),
-            Err(error) if is_code(&error, UNAUTHORIZED) => Ok(WriteOutcome::NotAllowed(failed(&error))),
-            Err(error) => Err(failed(&error)),
+            Err(error) => Err(change_error(&error)),
         }
     }
 
@@ -129,13 +133,11 @@ impl MongoDb {
     async fn revoke_user(&self, user: &RevokedUser) -> Result<(), ChangeError> {
         let name = user.name.as_str();
         // If the server refuses to list all databases, fall back to those that the role names.
-        let listed = match self
-            .find(ADMIN, doc! { "usersInfo": { "forAllDBs": true }, "filter": { "user": name } })
-            .await
-        {
+        let question = doc! { "usersInfo": { "forAllDBs": true }, "filter": { "user": name } };
+        let listed = match self.find(ADMIN, question).await {
             Ok(users) => Some(users),
             Err(error) if matches!(*error.kind, ErrorKind::Command(_)) => None,
-            Err(error) => return Err(failed(&error)),
+            Err(error) => return Err(change_error(&error)),
         };
         let is_certain = listed.is_some() || user.are_places_certain;
         let mut places: Vec<String> = listed.into_iter().flatten().map(|found| found.place).collect();
@@ -143,7 +145,8 @@ impl MongoDb {
             places = if user.places.is_empty() { vec![ADMIN.to_owned()] } else { user.places.clone() };
         }
 
-        let (mut is_dropped, mut refusal) = (false, None);
+        let mut is_dropped = false;
+        let mut refusal = None;
         for place in &places {
             // Running operations would survive the drop, so the user's roles and sessions are removed first.
             // Failures are ignored, because not every administrator may send these two commands.
@@ -162,6 +165,7 @@ impl MongoDb {
             }
         }
 
+        // Without a list of all databases, only a drop shows that the user was looked for in the right one.
         match refusal {
             Some(error) if is_certain || !is_dropped => Err(error),
             _ if is_certain || is_dropped => Ok(()),
@@ -174,8 +178,8 @@ impl MongoDb {
 
 async fn log_in(options: ClientOptions) -> Result<Client, LoginError> {
     let login_error = |error: Error| {
-        let is_refused =
-            matches!(*error.kind, ErrorKind::Authentication { .. }) || is_code(&error, AUTHENTICATION_FAILED);
+        let is_refused = matches!(*error.kind, ErrorKind::Authentication { .. })
+            || has_code(&error, AUTHENTICATION_FAILED);
         LoginError {
             message: describe(&error),
             verdict: if is_refused { Verdict::Refused } else { Verdict::Unknown },
@@ -232,10 +236,11 @@ fn set_tls(options: &mut ClientOptions, settings: &TlsSettings) -> Result<Vec<Ow
         _ => return Ok(Vec::new()),
     };
     let own_file = named.cert_key_file_path.as_deref();
-    let settings = tls_files::completed(settings, named.ca_file_path.as_deref(), own_file.as_slice())?;
+    let settings =
+        tls_files::complete_settings(settings, named.ca_file_path.as_deref(), own_file.as_slice())?;
 
     let mut files = Vec::new();
-    let mut file = |pem: &str| {
+    let mut to_file = |pem: &str| {
         if pem.is_empty() {
             return Ok(None);
         }
@@ -249,8 +254,8 @@ fn set_tls(options: &mut ClientOptions, settings: &TlsSettings) -> Result<Vec<Ow
 
     // If a certificate is named, no option in the URL can turn verification off.
     let mut tls = if has_own || settings.demands_verification { TlsOptions::default() } else { named };
-    tls.ca_file_path = file(&authorities(&settings)?)?;
-    tls.cert_key_file_path = file(&settings.certificate)?;
+    tls.ca_file_path = to_file(&authorities(&settings)?)?;
+    tls.cert_key_file_path = to_file(&settings.certificate)?;
     options.tls = Some(Tls::Enabled(tls));
     Ok(files)
 }
@@ -264,8 +269,8 @@ fn authorities(settings: &TlsSettings) -> Result<String, String> {
 
 /// Describes an error, without the hex dump of the whole response that the library appends.
 fn describe(error: &Error) -> String {
-    // The driver keeps only the text of each member's error.
-    const SENTENCES: [(&str, &str); 5] = [
+    // The library keeps only the text of each member's error, so TLS errors are found by their names.
+    const EXPLANATIONS: [(&str, &str); 5] = [
         ("UnknownIssuer", UNTRUSTED),
         ("BadSignature", UNTRUSTED),
         ("Other(OtherError(CaUsedAsEndEntity))", "MongoDB's driver needs one with CA:false"),
@@ -275,14 +280,20 @@ fn describe(error: &Error) -> String {
             "MongoDB's driver does not know a critical extension",
         ),
     ];
-    SENTENCES.iter().fold(error.kind.to_string(), |text, (name, sentence)| text.replace(name, sentence))
+    EXPLANATIONS.iter().fold(error.kind.to_string(), |text, (name, words)| text.replace(name, words))
 }
 
-fn failed(error: &Error) -> ChangeError {
+fn is_not_replicated(error: &Error) -> bool {
+    error.server_response().is_some_and(|answer| answer.get_document(NOT_REPLICATED).is_ok())
+}
+
+/// Converts an error of the library. Unless the server has refused the command, the outcome is unknown.
+fn change_error(error: &Error) -> ChangeError {
     ChangeError::new(describe(error), !matches!(*error.kind, ErrorKind::Command(_)))
 }
 
-fn is_code(error: &Error, code: i32) -> bool {
+/// Whether the error or one of its causes is a refused command with this code.
+fn has_code(error: &Error, code: i32) -> bool {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(error);
     while let Some(inner) = cause {
         if let Some(error) = inner.downcast_ref::<Error>()
@@ -331,13 +342,12 @@ impl Session for MongoDb {
                     return Err(wrong().into());
                 };
 
-                // The name of a command must be its first member.
-                let is_name = |name: &str| name.ends_with("User");
+                // The name of a command, such as `createUser`, must be its first member.
+                let (names, arguments): (Vec<_>, Vec<_>) =
+                    command.iter().partition(|(name, _)| name.ends_with("User"));
                 let mut ordered = Document::new();
-                for wanted in [true, false] {
-                    for (name, value) in command.iter().filter(|(name, _)| is_name(name) == wanted) {
-                        ordered.insert(name.clone(), to_bson(value));
-                    }
+                for (name, value) in names.into_iter().chain(arguments) {
+                    ordered.insert(name.clone(), to_bson(value));
                 }
 
                 match self.write(database, ordered).await? {
@@ -373,23 +383,24 @@ impl Session for MongoDb {
     ) -> BoxFuture<'a, Result<(), ChangeError>> {
         Box::pin(async move {
             self.ping().await?;
-            let (own, source) = &self.own;
-            let homes =
-                if new.username == *own { std::slice::from_ref(source) } else { self.homes.as_slice() };
+            let homes = if new.username == self.own_user {
+                std::slice::from_ref(&self.own_database)
+            } else {
+                self.homes.as_slice()
+            };
 
             let mut refusal = None;
             for home in homes {
-                match self
-                    .write(home, doc! { "updateUser": &new.username, "pwd": new.password.as_str() })
-                    .await?
-                {
+                let command = doc! { "updateUser": &new.username, "pwd": new.password.as_str() };
+                match self.write(home, command).await? {
                     WriteOutcome::Made => return Ok(()),
                     WriteOutcome::NoSuchUser => {}
                     WriteOutcome::NotAllowed(error) => refusal = Some(error),
                 }
             }
 
-            let (name, homes) = (&new.username, homes.join(" or "));
+            let name = &new.username;
+            let homes = homes.join(" or ");
             Err(refusal.unwrap_or_else(|| {
                 format!("there is no user {name:?} in {homes}: name its database in connection_url").into()
             }))

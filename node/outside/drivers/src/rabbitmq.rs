@@ -61,6 +61,7 @@ impl RabbitMq {
         let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
         let method = Method::from_bytes(method.as_bytes()).map_err(|error| error.to_string())?;
         let response = send_before(&self.client, self.request(method.clone(), path, body)?, deadline).await?;
+
         let was_gone = method == Method::DELETE && response.status == 404;
         if response.is_success() || was_gone {
             return Ok(());

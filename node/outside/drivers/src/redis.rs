@@ -39,8 +39,8 @@ pub struct Redis {
 impl Redis {
     pub async fn open(system: &ExternalSystem, password: Option<&str>) -> Result<Self, LoginError> {
         let (host, port) = system.url.rsplit_once(':').ok_or("host and port are missing")?;
-        let (host, port) =
-            (host.trim_matches(['[', ']']), port.parse::<u16>().map_err(|_| "port is no port")?);
+        let host = host.trim_matches(['[', ']']);
+        let port: u16 = port.parse().map_err(|_| "port is no port")?;
         let connected = Bounded::connect((host, port)).await;
         let (stream, allowance) = connected.map_err(|error| error.to_string())?;
 
@@ -69,7 +69,9 @@ impl Redis {
         self.allowance.renew();
         let answer = command.query_async(&mut self.connection).await;
         // An error without a code is not the server's, so the connection is broken.
-        self.is_open &= !answer.as_ref().is_err_and(|error| error.code().is_none());
+        if answer.as_ref().is_err_and(|error| error.code().is_none()) {
+            self.is_open = false;
+        }
         answer
     }
 
@@ -83,7 +85,7 @@ impl Redis {
     }
 
     async fn change(&mut self, words: &[&str]) -> Result<(), ChangeError> {
-        self.send(words).await.map(drop).map_err(|error| failed(&error))
+        self.send(words).await.map(drop).map_err(|error| change_error(&error))
     }
 
     /// Returns whether the user exists, or `None` if the cluster's user may not ask.
@@ -91,7 +93,7 @@ impl Redis {
         match self.send(&["ACL", "GETUSER", name]).await {
             Ok(user) => Ok(Some(user != Value::Nil)),
             Err(error) if error.code() == Some(NOT_PERMITTED) => Ok(None),
-            Err(error) => Err(failed(&error)),
+            Err(error) => Err(change_error(&error)),
         }
     }
 
@@ -109,12 +111,13 @@ impl Redis {
 
         Err(ChangeError {
             message: format!("ACL SAVE failed, so a restart would undo it: {message}"),
-            ..failed(&error)
+            ..change_error(&error)
         })
     }
 }
 
-fn failed(error: &RedisError) -> ChangeError {
+/// Converts an error of the library. Without a code from the server, the outcome is unknown.
+fn change_error(error: &RedisError) -> ChangeError {
     ChangeError::new(error, error.code().is_none())
 }
 

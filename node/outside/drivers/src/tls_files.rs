@@ -20,7 +20,7 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 ///
 /// # Errors
 /// Returns an error message if a file cannot be read or lacks the expected content.
-pub fn completed(
+pub fn complete_settings(
     settings: &TlsSettings,
     authorities: Option<&Path>,
     own: &[&Path],
@@ -34,7 +34,9 @@ pub fn completed(
     };
 
     let mut settings = settings.clone();
-    if let Some(path) = authorities.filter(|_| settings.authorities.is_empty()) {
+    if settings.authorities.is_empty()
+        && let Some(path) = authorities
+    {
         let pem = read(&[path]);
         let pem = pem.as_ref().filter(has_certificate).ok_or_else(|| wrong("certificates", "tls_ca"))?;
         settings.authorities = pem.to_string();
@@ -57,9 +59,11 @@ fn read(paths: &[&Path]) -> Option<Zeroizing<String>> {
         let mut text = Zeroizing::new(String::new());
         for path in paths {
             // Pipes, devices and the files of the kernel have no size, and may never end.
-            fs::metadata(path)
-                .ok()
-                .filter(|file| file.is_file() && (1..=FILE_BYTES_MAX).contains(&file.len()))?;
+            let metadata = fs::metadata(path).ok()?;
+            if !metadata.is_file() || !(1..=FILE_BYTES_MAX).contains(&metadata.len()) {
+                return None;
+            }
+
             let mut bytes = Zeroizing::new(Vec::new());
             File::open(path).ok()?.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
             // PEM is ASCII, whatever the encoding of the file.
@@ -84,7 +88,7 @@ mod tests {
             fs::write(path(name), content).unwrap();
         }
         let read = |name: &str| {
-            completed(&TlsSettings::default(), Some(&path(name)), &[]).map(|read| read.authorities)
+            complete_settings(&TlsSettings::default(), Some(&path(name)), &[]).map(|read| read.authorities)
         };
         assert!(read("good").unwrap().contains("BEGIN CERTIFICATE"));
         fs::write(path("latin"), [b"# M\xfcller\n".as_slice(), made.cert.pem().as_bytes()].concat()).unwrap();

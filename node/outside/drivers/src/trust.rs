@@ -30,9 +30,12 @@ pub fn client_config(settings: &TlsSettings, check: Check) -> Result<ClientConfi
     };
 
     let pem = settings.certificate.as_bytes();
-    let identity = (!pem.is_empty()).then(|| Identity::from_pem(pem, pem)).transpose();
+    if pem.is_empty() {
+        return Ok(conclave_tls::client_config(verify, None));
+    }
+    let identity = Identity::from_pem(pem, pem);
     let identity = identity.map_err(|error| format!("the client certificate cannot be used: {error}"))?;
-    Ok(conclave_tls::client_config(verify, identity.as_ref()))
+    Ok(conclave_tls::client_config(verify, Some(&identity)))
 }
 
 pub fn roots(settings: &TlsSettings) -> Result<Roots, String> {

@@ -1,12 +1,12 @@
 //! A session with AWS's IAM or STS, by their query APIs. The system's URL is JSON with `service`, `region` and `endpoint`.
 //!
 //! ```text
-//! call FORM            one request
-//! group NAME           the policies of a group: `PolicyArn` and `PolicyDocument`
-//! delete-user NAME     with all that the user has, which is access first
-//! delete-new-user NAME the same, for one who is so new that IAM may not know them everywhere
-//! try-key              waits until the session's own key is accepted
-//! delete-key ID        another key of the session's user
+//! call FORM             sends one request
+//! group NAME            lists the policies of a group: `PolicyArn` and `PolicyDocument`
+//! delete-user NAME      removes the user's keys, policies and groups, and then deletes the user
+//! delete-new-user NAME  the same, but fails if IAM does not know the user, who may be too new for that
+//! try-key               waits until the session's own key is accepted
+//! delete-key ID         deletes another key of the session's user
 //! ```
 //!
 //! Each statement is answered with [`xml::Leaves`], as JSON.
@@ -31,6 +31,7 @@ use crate::executor::{ChangeError, send_before};
 use crate::login::LoginError;
 use crate::session::Session;
 
+/// The error code for a user or key that does not exist.
 const GONE: &str = "NoSuchEntity";
 const DENIED: &str = "AccessDenied";
 /// The codes for a key that AWS does not know, or not yet.
@@ -44,30 +45,71 @@ const PAGE_SIZE: (&str, &str) = ("MaxItems", "1000");
 const PAGES_MAX: usize = 100;
 const MESSAGE_CHARS_MAX: usize = 500;
 
-/// A kind of thing that a user can have. The elements are the action that lists it, its XML element in that
-/// list, the action that removes it, and that action's parameter.
-type Possession = (&'static str, &'static str, &'static str, &'static str);
+/// A kind of thing that is attached to a user, and the actions that list and remove it.
+struct Attachment {
+    list_action: &'static str,
+    /// The XML element that names each item in the list.
+    element: &'static str,
+    remove_action: &'static str,
+    /// The parameter of `remove_action` that names the item.
+    parameter: &'static str,
+}
 
 /// Everything that gives a user access. The keys are removed first, because removing a group or a policy that
 /// denies something would give the keys more access.
-const ACCESS: &[Possession] = &[
-    ("ListAccessKeys", "AccessKeyId", "DeleteAccessKey", "AccessKeyId"),
-    ("ListAttachedUserPolicies", "PolicyArn", "DetachUserPolicy", "PolicyArn"),
-    ("ListUserPolicies", "member", "DeleteUserPolicy", "PolicyName"),
-    ("ListGroupsForUser", "GroupName", "RemoveUserFromGroup", "GroupName"),
+const ACCESS: &[Attachment] = &[
+    Attachment {
+        list_action: "ListAccessKeys",
+        element: "AccessKeyId",
+        remove_action: "DeleteAccessKey",
+        parameter: "AccessKeyId",
+    },
+    Attachment {
+        list_action: "ListAttachedUserPolicies",
+        element: "PolicyArn",
+        remove_action: "DetachUserPolicy",
+        parameter: "PolicyArn",
+    },
+    Attachment {
+        list_action: "ListUserPolicies",
+        element: "member",
+        remove_action: "DeleteUserPolicy",
+        parameter: "PolicyName",
+    },
+    Attachment {
+        list_action: "ListGroupsForUser",
+        element: "GroupName",
+        remove_action: "RemoveUserFromGroup",
+        parameter: "GroupName",
+    },
 ];
 /// Credentials that users may have created for themselves. Removing them needs more rights, so they are
 /// looked for only if they keep the user from being deleted.
-const OTHER_CREDENTIALS: &[Possession] = &[
-    ("ListMFADevices", "SerialNumber", "DeactivateMFADevice", "SerialNumber"),
-    ("ListSSHPublicKeys", "SSHPublicKeyId", "DeleteSSHPublicKey", "SSHPublicKeyId"),
-    ("ListSigningCertificates", "CertificateId", "DeleteSigningCertificate", "CertificateId"),
-    (
-        "ListServiceSpecificCredentials",
-        "ServiceSpecificCredentialId",
-        "DeleteServiceSpecificCredential",
-        "ServiceSpecificCredentialId",
-    ),
+const OTHER_CREDENTIALS: &[Attachment] = &[
+    Attachment {
+        list_action: "ListMFADevices",
+        element: "SerialNumber",
+        remove_action: "DeactivateMFADevice",
+        parameter: "SerialNumber",
+    },
+    Attachment {
+        list_action: "ListSSHPublicKeys",
+        element: "SSHPublicKeyId",
+        remove_action: "DeleteSSHPublicKey",
+        parameter: "SSHPublicKeyId",
+    },
+    Attachment {
+        list_action: "ListSigningCertificates",
+        element: "CertificateId",
+        remove_action: "DeleteSigningCertificate",
+        parameter: "CertificateId",
+    },
+    Attachment {
+        list_action: "ListServiceSpecificCredentials",
+        element: "ServiceSpecificCredentialId",
+        remove_action: "DeleteServiceSpecificCredential",
+        parameter: "ServiceSpecificCredentialId",
+    },
 ];
 
 pub struct Aws {
@@ -94,7 +136,12 @@ impl<T: Into<String>> From<T> for Fault {
 }
 
 /// Returns the endpoint of a service, and the region that requests to it are signed for.
-fn place(service: &str, region: String, given: Option<String>, variables: &Variables) -> (String, String) {
+fn endpoint_and_region(
+    service: &str,
+    region: String,
+    given: Option<String>,
+    variables: &Variables,
+) -> (String, String) {
     let usual = format!("https://{}", aws::host(service, &region, variables));
     match given {
         None if service == "iam" => (usual, Partition::from_region(&region).iam_region.to_owned()),
@@ -107,7 +154,7 @@ fn texts<'l>(leaves: &'l Leaves, name: &str) -> impl Iterator<Item = &'l str> + 
 }
 
 /// Pauses and returns true if there is time for a pause and another request. Otherwise returns false at once.
-async fn paused(deadline: Instant) -> bool {
+async fn pause_if_time_left(deadline: Instant) -> bool {
     let has_time = Instant::now() + PAUSE + TIME_KEPT < deadline;
     if has_time {
         tokio::time::sleep(PAUSE).await;
@@ -119,10 +166,12 @@ impl Aws {
     pub async fn open(system: &ExternalSystem) -> Result<Self, LoginError> {
         let settings: Value = serde_json::from_str(&system.url).unwrap_or_default();
         let setting = |name: &str| settings[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
-        let (variables, service) = (Variables::of_process(), setting("service").unwrap_or_default());
+        let service = setting("service").unwrap_or_default();
+
+        let variables = Variables::of_process();
         let region = aws::checked_region(setting("region").or_else(|| aws::region_of(&variables)));
         let given = setting("endpoint").or_else(|| aws::endpoint(&service.to_uppercase(), &variables));
-        let (endpoint, region) = place(&service, region?, given, &variables);
+        let (endpoint, region) = endpoint_and_region(&service, region?, given, &variables);
         let url = Url::parse(&endpoint).map_err(|_| format!("the endpoint of {service} is not a URL"))?;
 
         let client = Client::trusting("", Settings::default())?;
@@ -131,8 +180,12 @@ impl Aws {
         let reached = client.send(&Request::new("the server", Method::HEAD, url.clone()).probe()).await;
         reached.map_err(|error| format!("{service} at {}: {error}", authority(&url)))?;
 
-        let keys = (!system.username.is_empty())
-            .then(|| Credentials::new(system.username.clone(), system.password.to_string(), None));
+        // Without a configured key, the chain finds the node's own credentials.
+        let keys = if system.username.is_empty() {
+            None
+        } else {
+            Some(Credentials::new(system.username.clone(), system.password.to_string(), None))
+        };
         let chain = Chain::new(Options { keys, ..Options::default() }, variables);
         let retries = settings["max_retries"]
             .as_u64()
@@ -162,7 +215,7 @@ impl Aws {
             error: ChangeError { message: format!("{action}: {}", error.message), ..error },
         })?;
 
-        let (status, body) = (answer.status, answer.plain().unwrap_or_default());
+        let body = answer.plain().unwrap_or_default();
         let leaves = xml::leaves(body);
         if answer.is_success() && body.contains(&format!("<{action}Response")) {
             return Ok(leaves);
@@ -172,7 +225,7 @@ impl Aws {
         let code: String = first("Code").collect();
         let is_login_refused = KEY_REFUSED.contains(&code.as_str());
         let message = match code.as_str() {
-            "" => format!("{action}: the answer is not one of AWS (status {status})"),
+            "" => format!("{action}: the answer is not one of AWS (status {})", answer.status),
             // The message may repeat the request, with its session token.
             _ if is_login_refused => format!("{action}: {code}: the access key or its secret is wrong"),
             _ => format!("{action}: {code}: {}", first("Message").collect::<String>()),
@@ -191,13 +244,15 @@ impl Aws {
         parameters: &[(&str, &str)],
         deadline: Instant,
     ) -> Result<Leaves, Fault> {
-        let (mut all, mut marker) = (Leaves::new(), None::<String>);
+        let mut all = Leaves::new();
+        let mut marker: Option<String> = None;
         for _ in 0..PAGES_MAX {
             let mut parameters = parameters.to_vec();
-            parameters.extend(marker.as_deref().map(|marker| ("Marker", marker)));
-            let page = self
-                .send(&format!("Action={action}&{}", aws_signature::query(&parameters)), deadline)
-                .await?;
+            if let Some(marker) = &marker {
+                parameters.push(("Marker", marker.as_str()));
+            }
+            let form = format!("Action={action}&{}", aws_signature::query(&parameters));
+            let page = self.send(&form, deadline).await?;
 
             let is_truncated = texts(&page, "IsTruncated").any(|text| text == "true");
             marker = texts(&page, "Marker").next().map(str::to_owned);
@@ -213,7 +268,7 @@ impl Aws {
 
     /// Like [`Aws::ask`], but retries while the session's key is refused, because it may be too new to be
     /// known.
-    async fn ask_patiently(
+    async fn ask_until_key_known(
         &self,
         action: &str,
         parameter: (&str, &str),
@@ -221,30 +276,32 @@ impl Aws {
     ) -> Result<Leaves, Fault> {
         loop {
             match self.ask(action, &[parameter], deadline).await {
-                Err(fault) if fault.error.is_login_refused && paused(deadline).await => {}
+                Err(fault) if fault.error.is_login_refused && pause_if_time_left(deadline).await => {}
                 answered => return answered,
             }
         }
     }
 
-    async fn group(&self, name: &str, deadline: Instant) -> Result<Leaves, Fault> {
+    /// Returns the ARNs of a group's attached policies, and the documents of its inline policies.
+    async fn group_policies(&self, name: &str, deadline: Instant) -> Result<Leaves, Fault> {
         let group = ("GroupName", name);
         let mut found = self.ask("ListAttachedGroupPolicies", &[group, PAGE_SIZE], deadline).await?;
         let inline = self.ask("ListGroupPolicies", &[group, PAGE_SIZE], deadline).await?;
         for policy in texts(&inline, "member") {
-            let mut told = self.ask("GetGroupPolicy", &[group, ("PolicyName", policy)], deadline).await?;
+            let mut response = self.ask("GetGroupPolicy", &[group, ("PolicyName", policy)], deadline).await?;
             let document =
-                told.remove("PolicyDocument").ok_or("GetGroupPolicy: the answer has no document")?;
+                response.remove("PolicyDocument").ok_or("GetGroupPolicy: the answer has no document")?;
             found.entry("PolicyDocument".to_owned()).or_default().extend(document);
         }
         Ok(found)
     }
 
-    async fn remove(&self, user: &str, possession: &Possession, deadline: Instant) -> Result<(), Fault> {
-        let (user, &(list, element, action, parameter)) = (("UserName", user), possession);
-        let listed = self.ask(list, &[user, PAGE_SIZE], deadline).await?;
-        for item in texts(&listed, element) {
-            match self.ask(action, &[user, (parameter, item)], deadline).await {
+    /// Removes all of a user's attachments of one kind.
+    async fn remove(&self, user: &str, attachment: &Attachment, deadline: Instant) -> Result<(), Fault> {
+        let user = ("UserName", user);
+        let listed = self.ask(attachment.list_action, &[user, PAGE_SIZE], deadline).await?;
+        for item in texts(&listed, attachment.element) {
+            match self.ask(attachment.remove_action, &[user, (attachment.parameter, item)], deadline).await {
                 Err(fault) if fault.code != GONE => return Err(fault),
                 _ => {}
             }
@@ -254,16 +311,16 @@ impl Aws {
 
     async fn delete_user(&self, name: &str, deadline: Instant) -> Result<(), Fault> {
         let user = [("UserName", name)];
-        for possession in ACCESS {
-            self.remove(name, possession, deadline).await?;
+        for attachment in ACCESS {
+            self.remove(name, attachment, deadline).await?;
         }
 
         match self.ask("DeleteUser", &user, deadline).await {
             Err(fault) if fault.code == "DeleteConflict" => {
                 // A failure here shows when the second `DeleteUser` fails.
                 let _tried = self.ask("DeleteLoginProfile", &user, deadline).await;
-                for possession in OTHER_CREDENTIALS {
-                    let _tried = self.remove(name, possession, deadline).await;
+                for attachment in OTHER_CREDENTIALS {
+                    let _tried = self.remove(name, attachment, deadline).await;
                 }
                 self.ask("DeleteUser", &user, deadline).await?;
             }
@@ -274,14 +331,15 @@ impl Aws {
                 let is_gone = listed.is_err_and(|fault| [GONE, DENIED].contains(&fault.code.as_str()));
                 return if is_gone { Ok(()) } else { Err(fault) };
             }
-            deleted => drop(deleted?),
+            Err(fault) => return Err(fault),
+            Ok(_) => {}
         }
 
         // IAM has confirmed the deletion, so only a response that still shows the user counts against it. A
         // later attempt might not find out: a deleted user has no path, so a policy that is limited to a path
         // denies all requests about them.
         while self.ask("ListAccessKeys", &user, deadline - PAUSE).await.is_ok() {
-            if !paused(deadline).await {
+            if !pause_if_time_left(deadline).await {
                 return Err("the user was deleted, and IAM still shows them".into());
             }
         }
@@ -295,29 +353,33 @@ impl Aws {
     }
 
     async fn delete_key(&self, id: &str, deadline: Instant) -> Result<(), Fault> {
-        match self.ask_patiently("DeleteAccessKey", ("AccessKeyId", id), deadline).await {
+        match self.ask_until_key_known("DeleteAccessKey", ("AccessKeyId", id), deadline).await {
             Err(fault) if fault.code != GONE => return Err(fault),
             _ => {}
         }
 
-        while texts(&self.ask_patiently("ListAccessKeys", PAGE_SIZE, deadline).await?, "AccessKeyId")
-            .any(|key| key == id)
-        {
-            if !paused(deadline).await {
+        loop {
+            let keys = self.ask_until_key_known("ListAccessKeys", PAGE_SIZE, deadline).await?;
+            if !texts(&keys, "AccessKeyId").any(|key| key == id) {
+                return Ok(());
+            }
+            if !pause_if_time_left(deadline).await {
                 return Err("the key was deleted, and IAM still shows it".into());
             }
         }
-        Ok(())
     }
 
-    async fn carry_out(&self, statement: &str, deadline: Instant) -> Result<Leaves, Fault> {
+    /// Executes one of the statements that the top of this file lists.
+    async fn execute(&self, statement: &str, deadline: Instant) -> Result<Leaves, Fault> {
         let (verb, rest) = statement.split_once(' ').unwrap_or((statement, ""));
         match verb {
             "call" => self.send(rest, deadline).await,
-            "group" => self.group(rest, deadline).await,
-            "try-key" => self.ask_patiently("ListAccessKeys", PAGE_SIZE, deadline).await,
+            "group" => self.group_policies(rest, deadline).await,
+            "try-key" => self.ask_until_key_known("ListAccessKeys", PAGE_SIZE, deadline).await,
             "delete-key" => self.delete_key(rest, deadline).await.map(|()| Leaves::new()),
             "delete-user" | "delete-new-user" => match self.delete_user(rest, deadline).await {
+                // IAM may deny requests about a deleted user, so a denial counts as "gone" if the list of
+                // all users confirms that.
                 Err(fault) if fault.code == DENIED && !self.is_unlisted(rest, deadline).await => Err(fault),
                 Err(fault) if ![GONE, DENIED].contains(&fault.code.as_str()) => Err(fault),
                 Err(_) if verb == "delete-new-user" => {
@@ -341,7 +403,7 @@ impl Session for Aws {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Zeroizing<String>, ChangeError>> {
         Box::pin(async move {
-            let leaves = self.carry_out(statement, deadline).await.map_err(|fault| fault.error)?;
+            let leaves = self.execute(statement, deadline).await.map_err(|fault| fault.error)?;
             Ok(Zeroizing::new(serde_json::to_string(&leaves).expect("texts always become JSON")))
         })
     }
@@ -361,7 +423,12 @@ mod tests {
             ("iam", "eu-west-1", Some("https://iam.example"), "https://iam.example", "eu-west-1"),
             ("sts", "eu-west-1", None, "https://sts.eu-west-1.amazonaws.com", "eu-west-1"),
         ] {
-            let found = place(service, region.to_owned(), given.map(str::to_owned), &Variables::only(&[]));
+            let found = endpoint_and_region(
+                service,
+                region.to_owned(),
+                given.map(str::to_owned),
+                &Variables::only(&[]),
+            );
             assert_eq!(found, (endpoint.to_owned(), signed_for.to_owned()));
         }
     }

@@ -8,20 +8,29 @@ use zeroize::Zeroizing;
 /// The texts of the innermost elements, by the elements' names and in their order.
 pub type Leaves = BTreeMap<String, Vec<Zeroizing<String>>>;
 
+/// Collects the text of each element that contains no other element.
 pub fn leaves(document: &str) -> Leaves {
-    let (mut leaves, mut open) = (Leaves::new(), None);
+    let mut leaves = Leaves::new();
+    // The name of the previous tag and the text after it, if that tag has opened an element.
+    let mut open: Option<(&str, &str)> = None;
     for piece in document.split('<').skip(1) {
         let (tag, text) = piece.split_once('>').unwrap_or((piece, ""));
         let name = tag.split_whitespace().next().unwrap_or_default();
-        if let Some((opened, text)) = open.filter(|(opened, _)| name.strip_prefix('/') == Some(*opened)) {
-            leaves.entry(String::from(opened)).or_default().push(Zeroizing::new(unescaped(text)));
+
+        if let Some((opened, content)) = open
+            && name.strip_prefix('/') == Some(opened)
+        {
+            leaves.entry(opened.to_owned()).or_default().push(Zeroizing::new(unescape(content)));
         }
-        open = (!name.starts_with('/') && !tag.ends_with('/')).then_some((name, text.trim()));
+
+        let is_opening = !name.starts_with('/') && !tag.ends_with('/');
+        open = if is_opening { Some((name, text.trim())) } else { None };
     }
     leaves
 }
 
-fn unescaped(text: &str) -> String {
+/// Replaces entities by their characters. An ampersand that begins no entity is kept.
+fn unescape(text: &str) -> String {
     let mut parts = text.split('&');
     let mut plain = parts.next().unwrap_or_default().to_owned();
     for part in parts {

@@ -19,21 +19,24 @@ static LOCAL: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
 /// The first 96 bits of the addresses that a NAT64 gateway translates to the IPv4 address in their last 32 (RFC 6052).
 const NAT64: u128 = 0x0064_ff9b_0000_0000_0000_0000;
 
+/// Whether the probe may connect to `address`.
 pub fn allows(probe: &Probe, address: IpAddr) -> bool {
+    // An IPv6 address that stands for an IPv4 address is checked as that address.
     let address = match address.to_canonical() {
         IpAddr::V6(v6) if v6.to_bits() >> 32 == NAT64 => Ipv4Addr::from_bits(v6.to_bits() as u32).into(),
         address => address,
     };
 
-    let has_it = |range: &&IpNet| range.contains(&address);
-    let mut permitting = probe.permitted.iter().filter(has_it);
-    let is_permitted = match LOCAL.iter().find(has_it) {
+    let has_address = |range: &&IpNet| range.contains(&address);
+    let mut permitting = probe.permitted.iter().filter(has_address);
+    let is_permitted = match LOCAL.iter().find(has_address) {
         // A local address must be permitted by a range inside its local range, so `0.0.0.0/0` does not open
         // this machine.
         Some(local) => permitting.any(|range| local.contains(range)),
         None => probe.permitted.is_empty() || permitting.next().is_some(),
     };
-    is_permitted && !probe.excluded.iter().any(|range| has_it(&range))
+    let is_excluded = probe.excluded.iter().any(|range| range.contains(&address));
+    is_permitted && !is_excluded
 }
 
 #[cfg(test)]

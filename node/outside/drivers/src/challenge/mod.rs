@@ -45,13 +45,13 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(6);
 
 pub struct Prober {
     /// Strangers have their own permits, so that their unresponsive hosts cannot hold up other accounts.
-    of_strangers: Semaphore,
-    of_others: Semaphore,
+    stranger_permits: Semaphore,
+    other_permits: Semaphore,
 }
 
 impl Default for Prober {
     fn default() -> Self {
-        Self { of_strangers: Semaphore::new(AT_ONCE_MAX), of_others: Semaphore::new(AT_ONCE_MAX) }
+        Self { stranger_permits: Semaphore::new(AT_ONCE_MAX), other_permits: Semaphore::new(AT_ONCE_MAX) }
     }
 }
 
@@ -59,7 +59,7 @@ impl Prober {
     /// Fetches the proof of a challenge within `limit`. [`ChallengeType`] says what `target` is.
     pub async fn fetch(&self, target: &str, probe: &Probe, limit: Duration) -> ExternalResult {
         let deadline = Instant::now() + limit;
-        let queue = if probe.is_for_stranger { &self.of_strangers } else { &self.of_others };
+        let queue = if probe.is_for_stranger { &self.stranger_permits } else { &self.other_permits };
         let Ok(_permit) = timeout_at(deadline - limit / 2, queue.acquire()).await else {
             return Err("too many challenges are being validated: try again later".to_owned());
         };
@@ -67,10 +67,12 @@ impl Prober {
         let fetched = async {
             let resolver = resolver(probe)?;
             match probe.challenge_type {
-                ChallengeType::Http => document(&resolver, probe, target).await,
-                ChallengeType::Dns => texts(&resolver, target).await.map(ExternalResponse::of_file),
+                ChallengeType::Http => fetch_document(&resolver, probe, target).await,
+                ChallengeType::Dns => {
+                    fetch_txt_records(&resolver, target).await.map(ExternalResponse::of_file)
+                }
                 ChallengeType::TlsAlpn => {
-                    certificate(&resolver, probe, target).await.map(ExternalResponse::of_file)
+                    fetch_certificate(&resolver, probe, target).await.map(ExternalResponse::of_file)
                 }
             }
         };
@@ -88,7 +90,10 @@ fn resolver(probe: &Probe) -> Result<TokioResolver, &'static str> {
     let mut builder = match probe.resolver {
         Some(address) => {
             let mut server = NameServerConfig::udp_and_tcp(address.ip());
-            server.connections.iter_mut().for_each(|connection| connection.port = address.port());
+            for connection in &mut server.connections {
+                connection.port = address.port();
+            }
+
             let config = ResolverConfig::from_name_servers(vec![server]);
             let mut builder = Resolver::builder_with_config(config, TokioRuntimeProvider::default());
             builder.options_mut().use_hosts_file = ResolveHosts::Never;
@@ -98,8 +103,9 @@ fn resolver(probe: &Probe) -> Result<TokioResolver, &'static str> {
     };
 
     let options = builder.options_mut();
-    (options.cache_size, options.timeout, options.ip_strategy) =
-        (0, LOOKUP_LIMIT, LookupIpStrategy::Ipv4AndIpv6);
+    options.cache_size = 0;
+    options.timeout = LOOKUP_LIMIT;
+    options.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
     builder.build().map_err(|_| UNUSABLE)
 }
 
@@ -108,7 +114,8 @@ fn absolute(name: &str) -> String {
     format!("{}.", name.trim_end_matches('.'))
 }
 
-async fn texts(resolver: &TokioResolver, name: &str) -> Result<Vec<u8>, &'static str> {
+/// Returns the values of a name's TXT records, one on each line. Values with a line break are dropped.
+async fn fetch_txt_records(resolver: &TokioResolver, name: &str) -> Result<Vec<u8>, &'static str> {
     let found =
         resolver.txt_lookup(absolute(name)).await.map_err(|error| match error.is_no_records_found() {
             true => "_acme-challenge has no TXT record",
@@ -156,16 +163,17 @@ async fn addresses(
 
 /// A resolver that returns the checked addresses for any name, because a second lookup could return other
 /// addresses.
-struct Checked(Vec<SocketAddr>);
+struct CheckedAddresses(Vec<SocketAddr>);
 
-impl Resolve for Checked {
+impl Resolve for CheckedAddresses {
     fn resolve(&self, _: Name) -> Resolving {
         let addresses: Addrs = Box::new(self.0.clone().into_iter());
         Box::pin(std::future::ready(Ok(addresses)))
     }
 }
 
-async fn document(
+/// Fetches the document of an `http-01` challenge, and follows redirects.
+async fn fetch_document(
     resolver: &TokioResolver,
     probe: &Probe,
     url: &str,
@@ -174,11 +182,7 @@ async fn document(
         "a redirect must lead to http or https, on port 80 or 443, without a user or password";
     let mut url = Url::parse(url).map_err(|_| BAD_URL)?;
     for _ in 0..=REDIRECTS_MAX {
-        let (Some(host), Some(port @ (HTTP_PORT | TLS_PORT)), "http" | "https", "", None) =
-            (url.host_str(), url.port_or_known_default(), url.scheme(), url.username(), url.password())
-        else {
-            return Err(BAD_URL);
-        };
+        let (host, port) = allowed_target(&url).ok_or(BAD_URL)?;
         let unanswered = match url.scheme() {
             "http" => "the connection failed, or the server did not answer by HTTP",
             _ => {
@@ -186,7 +190,7 @@ async fn document(
             }
         };
 
-        let checked = Checked(addresses(resolver, probe, without_brackets(host), port).await?);
+        let checked = CheckedAddresses(addresses(resolver, probe, without_brackets(host), port).await?);
         let client = Client::builder()
             .use_preconfigured_tls(tls())
             .dns_resolver(Arc::new(checked))
@@ -221,6 +225,16 @@ async fn document(
     Err("there are too many redirects")
 }
 
+/// Returns the host and port of a URL, or `None` if a challenge must not lead to such a URL.
+fn allowed_target(url: &Url) -> Option<(&str, u16)> {
+    let host = url.host_str()?;
+    let port = url.port_or_known_default()?;
+
+    let is_web = matches!(url.scheme(), "http" | "https") && matches!(port, HTTP_PORT | TLS_PORT);
+    let has_credentials = !url.username().is_empty() || url.password().is_some();
+    if is_web && !has_credentials { Some((host, port)) } else { None }
+}
+
 /// Returns the server name for the handshake. An IP address is represented by its reverse DNS name (RFC 8738,
 /// section 6).
 fn server_name(host: &str) -> String {
@@ -239,7 +253,12 @@ fn server_name(host: &str) -> String {
     }
 }
 
-async fn certificate(resolver: &TokioResolver, probe: &Probe, host: &str) -> Result<Vec<u8>, &'static str> {
+/// Returns the certificate that the host presents for a `tls-alpn-01` challenge, in DER.
+async fn fetch_certificate(
+    resolver: &TokioResolver,
+    probe: &Probe,
+    host: &str,
+) -> Result<Vec<u8>, &'static str> {
     const NO_HANDSHAKE: &str = "the server did not complete a TLS handshake for the protocol acme-tls/1";
     let attempts = addresses(resolver, probe, host, TLS_PORT)
         .await?
@@ -254,8 +273,11 @@ async fn certificate(resolver: &TokioResolver, probe: &Probe, host: &str) -> Res
         TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|_| NO_HANDSHAKE)?;
 
     let (_, connection) = stream.get_ref();
-    let shown = connection.peer_certificates().filter(|_| connection.alpn_protocol() == Some(ALPN));
-    shown.and_then(<[_]>::first).map(|own| own.to_vec()).ok_or(NO_HANDSHAKE)
+    if connection.alpn_protocol() != Some(ALPN) {
+        return Err(NO_HANDSHAKE);
+    }
+    let leaf = connection.peer_certificates().and_then(<[_]>::first).ok_or(NO_HANDSHAKE)?;
+    Ok(leaf.to_vec())
 }
 
 /// Returns a TLS configuration without verification. A host that asks for a certificate has no valid one yet,

@@ -113,7 +113,11 @@ impl Copies {
     fn fresh(&self, anew: bool, now: Instant) -> Option<Arc<ExternalResult>> {
         let (at, kept) = self.kept.as_ref()?;
         let is_paused = self.read_anew.is_some_and(|at| is_within(at, ANEW_PAUSE, now));
-        (is_within(*at, FRESH, now) && (!anew || is_paused)).then(|| Arc::clone(kept))
+        let must_read_anew = anew && !is_paused;
+        if must_read_anew || !is_within(*at, FRESH, now) {
+            return None;
+        }
+        Some(Arc::clone(kept))
     }
 
     /// Returns the cached copy, if it may be used while its server does not answer.
@@ -122,7 +126,8 @@ impl Copies {
         kept.map(|(_, outcome)| Arc::clone(outcome))
     }
 
-    fn has_just_failed(&self, now: Instant) -> Option<Arc<ExternalResult>> {
+    /// Returns the last failure, if it is so recent that the server is not asked again yet.
+    fn recent_failure(&self, now: Instant) -> Option<Arc<ExternalResult>> {
         let failed = self.failed.as_ref().filter(|(at, _)| is_within(*at, FAILED_PAUSE, now));
         failed.map(|(_, outcome)| Arc::clone(outcome))
     }
@@ -206,7 +211,7 @@ impl ExternalClient {
             Some(reader) => reader,
             None => match tokio::time::timeout(left, document.reader.lock()).await {
                 Ok(reader) => reader,
-                Err(_) => return Ok(document.copies.lock().usable(now).unwrap_or_else(unanswered)),
+                Err(_) => return Ok(document.copies.lock().usable(now).unwrap_or_else(timeout_outcome)),
             },
         };
 
@@ -218,7 +223,7 @@ impl ExternalClient {
                 return Ok(fresh);
             }
             let usable = copies.usable(now);
-            if let Some(failed) = copies.has_just_failed(now) {
+            if let Some(failed) = copies.recent_failure(now) {
                 return Ok(usable.unwrap_or(failed));
             }
             usable
@@ -235,8 +240,8 @@ impl ExternalClient {
             (Err(_), Some(usable)) => return Ok(Arc::clone(usable)),
             // This server's permits are all taken, so it counts as not answering: the caller may ask another,
             // or do without. An overload of this node as a whole must not be blamed on the server.
-            (Err(_), None) if !is_document && self.concurrency.are_all_taken_of(&external.url) => {
-                return Ok(unanswered());
+            (Err(_), None) if !is_document && self.concurrency.is_server_at_limit(&external.url) => {
+                return Ok(timeout_outcome());
             }
             (Err(overloaded), None) => return Err(overloaded),
         };
@@ -264,13 +269,16 @@ impl ExternalClient {
         Ok(usable.unwrap_or(outcome))
     }
 
+    /// Returns the cache entry for a document or question, and creates it if there is none.
     fn cache_entry(&self, external: &ExternalRequest) -> Arc<Document> {
         let (cache, entries_max) = match external.task {
             Task::Question { .. } => (&self.answers, ANSWERS_MAX),
             _ => (&self.documents, DOCUMENTS_MAX),
         };
-        let (mut documents, key) = (cache.lock(), cache_key(external));
+        let mut documents = cache.lock();
+        let key = cache_key(external);
 
+        // A full cache evicts the entry that was read longest ago, or one that was never read successfully.
         if documents.len() >= entries_max && !documents.contains_key(&key) {
             let read_at = |document: &Document| document.copies.lock().kept.as_ref().map(|(at, _)| *at);
             let oldest = documents.iter().min_by_key(|(_, document)| read_at(document));
@@ -307,6 +315,7 @@ impl ExternalClient {
         Ok(Ok(ExternalResponse::of_file(Value::Object(objects).to_string().into_bytes())))
     }
 
+    /// Waits for a permit, and then sends the request. `limit` covers both.
     async fn ask(
         &self,
         external: &ExternalRequest,
@@ -366,15 +375,17 @@ impl ExternalClient {
         }
     }
 
+    /// Returns an HTTP client that trusts the request's CA certificates. Redirects are followed only for a
+    /// document that is requested without headers, because headers may be secret.
     fn client(&self, external: &ExternalRequest) -> Result<Client, String> {
-        let follows = matches!(external.task, Task::Document { .. }) && external.headers.is_empty();
-        let key = (external.authorities.clone(), follows);
+        let follows_redirects = matches!(external.task, Task::Document { .. }) && external.headers.is_empty();
+        let key = (external.authorities.clone(), follows_redirects);
         let mut clients = self.clients.lock();
         if let Some(client) = clients.get(&key) {
             return Ok(client.clone());
         }
 
-        let redirects_max = if follows { REDIRECTS_MAX } else { 0 };
+        let redirects_max = if follows_redirects { REDIRECTS_MAX } else { 0 };
         let client =
             Client::trusting(&external.authorities, Settings { redirects_max, ..Settings::default() })?;
         if clients.len() >= CLIENTS_MAX {
@@ -388,12 +399,12 @@ impl ExternalClient {
 /// Returns a key that is equal for all requests that may share a response.
 fn cache_key(external: &ExternalRequest) -> [u8; 32] {
     let question = if let Task::Question { body, .. } = &external.task { body.as_slice() } else { &[] };
-    let mut hash = Sha256::new();
+    let parts = [external.url.as_bytes(), external.authorities.as_bytes(), question];
     // An answer that is given for a token is only for callers that have that token.
     let headers = external.headers.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]);
-    for part in
-        [external.url.as_bytes(), external.authorities.as_bytes(), question].into_iter().chain(headers)
-    {
+
+    let mut hash = Sha256::new();
+    for part in parts.into_iter().chain(headers) {
         hash.update(part.len().to_be_bytes());
         hash.update(part);
     }
@@ -403,10 +414,11 @@ fn cache_key(external: &ExternalRequest) -> [u8; 32] {
 /// The error message about a server that took too long.
 const UNANSWERED: &str = "the server did not answer in time";
 
-fn unanswered() -> Arc<ExternalResult> {
+fn timeout_outcome() -> Arc<ExternalResult> {
     Arc::new(Err(UNANSWERED.to_owned()))
 }
 
+/// Limits the concurrent requests, in total and to each server.
 struct ConcurrencyLimit {
     /// How many requests are under way, by server.
     taken: Mutex<BTreeMap<String, usize>>,
@@ -445,18 +457,18 @@ impl ConcurrencyLimit {
         }
     }
 
-    fn are_all_taken_of(&self, url: &str) -> bool {
-        self.taken.lock().get(server_of(url)).is_some_and(|of_one| *of_one >= AT_ONCE_OF_ONE_MAX)
+    fn is_server_at_limit(&self, url: &str) -> bool {
+        self.taken.lock().get(origin(url)).is_some_and(|count| *count >= AT_ONCE_OF_ONE_MAX)
     }
 
     fn take(&self, url: &str) -> Option<Permit<'_>> {
-        let server = server_of(url);
+        let server = origin(url);
         let mut taken = self.taken.lock();
-        let of_one = taken.get(server).copied().unwrap_or(0);
-        if of_one >= AT_ONCE_OF_ONE_MAX || taken.values().sum::<usize>() >= AT_ONCE_MAX {
+        let count = taken.get(server).copied().unwrap_or(0);
+        if count >= AT_ONCE_OF_ONE_MAX || taken.values().sum::<usize>() >= AT_ONCE_MAX {
             return None;
         }
-        taken.insert(server.to_owned(), of_one + 1);
+        taken.insert(server.to_owned(), count + 1);
         Some(Permit { concurrency: self, server: server.to_owned() })
     }
 }
@@ -465,7 +477,7 @@ impl Drop for Permit<'_> {
     fn drop(&mut self) {
         let mut taken = self.concurrency.taken.lock();
         match taken.get_mut(&self.server) {
-            Some(of_one) if *of_one > 1 => *of_one -= 1,
+            Some(count) if *count > 1 => *count -= 1,
             _ => drop(taken.remove(&self.server)),
         }
         drop(taken);
@@ -474,7 +486,7 @@ impl Drop for Permit<'_> {
 }
 
 /// Returns the part of a URL before its path.
-fn server_of(url: &str) -> &str {
+fn origin(url: &str) -> &str {
     let host = url.find("://").map_or(0, |at| at + 3);
     let path = url[host..].find(['/', '?', '#']);
     path.map_or(url, |path| &url[..host + path])

@@ -8,8 +8,21 @@ const INTEGER: u8 = 0x02;
 const ENUMERATED: u8 = 0x0a;
 const SET: u8 = 0x31;
 const CONTROLS: u8 = 0xa0;
+
+/// The OIDs of the StartTLS operation and of the control for paged results.
 const START_TLS: &[u8] = b"1.3.6.1.4.1.1466.20037";
 const PAGING: &[u8] = b"1.2.840.113556.1.4.319";
+
+/// The tags of requests.
+const BIND: u8 = 0x60;
+const UNBIND: u8 = 0x42;
+const SEARCH: u8 = 0x63;
+const EXTENDED: u8 = 0x77;
+/// The tag of the password in a bind.
+const SIMPLE_PASSWORD: u8 = 0x80;
+/// The tag of the OID in an extended request.
+const EXTENDED_NAME: u8 = 0x80;
+const PROTOCOL_VERSION: u32 = 3;
 
 /// The tags of the responses that end an operation.
 pub const BIND_DONE: u8 = 0x61;
@@ -47,24 +60,28 @@ fn request(id: u32, operation: &[u8], controls: &[u8]) -> Request {
 }
 
 pub fn start_tls(id: u32) -> Request {
-    request(id, &element(0x77, &[&element(0x80, &[START_TLS])]), &[])
+    request(id, &element(EXTENDED, &[&element(EXTENDED_NAME, &[START_TLS])]), &[])
 }
 
 pub fn bind(id: u32, name: &str, password: &str) -> Request {
-    let simple = Zeroizing::new(element(0x80, &[password.as_bytes()]));
-    let bind = Zeroizing::new(element(0x60, &[&integer(INTEGER, 3), &octets(name.as_bytes()), &simple]));
+    let simple = Zeroizing::new(element(SIMPLE_PASSWORD, &[password.as_bytes()]));
+    let bind = Zeroizing::new(element(
+        BIND,
+        &[&integer(INTEGER, PROTOCOL_VERSION), &octets(name.as_bytes()), &simple],
+    ));
     request(id, &bind, &[])
 }
 
 pub fn unbind(id: u32) -> Request {
-    request(id, &element(0x42, &[]), &[])
+    request(id, &element(UNBIND, &[]), &[])
 }
 
 pub fn search(id: u32, search: &Search, dereference: u8, cookie: &[u8]) -> Request {
     let attributes: Vec<u8> = search.attributes.iter().flat_map(|name| octets(name.as_bytes())).collect();
     let no_limit = integer(INTEGER, 0);
+    // The fields are: base, scope, derefAliases, size limit, time limit, typesOnly, filter and attributes.
     let operation = element(
-        0x63,
+        SEARCH,
         &[
             &octets(search.base.as_bytes()),
             &integer(ENUMERATED, if search.is_subtree { 2 } else { 0 }),
@@ -93,6 +110,7 @@ pub fn further_length_bytes(first: u8) -> Option<usize> {
     }
 }
 
+/// Decodes a BER length from its first byte and the bytes that follow it.
 pub fn length(first: u8, further: &[u8]) -> usize {
     if further.is_empty() { first.into() } else { number(further) as usize }
 }
@@ -101,9 +119,11 @@ fn number(bytes: &[u8]) -> u32 {
     bytes.iter().fold(0, |number, byte| (number << 8) | u32::from(*byte))
 }
 
+/// Reads BER elements from the front of a byte slice.
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
+    /// Reads the next element, and returns its tag and content.
     fn any(&mut self) -> Option<(u8, Self)> {
         let (&[tag, first], rest) = self.0.split_first_chunk()?;
         let (further, rest) = rest.split_at_checked(further_length_bytes(first)?)?;
@@ -112,6 +132,7 @@ impl Reader<'_> {
         Some((tag, Self(content)))
     }
 
+    /// Reads the next element, and returns its content if it has this tag.
     fn take(&mut self, tag: u8) -> Option<Self> {
         self.any().filter(|(found, _)| *found == tag).map(|(_, content)| content)
     }
@@ -145,7 +166,10 @@ fn entry(mut fields: Reader<'_>) -> Option<Entry> {
     let mut attributes = fields.take(SEQUENCE)?;
     while !attributes.0.is_empty() {
         let mut attribute = attributes.take(SEQUENCE)?;
-        let (name, mut set, mut values) = (attribute.text()?, attribute.take(SET)?, Vec::new());
+        let name = attribute.text()?;
+        let mut set = attribute.take(SET)?;
+
+        let mut values = Vec::new();
         while !set.0.is_empty() {
             values.push(set.take(OCTET_STRING)?.0.to_vec());
         }

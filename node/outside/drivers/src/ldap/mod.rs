@@ -60,6 +60,7 @@ impl Directories {
     }
 
     async fn try_each(&self, request: &ExternalRequest, session: &Session) -> ExternalResult {
+        // Servers that have failed recently are tried last, beginning with the earliest failure.
         let mut urls: Vec<&str> = request.url.split(',').map(str::trim).collect();
         {
             let mut failed = self.failed.lock();
@@ -71,20 +72,23 @@ impl Directories {
         for (tried, url) in urls.iter().enumerate() {
             let mut has_sent_password = false;
             let attempt = async {
-                let connection = connect(url, &request.authorities, session, tried + 1 < urls.len()).await?;
+                let has_next = tried + 1 < urls.len();
+                let connection = connect(url, &request.authorities, session, has_next).await?;
                 has_sent_password = session.tries_password;
-                connection.converse(session).await
+                connection.run_session(session).await
             };
-            let error =
-                match timeout(limit_of(session.request_timeout_s), attempt).await.unwrap_or_else(silent) {
-                    Ok(outcomes) => {
-                        self.failed.lock().remove(*url);
-                        return to_response(&outcomes);
-                    }
-                    Err(error) => error,
-                };
+            let error = match timeout(timeout_or_default(session.request_timeout_s), attempt)
+                .await
+                .unwrap_or_else(timed_out)
+            {
+                Ok(outcomes) => {
+                    self.failed.lock().remove(*url);
+                    return to_response(&outcomes);
+                }
+                Err(error) => error,
+            };
 
-            let is_news = self.failed.lock().insert((*url).to_owned(), Instant::now()).is_none();
+            let is_first_failure = self.failed.lock().insert((*url).to_owned(), Instant::now()).is_none();
             let reason = match error.kind() {
                 io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
                 _ => crate::trust::explain(&error).unwrap_or_else(|| error.to_string()),
@@ -92,7 +96,7 @@ impl Directories {
 
             // Once a server may have checked the user's password, no other server is tried.
             if has_sent_password && error.kind() != io::ErrorKind::ResourceBusy {
-                if is_news {
+                if is_first_failure {
                     tracing::warn!(server = url, reason, "a directory failed during a login");
                 }
                 return to_response(&[Outcome {
@@ -111,11 +115,11 @@ fn to_response(outcomes: &[Outcome]) -> ExternalResult {
     serde_json::to_vec(outcomes).map(ExternalResponse::of_file).map_err(|error| error.to_string())
 }
 
-fn limit_of(setting_s: u64) -> Duration {
+fn timeout_or_default(setting_s: u64) -> Duration {
     if setting_s == 0 { DEFAULT_TIMEOUT } else { Duration::from_secs(setting_s) }
 }
 
-fn silent<T>(_: tokio::time::error::Elapsed) -> io::Result<T> {
+fn timed_out<T>(_: tokio::time::error::Elapsed) -> io::Result<T> {
     Err(io::Error::other("it did not answer in time"))
 }
 
@@ -127,10 +131,14 @@ fn malformed() -> io::Error {
 /// it is alive by answering a search of its root entry, before it gets any password.
 async fn connect(url: &str, authorities: &str, session: &Session, has_next: bool) -> io::Result<Connection> {
     let url = Url::parse(url).map_err(io::Error::other)?;
-    let (host, is_tls) = (url.host_str().unwrap_or_default(), url.scheme() == "ldaps");
+    let host = url.host_str().unwrap_or_default();
+    let is_tls = url.scheme() == "ldaps";
     let authority = format!("{host}:{}", url.port().unwrap_or(if is_tls { 636 } else { 389 }));
-    let limit =
-        limit_of(session.connect_timeout_s).min(if has_next { PROBE_TIMEOUT } else { DEFAULT_TIMEOUT });
+    let limit = timeout_or_default(session.connect_timeout_s).min(if has_next {
+        PROBE_TIMEOUT
+    } else {
+        DEFAULT_TIMEOUT
+    });
 
     let connecting = async {
         let stream = OTHERS
@@ -148,13 +156,15 @@ async fn connect(url: &str, authorities: &str, session: &Session, has_next: bool
         }
         Ok(connection)
     };
-    timeout(limit, connecting).await.unwrap_or_else(silent)
+    timeout(limit, connecting).await.unwrap_or_else(timed_out)
 }
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
+/// Starts TLS, at once for `ldaps://` or else by StartTLS. Returns the plain stream if the session asks for
+/// neither.
 async fn secure(
     stream: TcpStream,
     host: &str,
@@ -181,8 +191,9 @@ async fn secure(
         pem => Verify::Full(Roots::from_pem(pem.as_bytes()).map_err(io::Error::other)?),
     };
     let pem = session.identity.as_bytes();
-    let identity = (!pem.is_empty()).then(|| Identity::from_pem(pem, pem)).transpose();
-    let config = conclave_tls::client_config(verify, identity.map_err(io::Error::other)?.as_ref());
+    let identity =
+        if pem.is_empty() { None } else { Some(Identity::from_pem(pem, pem).map_err(io::Error::other)?) };
+    let config = conclave_tls::client_config(verify, identity.as_ref());
 
     let name = ServerName::try_from(without_brackets(host).to_owned()).map_err(io::Error::other)?;
     let stream = TlsConnector::from(Arc::new(config)).connect(name, plain.stream).await?;
@@ -196,6 +207,7 @@ struct Connection {
     stream: Box<dyn Stream>,
     last_id: u32,
     bytes_left: usize,
+    /// Whether the server has responded to a bind, successfully or not.
     is_bound: bool,
 }
 
@@ -205,17 +217,24 @@ impl Connection {
     }
 
     /// Runs the session's operations, and stops after a bind that fails.
-    async fn converse(mut self, session: &Session) -> io::Result<Vec<Outcome>> {
+    async fn run_session(mut self, session: &Session) -> io::Result<Vec<Outcome>> {
         let mut outcomes = Vec::new();
         let is_search = |operation: &Operation| matches!(operation, Operation::Search(_));
         let mut rest = session.operations.as_slice();
         while !rest.is_empty() {
-            let searches = rest.iter().take(SEARCHES_AT_ONCE_MAX).take_while(|one| is_search(one)).count();
+            // A batch is either one bind, or the searches up to the next bind.
+            let searches = rest.iter().take(SEARCHES_AT_ONCE_MAX).take_while(|next| is_search(next)).count();
+            let is_bind = searches == 0;
             let (batch, later) = rest.split_at(searches.max(1));
+            rest = later;
+
             let done = self.run(batch, session.dereference).await?;
-            self.is_bound |= searches == 0;
-            rest = if searches == 0 && done[0].code != 0 { &[] } else { later };
+            self.is_bound |= is_bind;
+            let is_bind_refused = is_bind && done[0].code != 0;
             outcomes.extend(done);
+            if is_bind_refused {
+                break;
+            }
         }
 
         let _closed_anyway = self.send(message::unbind).await;
@@ -240,7 +259,10 @@ impl Connection {
 
     async fn receive(&mut self) -> io::Result<(u32, Response)> {
         let [tag, first] = self.stream.read_u16().await?.to_be_bytes();
-        let count = message::further_length_bytes(first).filter(|_| tag == SEQUENCE).ok_or_else(malformed)?;
+        if tag != SEQUENCE {
+            return Err(malformed());
+        }
+        let count = message::further_length_bytes(first).ok_or_else(malformed)?;
         let further = &mut [0; 4][..count];
         self.stream.read_exact(further).await?;
         let length = message::length(first, further);
@@ -254,7 +276,9 @@ impl Connection {
 
     /// Runs one bind, or several searches concurrently.
     async fn run(&mut self, batch: &[Operation], dereference: u8) -> io::Result<Vec<Outcome>> {
-        let (mut outcomes, mut pending) = (Vec::new(), BTreeMap::new());
+        let mut outcomes = Vec::new();
+        // For each message ID that awaits its last response, the index of its operation.
+        let mut pending = BTreeMap::new();
         for operation in batch {
             pending.insert(self.begin(operation, dereference, &[]).await?, outcomes.len());
             outcomes.push(Outcome::default());
@@ -275,6 +299,7 @@ impl Connection {
             match (&batch[index], response) {
                 (Operation::Search(_), Response::Entry(entry)) => outcomes[index].entries.push(entry),
                 (Operation::Search(_), Response::Reference) => {}
+                // A cookie means that there is another page.
                 (Operation::Search(_), Response::Done { tag: SEARCH_DONE, code: 0, cookie })
                     if !cookie.is_empty() =>
                 {

@@ -15,7 +15,7 @@ use mysql_async::{Error, Row};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::{MySql, failed};
+use super::{MySql, change_error};
 use crate::executor::{ChangeError, not_dropped};
 
 const ANY_HOST: &str = "%";
@@ -37,7 +37,7 @@ struct Accounts {
     /// Whether the server has listed the accounts, so that there are no others.
     are_listed: bool,
     /// Whether any account could not be locked.
-    are_open: bool,
+    has_unlocked: bool,
 }
 
 fn account(name: &str, host: &str) -> String {
@@ -62,8 +62,10 @@ impl MySql {
                     .await?;
             }
         }
-        for account in found.names.iter().filter(|_| statements.is_empty()) {
-            made = made.and(self.execute(&format!("DROP USER {account}"), deadline).await?);
+        if statements.is_empty() {
+            for account in &found.names {
+                made = made.and(self.execute(&format!("DROP USER {account}"), deadline).await?);
+            }
         }
 
         // Look the accounts up again, and judge the revocation by what is left.
@@ -73,15 +75,17 @@ impl MySql {
                         that it can look at all"
                 .into());
         }
+
         match made {
+            // The statements name a user who was dropped before.
             Err(error)
                 if left.names.is_empty() && (error.code == NO_ACCOUNT || NO_GRANT.contains(&error.code)) =>
             {
                 ended
             }
-            Err(error) if left.are_open || left.names.is_empty() => Err(error.to_string().into()),
+            Err(error) if left.has_unlocked || left.names.is_empty() => Err(error.to_string().into()),
             Err(error) => Err(not_dropped(&error.to_string())),
-            Ok(()) if left.are_open && left.are_listed => {
+            Ok(()) if left.has_unlocked && left.are_listed => {
                 Err("the user can still log in after the revocation_statements".into())
             }
             Ok(()) => ended,
@@ -93,20 +97,16 @@ impl MySql {
     async fn lock(&mut self, user: &RevokedUser, deadline: Instant) -> Result<Accounts, ChangeError> {
         let listed = self.hosts(&user.name).await?;
         let mut found = Accounts { are_listed: listed.is_some(), ..Accounts::default() };
-        let likely = || {
-            user.places
-                .iter()
-                .filter(|host| *host != ANY_HOST)
-                .cloned()
-                .chain([ANY_HOST.to_owned()])
-                .collect()
+        let likely_hosts = || {
+            let named = user.places.iter().filter(|host| *host != ANY_HOST).cloned();
+            named.chain([ANY_HOST.to_owned()]).collect()
         };
 
-        for host in listed.unwrap_or_else(likely) {
+        for host in listed.unwrap_or_else(likely_hosts) {
             let account = account(&user.name, &host);
             match self.execute(&format!("ALTER USER {account} ACCOUNT LOCK"), deadline).await? {
                 Err(error) if error.code == NO_ACCOUNT && !found.are_listed => continue,
-                locked => found.are_open |= locked.is_err(),
+                locked => found.has_unlocked |= locked.is_err(),
             }
             found.names.push(account);
         }
@@ -118,34 +118,45 @@ impl MySql {
         let question =
             format!("SELECT host FROM mysql.user WHERE user = X'{}' AND host <> ''", hex::encode(name));
         let add = |mut hosts: Vec<String>, row: Row| {
-            hosts.extend(text(&row, 0).filter(|_| hosts.len() < ACCOUNTS_MAX));
+            if hosts.len() < ACCOUNTS_MAX
+                && let Some(host) = text(&row, 0)
+            {
+                hosts.push(host);
+            }
             hosts
         };
         match self.connection.query_fold(question, Vec::new(), add).await {
             Ok(hosts) => Ok(Some(hosts)),
             Err(Error::Server(_)) => Ok(None),
-            Err(error) => Err(failed(&error)),
+            Err(error) => Err(change_error(&error)),
         }
     }
 
     /// Ends the user's sessions, because a session keeps its rights on a database even after its user is
-    /// dropped. Without the privilege `PROCESS`, the sessions of other users are not visible.
+    /// dropped. Without the privilege `PROCESS`, the sessions of other users are not visible. The inner error is
+    /// a refusal by the server, after which the revocation goes on.
     async fn end_sessions(
         &mut self,
         name: &str,
         deadline: Instant,
     ) -> Result<Result<(), ChangeError>, ChangeError> {
         let add = |mut ids: Vec<u64>, row: Row| {
-            let is_meant =
-                text(&row, 1).as_deref() == Some(name) && text(&row, 4).as_deref() != Some("Killed");
-            let id = text(&row, 0).and_then(|id| id.parse::<u64>().ok());
-            ids.extend(id.filter(|_| is_meant && ids.len() < SESSIONS_MAX));
+            // The columns are Id, User, Host, db and Command.
+            let belongs_to_user = text(&row, 1).as_deref() == Some(name);
+            let is_killed = text(&row, 4).as_deref() == Some("Killed");
+            if belongs_to_user
+                && !is_killed
+                && ids.len() < SESSIONS_MAX
+                && let Some(id) = text(&row, 0).and_then(|id| id.parse().ok())
+            {
+                ids.push(id);
+            }
             ids
         };
         let ids = match self.connection.query_fold("SHOW PROCESSLIST", Vec::new(), add).await {
             Ok(ids) => ids,
-            Err(error @ Error::Server(_)) => return Ok(Err(failed(&error))),
-            Err(error) => return Err(failed(&error)),
+            Err(error @ Error::Server(_)) => return Ok(Err(change_error(&error))),
+            Err(error) => return Err(change_error(&error)),
         };
 
         let mut ended = Ok(());
@@ -175,8 +186,11 @@ impl MySql {
             return Err("password must not have a backslash".into());
         }
 
-        let own: Option<Row> =
-            self.connection.query_first("SELECT CURRENT_USER()").await.map_err(|error| failed(&error))?;
+        let own: Option<Row> = self
+            .connection
+            .query_first("SELECT CURRENT_USER()")
+            .await
+            .map_err(|error| change_error(&error))?;
         let own = own.and_then(|row| text(&row, 0)).unwrap_or_default();
         let mut hosts = match own.rsplit_once('@') {
             Some((name, host)) if name == new.username => vec![ANY_HOST.to_owned(), host.to_owned()],

@@ -58,22 +58,20 @@ impl<'a> Dsn<'a> {
             "" | "tcp" => "127.0.0.1",
             _ => server.strip_prefix("tcp(").and_then(|hosts| hosts.strip_suffix(')')).ok_or_else(wrong)?,
         };
-        let host = |host: &'a str| match host.trim().rsplit_once(':') {
+        let parse_host = |host: &'a str| match host.trim().rsplit_once(':') {
             Some((host, port)) if !host.ends_with(':') => {
                 Some((host.trim_matches(['[', ']']), port.parse().ok()?))
             }
             _ => Some((host.trim(), PORT)),
         };
 
+        // As in Go, the last value counts.
+        let tls = parameters.rsplit('&').find_map(|parameter| parameter.strip_prefix("tls="));
         Ok(Self {
             credentials: credentials.map(|given| given.split_once(':').unwrap_or((given, ""))),
-            hosts: hosts.split(',').map(host).collect::<Option<_>>().ok_or_else(wrong)?,
+            hosts: hosts.split(',').map(parse_host).collect::<Option<_>>().ok_or_else(wrong)?,
             database,
-            tls: parameters
-                // As in Go, the last value counts.
-                .rsplit('&')
-                .find_map(|parameter| parameter.strip_prefix("tls="))
-                .unwrap_or_default(),
+            tls: tls.unwrap_or_default(),
         })
     }
 }
@@ -97,12 +95,14 @@ impl MySql {
             Some(given) if system.username.is_empty() => given,
             _ => (system.username.as_str(), system.password.as_str()),
         };
+        // A user whose password is only tested may have no rights on the database.
+        let uses_database = !dsn.database.is_empty() && login != Login::Trial;
         let options = OptsBuilder::default()
             .ip_or_hostname(host)
             .tcp_port(port)
             .user(Some(user))
             .pass(Some(login.password(system).unwrap_or(password)))
-            .db_name(Some(dsn.database).filter(|name| !name.is_empty() && login != Login::Trial))
+            .db_name(uses_database.then_some(dsn.database))
             .prefer_socket(false)
             .max_allowed_packet(Some(PACKET_BYTES_MAX));
 
@@ -148,7 +148,7 @@ impl MySql {
         match self.connection.query_drop(guarded.as_str()).await {
             Ok(()) => Ok(Ok(())),
             Err(Error::Server(refusal)) => Ok(Err(refusal)),
-            Err(error) => Err(failed(&error)),
+            Err(error) => Err(change_error(&error)),
         }
     }
 
@@ -167,7 +167,8 @@ impl MySql {
     }
 }
 
-fn failed(error: &Error) -> ChangeError {
+/// Converts an error of the library. Unless the server has refused the statement, the outcome is unknown.
+fn change_error(error: &Error) -> ChangeError {
     ChangeError::new(error, !matches!(error, Error::Server(_)))
 }
 

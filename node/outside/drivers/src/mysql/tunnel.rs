@@ -89,6 +89,7 @@ async fn run(
     let mut server = TlsConnector::from(Arc::new(config)).connect(name, server).await?;
     write_packet(&mut server, 2, &login).await?;
 
+    // Renumber the packets until the login is over, and from then on copy the bytes unchanged.
     let (mut from_library, mut to_library) = library.split();
     let (mut from_server, mut to_server) = tokio::io::split(server);
     let requests = async {

@@ -48,15 +48,17 @@ impl Pool {
         if self.try_batch(change, deadline).await {
             return Ok(());
         }
-        self.run(Task::of(change), deadline).await
+        self.run(Task::from_change(change), deadline).await
     }
 
     /// Queues the change, and returns whether a batch has made it.
     async fn try_batch(&self, change: &ExternalChange, deadline: Instant) -> bool {
         let (done, mut made) = oneshot::channel();
-        let (revokes, statements) = (change.revokes.clone(), change.statements.clone());
+        let revokes = change.revokes.clone();
+        let statements = change.statements.clone();
         self.batcher.waiting.lock().push(Waiting { revokes, statements, deadline, done });
 
+        // Wait until another change has run this one in its batch, or until it is this change's turn.
         let _turn = tokio::select! {
             biased;
             made = &mut made => return made.unwrap_or(false),
@@ -83,17 +85,19 @@ impl Pool {
             waiting.retain(|waiting| !waiting.done.is_closed());
             // In one batch, either all users are dropped by the statements of their roles, or all by the
             // driver's.
-            let kind = waiting.first().map(|first| first.statements.is_empty());
-            waiting.extract_if(.., |one| Some(one.statements.is_empty()) == kind).take(BATCH_MAX).collect()
+            let first_kind = waiting.first().map(|first| first.statements.is_empty());
+            let is_same_kind = |change: &mut Waiting| Some(change.statements.is_empty()) == first_kind;
+            waiting.extract_if(.., is_same_kind).take(BATCH_MAX).collect()
         };
 
         // No change may take effect after its own deadline, so the batch gets the earliest.
-        let last = Instant::now() + TRANSACTION_MAX;
-        let deadline = changes.iter().fold(last, |first, change| first.min(change.deadline));
+        let latest = Instant::now() + TRANSACTION_MAX;
+        let deadline = changes.iter().fold(latest, |earliest, change| earliest.min(change.deadline));
 
-        let all: Vec<_> = changes.iter().flat_map(|change| change.statements.iter().cloned()).collect();
+        let statements: Vec<_> =
+            changes.iter().flat_map(|change| change.statements.iter().cloned()).collect();
         let users: Vec<_> = changes.iter().flat_map(|change| change.revokes.iter().cloned()).collect();
-        let are_made = self.run(Task::Revoke(&users, &all), deadline).await.is_ok();
+        let are_made = self.run(Task::Revoke(&users, &statements), deadline).await.is_ok();
         for change in changes {
             let _gone = change.done.send(are_made);
         }

@@ -44,7 +44,7 @@ enum Task<'a> {
 }
 
 impl<'a> Task<'a> {
-    fn of(change: &'a ExternalChange) -> Self {
+    fn from_change(change: &'a ExternalChange) -> Self {
         match &change.sets_password {
             Some(new) => Self::SetPassword(new),
             None if !change.revokes.is_empty() => Self::Revoke(&change.revokes, &change.statements),
@@ -78,6 +78,7 @@ struct Down {
     try_again: Instant,
 }
 
+/// A session that is kept for the next change.
 struct Idle {
     session: Box<dyn Session>,
     opened: Instant,
@@ -114,7 +115,7 @@ impl ExternalExecutor for PooledExecutor {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Vec<ExternalUser>, String>> {
         Box::pin(async move {
-            let pool = self.pool_of(question);
+            let pool = self.pool_for(question);
             let listed =
                 tokio::time::timeout_at(deadline.min(Instant::now() + CHANGE_MAX), pool.users()).await;
             let listed = listed.unwrap_or_else(|_| Err("it did not answer in time".to_owned()));
@@ -150,8 +151,8 @@ impl PooledExecutor {
         deadline: Instant,
     ) -> Result<(), ChangeError> {
         let deadline = deadline.min(Instant::now() + CHANGE_MAX);
-        let change = &*self.hashed(change).await;
-        let pool = self.pool_of(change);
+        let change = &*self.hash_password(change).await;
+        let pool = self.pool_for(change);
 
         hit(Point::ExternalChange);
         let making = async {
@@ -168,7 +169,7 @@ impl PooledExecutor {
     }
 
     /// Returns the change with its password hashed, if the system is to be sent a hash.
-    async fn hashed<'a>(&self, change: &'a ExternalChange) -> Cow<'a, ExternalChange> {
+    async fn hash_password<'a>(&self, change: &'a ExternalChange) -> Cow<'a, ExternalChange> {
         if change.unhashed.is_none() {
             return Cow::Borrowed(change);
         }
@@ -178,8 +179,9 @@ impl PooledExecutor {
 
     /// Returns the pool for a system's current settings. A pool with earlier settings is closed once nobody
     /// uses it. A trial login only needs a permit, so any pool of that system will do.
-    fn pool_of(&self, change: &ExternalChange) -> Arc<Pool> {
-        let (system, mut pools) = (&change.system, self.pools.lock());
+    fn pool_for(&self, change: &ExternalChange) -> Arc<Pool> {
+        let system = &change.system;
+        let mut pools = self.pools.lock();
         if let Some(pool) = pools.get(&system.id).filter(|pool| change.is_trial || pool.system == *system) {
             return Arc::clone(pool);
         }
@@ -204,7 +206,7 @@ impl Pool {
         } else if change.shares_transactions {
             self.change_in_batch(change, deadline).await
         } else {
-            self.run(Task::of(change), deadline).await
+            self.run(Task::from_change(change), deadline).await
         }
     }
 
@@ -289,14 +291,15 @@ impl Pool {
         }
 
         let connected = open(system, login, &self.pod_dir).await;
+
         // A verdict on a trial password says nothing about the system, so it does not mark the system as
         // down.
-        let holds_for_all = |error: &&LoginError| login != Login::Trial || error.verdict == Verdict::Unknown;
-        let down = |error: &LoginError| Down {
-            message: error.message.clone(),
-            try_again: Instant::now() + DOWN_PAUSE,
+        *self.down.lock() = match &connected {
+            Err(error) if login != Login::Trial || error.verdict == Verdict::Unknown => {
+                Some(Down { message: error.message.clone(), try_again: Instant::now() + DOWN_PAUSE })
+            }
+            _ => None,
         };
-        *self.down.lock() = connected.as_ref().err().filter(holds_for_all).map(down);
         connected
     }
 }
@@ -309,6 +312,7 @@ fn login_failure(error: LoginError) -> ChangeError {
 async fn open(system: &ExternalSystem, login: Login, pod_dir: &Path) -> Result<Box<dyn Session>, LoginError> {
     /// For a system that has one address, or whose driver finds the right host by itself.
     const ONE_HOST: &[()] = &[()];
+
     Ok(match system.protocol {
         Protocol::PostgreSql => Box::new(postgresql::PostgreSql::open(system, login).await?),
         Protocol::MySql => Box::new(mysql::MySql::open(system, login).await?),

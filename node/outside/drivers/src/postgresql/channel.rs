@@ -62,30 +62,29 @@ impl tokio_postgres::tls::TlsStream for Channel {
         let (_, session) = self.0.get_ref();
         let certificate = session.peer_certificates().and_then(|certificates| certificates.first());
         certificate
-            .and_then(|certificate| end_point(certificate))
+            .and_then(|certificate| binding_hash(certificate))
             .map_or_else(ChannelBinding::none, ChannelBinding::tls_server_end_point)
     }
 }
 
 /// Returns the hash of a server's certificate for channel binding (RFC 5929, section 4.1), or `None` if its
 /// signature algorithm has no separate hash.
-fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
+fn binding_hash(certificate: &[u8]) -> Option<Vec<u8>> {
     let (_, parsed) = parse_x509_certificate(certificate).ok()?;
     let signed_by = &parsed.signature_algorithm.algorithm;
     if *signed_by == OID_SIG_ED25519 {
         return None;
     }
-    let is = |oids: [&_; 2]| oids.contains(&signed_by);
-    Some(match () {
-        () if is([&OID_PKCS1_SHA384WITHRSA, &OID_SIG_ECDSA_WITH_SHA384]) => {
-            Sha384::digest(certificate).to_vec()
-        }
-        () if is([&OID_PKCS1_SHA512WITHRSA, &OID_SIG_ECDSA_WITH_SHA512]) => {
-            Sha512::digest(certificate).to_vec()
-        }
+
+    let hash = if *signed_by == OID_PKCS1_SHA384WITHRSA || *signed_by == OID_SIG_ECDSA_WITH_SHA384 {
+        Sha384::digest(certificate).to_vec()
+    } else if *signed_by == OID_PKCS1_SHA512WITHRSA || *signed_by == OID_SIG_ECDSA_WITH_SHA512 {
+        Sha512::digest(certificate).to_vec()
+    } else {
         // SHA-256 is also used where the signature has an older hash.
-        () => Sha256::digest(certificate).to_vec(),
-    })
+        Sha256::digest(certificate).to_vec()
+    };
+    Some(hash)
 }
 
 impl AsyncRead for Channel {

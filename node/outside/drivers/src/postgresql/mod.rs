@@ -49,19 +49,19 @@ struct Refusal {
 
 impl PostgreSql {
     pub async fn open(system: &ExternalSystem, login: Login) -> Result<Self, LoginError> {
-        let settings = Settings::of(system)?;
+        let settings = &Settings::parse(system)?;
         let config = &settings.config;
         let mut tls = client_config(&settings.tls, settings.check)?;
         if config.get_ssl_negotiation() == SslNegotiation::Direct {
             tls.alpn_protocols = vec![ALPN.to_vec()];
         }
-        let tls = Channels::new(tls);
+        let tls = &Channels::new(tls);
 
         let mut endpoints = endpoints(config)?;
         if config.get_load_balance_hosts() == LoadBalanceHosts::Random {
             endpoints.shuffle(&mut rand::rng());
         }
-        let (limit, settings, tls) = (config.get_connect_timeout().copied(), &settings, &tls);
+        let limit = config.get_connect_timeout().copied();
         log_in_at_first_host(system, login, &endpoints, limit, |endpoint, login| {
             Box::pin(Self::log_in(system, login, settings, tls, endpoint))
         })
@@ -201,7 +201,11 @@ struct Endpoint {
 
 /// Returns the servers that a URL names: by name, by address (`hostaddr`), or by both.
 fn endpoints(config: &Config) -> Result<Vec<Endpoint>, String> {
-    let (hosts, addresses, ports) = (config.get_hosts(), config.get_hostaddrs(), config.get_ports());
+    let hosts = config.get_hosts();
+    let addresses = config.get_hostaddrs();
+    let ports = config.get_ports();
+
+    // Each list is empty or has an entry for each server. A single port applies to all servers.
     let count = hosts.len().max(addresses.len());
     let fits = |length: usize| length == 0 || length == count;
     if !fits(hosts.len()) || !fits(addresses.len()) || !(ports.len() == 1 || fits(ports.len())) {
@@ -249,20 +253,25 @@ fn is_conflict(error: &Error) -> bool {
     })
 }
 
+/// Returns what a failed login says about the password.
 fn verdict(error: &Error) -> Verdict {
     /// The server routines that check the connection limits of a user and of a database. Both run after the
     /// password check.
     const LIMITS: [&str; 2] = ["InitializeSessionUserId", "CheckMyDatabase"];
+
     let Some(error) = error.as_db_error() else { return Verdict::Unknown };
-    let is = |codes: &[SqlState]| codes.contains(error.code());
+    let has_code = |codes: &[SqlState]| codes.contains(error.code());
     // PgBouncer has one code for all of its refusals.
-    let is_poolers = is(&[SqlState::PROTOCOL_VIOLATION]) && error.message().contains("authentication failed");
-    let is_at_limit = is(&[SqlState::TOO_MANY_CONNECTIONS])
+    let is_refused_by_pooler =
+        has_code(&[SqlState::PROTOCOL_VIOLATION]) && error.message().contains("authentication failed");
+    let is_at_limit = has_code(&[SqlState::TOO_MANY_CONNECTIONS])
         && error.routine().is_some_and(|routine| LIMITS.contains(&routine));
 
-    if is(&[SqlState::INVALID_PASSWORD, SqlState::INVALID_AUTHORIZATION_SPECIFICATION]) || is_poolers {
+    if has_code(&[SqlState::INVALID_PASSWORD, SqlState::INVALID_AUTHORIZATION_SPECIFICATION])
+        || is_refused_by_pooler
+    {
         Verdict::Refused
-    } else if is(&[SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_CATALOG_NAME]) || is_at_limit {
+    } else if has_code(&[SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_CATALOG_NAME]) || is_at_limit {
         Verdict::Accepted
     } else {
         Verdict::Unknown

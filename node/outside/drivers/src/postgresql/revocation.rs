@@ -111,8 +111,10 @@ struct Role {
     has_expired: bool,
 }
 
-type Made = Result<Result<(), Refusal>, ChangeError>;
+/// The result of executing statements. After the inner error, the session is still usable.
+type ExecuteResult = Result<Result<(), Refusal>, ChangeError>;
 
+/// Returns the OIDs of the roles as a list for SQL.
 fn ids(roles: &[Role]) -> String {
     roles.iter().map(|role| role.id.as_str()).collect::<Vec<_>>().join(",")
 }
@@ -136,7 +138,7 @@ impl PostgreSql {
             made = self.execute(statements, deadline).await?;
         }
         if statements.is_empty() || made.is_err() {
-            let _taken = self.execute_about(TAKE_RIGHTS, &roles, deadline).await?;
+            let _taken = self.execute_for_roles(TAKE_RIGHTS, &roles, deadline).await?;
             // Try the sessions again. The administrator cannot be granted a role that is a member of the
             // administrator's own, as these roles may have been until now.
             has_sessions = has_sessions && self.end_sessions(&roles, deadline).await?;
@@ -149,7 +151,7 @@ impl PostgreSql {
 
         // Look the roles up again, and judge the revocation by what is left.
         let left = if roles.is_empty() { Vec::new() } else { self.roles(users).await? };
-        let is_open = left.iter().any(|role| role.has_login && !role.has_expired);
+        let can_log_in = left.iter().any(|role| role.has_login && !role.has_expired);
         match made {
             // The statements name a user who was dropped before.
             Err(refusal)
@@ -157,9 +159,9 @@ impl PostgreSql {
             {
                 Ok(())
             }
-            Err(refusal) if is_open || left.is_empty() => Err(refusal.message.into()),
+            Err(refusal) if can_log_in || left.is_empty() => Err(refusal.message.into()),
             Err(refusal) => Err(not_dropped(&refusal.message)),
-            Ok(()) if is_open => Err("the user can still log in after the revocation_statements".into()),
+            Ok(()) if can_log_in => Err("the user can still log in after the revocation_statements".into()),
             Ok(()) if has_sessions && !left.is_empty() => {
                 Err("the user's sessions cannot be ended: grant pg_signal_backend to the cluster's user"
                     .into())
@@ -182,18 +184,19 @@ impl PostgreSql {
         self.allowance.renew();
         let found = rows(&self.client, &question).await?;
 
-        let named = |name: &str| found.iter().find(|row| row.get(1).is_some_and(|known| known == cut(name)));
-        let role = |user: &RevokedUser| match named(&user.name)
-            .or_else(|| named(&user.name.to_ascii_lowercase()))?
-            .as_slice()
-        {
-            [id, name, has_login, has_expired] => Some(Role {
+        let find_row = |name: &str| {
+            found.iter().find(|row| row.get(1).is_some_and(|known| known == truncate_name(name)))
+        };
+        let role = |user: &RevokedUser| {
+            let row = find_row(&user.name).or_else(|| find_row(&user.name.to_ascii_lowercase()))?;
+            let [id, name, has_login, has_expired] = row.as_slice() else { return None };
+            Some(Role {
+                // The ID goes into SQL unquoted, so it must be a number.
                 id: id.parse::<u64>().ok()?.to_string(),
                 name: format!("\"{}\"", name.replace('"', "\"\"")),
                 has_login: has_login == "t",
                 has_expired: has_expired == "t",
-            }),
-            _ => None,
+            })
         };
         Ok(users.iter().filter_map(role).collect())
     }
@@ -207,19 +210,21 @@ impl PostgreSql {
 
         let question =
             format!("SELECT 1 FROM pg_catalog.pg_stat_activity WHERE usesysid IN ({}) LIMIT 1", ids(roles));
-        let (until, mut is_first) = (deadline.min(Instant::now() + ENDING_MAX), true);
+        let until = deadline.min(Instant::now() + ENDING_MAX);
+        let mut has_tried = false;
         while !rows(&self.client, &question).await?.is_empty() {
-            if Instant::now() >= until && !is_first {
+            if Instant::now() >= until && has_tried {
                 return Ok(true);
             }
-            let _ended = self.execute_about(END_SESSIONS, roles, deadline).await?;
+            let _ended = self.execute_for_roles(END_SESSIONS, roles, deadline).await?;
             tokio::time::sleep(ENDING_PAUSE).await;
-            is_first = false;
+            has_tried = true;
         }
         Ok(false)
     }
 
-    async fn execute_about(&self, code: &str, roles: &[Role], deadline: Instant) -> Made {
+    /// Executes one of this file's code blocks, with the roles' OIDs in place of `{ids}`.
+    async fn execute_for_roles(&self, code: &str, roles: &[Role], deadline: Instant) -> ExecuteResult {
         if roles.is_empty() {
             Ok(Ok(()))
         } else {
@@ -227,7 +232,8 @@ impl PostgreSql {
         }
     }
 
-    async fn execute_own(&self, statements: &str, deadline: Instant) -> Made {
+    /// Executes statements of the driver itself, with a safe search path.
+    async fn execute_own(&self, statements: &str, deadline: Instant) -> ExecuteResult {
         if statements.is_empty() {
             return Ok(Ok(()));
         }
@@ -238,7 +244,7 @@ impl PostgreSql {
 
 /// Truncates a name to the length that the server stores. Like the server, it drops a character that does
 /// not fit completely.
-fn cut(name: &str) -> &str {
+fn truncate_name(name: &str) -> &str {
     const NAME_BYTES_MAX: usize = 63;
     &name[..name.floor_char_boundary(NAME_BYTES_MAX)]
 }
@@ -249,8 +255,8 @@ mod tests {
 
     #[test]
     fn a_long_name_is_cut_before_a_character_that_does_not_fit() {
-        assert_eq!(cut("short"), "short");
-        assert_eq!(cut(&"a".repeat(64)), "a".repeat(63));
-        assert_eq!(cut(&"é".repeat(32)), "é".repeat(31));
+        assert_eq!(truncate_name("short"), "short");
+        assert_eq!(truncate_name(&"a".repeat(64)), "a".repeat(63));
+        assert_eq!(truncate_name(&"é".repeat(32)), "é".repeat(31));
     }
 }

@@ -60,16 +60,23 @@ impl Settings {
     ///
     /// # Errors
     /// Returns an error message if the URL or one of its files is invalid.
-    pub fn of(system: &ExternalSystem) -> Result<Self, String> {
+    pub fn parse(system: &ExternalSystem) -> Result<Self, String> {
         let url = ConnectionUrl::parse(&system.url);
-        let (mut known, mut options, mut own_files) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut mode, mut authorities, mut wanted) = ("", "", "any");
+
+        // Sort the parameters into those for the library, those for the server, and those handled here.
+        let mut known = Vec::new();
+        let mut options = Vec::new();
+        let mut own_files = Vec::new();
+        let mut mode = "";
+        let mut authorities = "";
+        let mut wanted = "any";
         for parameter in &url.parameters {
             let value = parameter.value.as_str();
             match parameter.name {
                 "sslmode" => mode = value,
                 "sslrootcert" => authorities = value,
-                "sslcert" | "sslkey" => own_files.extend((!value.is_empty()).then(|| Path::new(value))),
+                "sslcert" | "sslkey" if value.is_empty() => {}
+                "sslcert" | "sslkey" => own_files.push(Path::new(value)),
                 "target_session_attrs" => wanted = value,
                 "options" => options.push(value.to_owned()),
                 name if POSTGRESQL_PARAMETERS.contains(&name) => known.push(parameter.written),
@@ -80,7 +87,7 @@ impl Settings {
                     ));
                 }
                 // A run-time parameter. The server refuses those that it does not know.
-                name => options.push(format!("-c {}={}", escaped(name), escaped(value))),
+                name => options.push(format!("-c {}={}", escape(name), escape(value))),
             }
         }
 
@@ -94,21 +101,20 @@ impl Settings {
         }
 
         if authorities == "system" {
-            (mode, authorities) = ("verify-full", "");
+            mode = "verify-full";
+            authorities = "";
         }
         let (mut mode, check) = tls_mode(mode, config.get_ssl_negotiation() == SslNegotiation::Direct)?;
-        // Every mode checks the certificate if there is a CA, so it remains to insist on encryption.
+        // Every mode checks the certificate if there is a CA, so only encryption must be enforced here.
         if system.tls.demands_verification {
             mode = SslMode::Require;
         }
         config.ssl_mode(mode);
+
+        let ca_file = if authorities.is_empty() { None } else { Some(Path::new(authorities)) };
         let tls = match mode {
             SslMode::Disable => system.tls.clone(),
-            _ => tls_files::completed(
-                &system.tls,
-                (!authorities.is_empty()).then(|| Path::new(authorities)),
-                &own_files,
-            )?,
+            _ => tls_files::complete_settings(&system.tls, ca_file, &own_files)?,
         };
 
         Ok(Self { config, tls, check, target: target(wanted)? })
@@ -116,11 +122,18 @@ impl Settings {
 }
 
 /// Escapes `text` as one word of `options`.
-fn escaped(text: &str) -> String {
-    let escape = |character: char| (character == '\\' || character.is_ascii_whitespace()).then_some('\\');
-    text.chars().flat_map(|character| escape(character).into_iter().chain([character])).collect()
+fn escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character == '\\' || character.is_ascii_whitespace() {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+    }
+    escaped
 }
 
+/// Parses `sslmode`. A direct TLS handshake (`is_direct`) cannot fall back to a plain connection.
 fn tls_mode(mode: &str, is_direct: bool) -> Result<(SslMode, Check), String> {
     Ok(match mode {
         "disable" => (SslMode::Disable, Check::IfConfigured),
@@ -136,6 +149,7 @@ fn tls_mode(mode: &str, is_direct: bool) -> Result<(SslMode, Check), String> {
     })
 }
 
+/// Parses `target_session_attrs`.
 fn target(wanted: &str) -> Result<Option<Target>, String> {
     let (question, answer, complaint) = match wanted {
         // Users cannot be created at a standby, so `prefer-standby` does not look for one.
@@ -160,7 +174,7 @@ mod tests {
     use crate::pool::tests::change;
 
     fn of(url: &str) -> Result<Settings, String> {
-        Settings::of(&change(url.to_owned()).system)
+        Settings::parse(&change(url.to_owned()).system)
     }
 
     #[test]
