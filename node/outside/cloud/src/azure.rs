@@ -66,11 +66,22 @@ pub struct Options {
     pub resource_id: Option<String>,
 }
 
+/// Fetches access tokens by the first method that is configured, and caches them.
 pub struct Chain {
     options: Options,
     object_id: Option<String>,
     variables: Variables,
     cache: Cache<Secret<String>>,
+}
+
+/// A service that issues the tokens of managed identities.
+struct IdentityEndpoint {
+    url: Url,
+    api_version: &'static str,
+    /// The query parameter that names an identity by its resource ID.
+    resource_id_parameter: &'static str,
+    /// The name and value of the header that the service demands.
+    header: (&'static str, String),
 }
 
 impl Chain {
@@ -100,19 +111,19 @@ impl Chain {
     async fn fetch(&self) -> Result<Token, Error> {
         match (self.options.method, &self.options.client_secret, self.variables.get(TOKEN_FILE)) {
             (None | Some(Method::ClientSecret), Some(secret), _) => {
-                self.of_application(&[("client_secret", secret.expose())]).await
+                self.application_token(&[("client_secret", secret.expose())]).await
             }
             (None | Some(Method::WorkloadIdentity), _, Some(file)) => {
                 let assertion = read_file(TOKEN_FILE, file).await?;
-                self.of_application(&[ASSERTION_TYPE, ("client_assertion", assertion.expose())]).await
+                self.application_token(&[ASSERTION_TYPE, ("client_assertion", assertion.expose())]).await
             }
             (None | Some(Method::ClientSecret), ..)
                 if let Some(file) = self.variables.get(CERTIFICATE_FILE) =>
             {
                 let assertion = self.certificate_assertion(&file).await?;
-                self.of_application(&[ASSERTION_TYPE, ("client_assertion", assertion.expose())]).await
+                self.application_token(&[ASSERTION_TYPE, ("client_assertion", assertion.expose())]).await
             }
-            (None | Some(Method::ManagedIdentity), ..) => self.of_managed_identity().await,
+            (None | Some(Method::ManagedIdentity), ..) => self.managed_identity_token().await,
             (Some(Method::ClientSecret), ..) => {
                 Err(Error::invalid("set client_secret or AZURE_CLIENT_SECRET"))
             }
@@ -122,6 +133,7 @@ impl Chain {
         }
     }
 
+    /// Signs a JWT that proves that the application has the key of the certificate in `file`.
     async fn certificate_assertion(&self, file: &str) -> Result<Secret<String>, Error> {
         let form = "must hold the certificate and its RSA key in PEM, without a password: `openssl pkcs12 -nodes -clcerts` converts a PFX file";
         let pem = read_file(CERTIFICATE_FILE, file)
@@ -132,7 +144,8 @@ impl Chain {
 
         let thumbprint = URL_SAFE_NO_PAD.encode(digest(&SHA256, chain.first().ok_or_else(unusable)?));
         let header = json!({ "alg": "PS256", "typ": "JWT", "x5t#S256": thumbprint });
-        let ((client, url), now) = (self.application()?, now_s());
+        let (client, url) = self.application()?;
+        let now = now_s();
         let claims = json!({
             "iss": client, "sub": client, "aud": url.as_str(), "jti": uuid::Uuid::new_v4().to_string(),
             "nbf": now, "exp": now + ASSERTION_LIFETIME_S,
@@ -155,7 +168,8 @@ impl Chain {
         Ok((client, below(&authority, [tenant, "oauth2", "v2.0", "token"])))
     }
 
-    async fn of_application(&self, proof: &[(&str, &str)]) -> Result<Token, Error> {
+    /// Fetches a token for the application. `proof` has the form fields with its secret or assertion.
+    async fn application_token(&self, proof: &[(&str, &str)]) -> Result<Token, Error> {
         let (client, url) = self.application()?;
         let scope = format!("{}/.default", self.options.resource);
         let mut fields = vec![("grant_type", "client_credentials"), ("client_id", client), ("scope", &scope)];
@@ -164,49 +178,55 @@ impl Chain {
 
         // Microsoft's documents explain errors by this number.
         match answer.text("/error_codes/0") {
-            Some(number) => Err(answer.without("access token", Some(format!("AADSTS{number}")))),
+            Some(number) => Err(answer.missing_error("access token", Some(format!("AADSTS{number}")))),
             None => access_token(&answer),
         }
     }
 
-    async fn of_managed_identity(&self) -> Result<Token, Error> {
-        let variables = &self.variables;
+    /// Returns the endpoint that issues the tokens of this machine's managed identities.
+    fn identity_endpoint(&self) -> Result<IdentityEndpoint, Error> {
         // App Service and Container Apps have an endpoint of their own.
-        let own = variables.get("IDENTITY_ENDPOINT").zip(variables.get("IDENTITY_HEADER"));
-        let (mut url, version, by_resource, (header, value)) = match &own {
-            Some((url, secret)) => (
-                plain_url("IDENTITY_ENDPOINT", url)?,
-                "2019-08-01",
-                "mi_res_id",
-                ("x-identity-header", secret.as_str()),
-            ),
-            None => {
-                let setting = "AZURE_POD_IDENTITY_AUTHORITY_HOST";
-                let base = plain_url(
-                    setting,
-                    variables.get(setting).as_deref().unwrap_or("http://169.254.169.254"),
-                )?;
-                (
-                    below(&base, ["metadata", "identity", "oauth2", "token"]),
-                    "2018-02-01",
-                    "msi_res_id",
-                    ("metadata", "true"),
-                )
-            }
-        };
+        if let Some(url) = self.variables.get("IDENTITY_ENDPOINT")
+            && let Some(secret) = self.variables.get("IDENTITY_HEADER")
+        {
+            return Ok(IdentityEndpoint {
+                url: plain_url("IDENTITY_ENDPOINT", &url)?,
+                api_version: "2019-08-01",
+                resource_id_parameter: "mi_res_id",
+                header: ("x-identity-header", secret),
+            });
+        }
 
+        let setting = "AZURE_POD_IDENTITY_AUTHORITY_HOST";
+        let host = self.variables.get(setting);
+        let base = plain_url(setting, host.as_deref().unwrap_or("http://169.254.169.254"))?;
+        Ok(IdentityEndpoint {
+            url: below(&base, ["metadata", "identity", "oauth2", "token"]),
+            api_version: "2018-02-01",
+            resource_id_parameter: "msi_res_id",
+            header: ("metadata", "true".to_owned()),
+        })
+    }
+
+    async fn managed_identity_token(&self) -> Result<Token, Error> {
+        let IdentityEndpoint { mut url, api_version, resource_id_parameter, header } =
+            self.identity_endpoint()?;
+
+        // Without any ID, the service chooses the machine's default identity.
         let Options { resource, resource_id, client_id, .. } = &self.options;
-        let identity = resource_id
-            .as_ref()
-            .map(|id| (by_resource, id))
-            .or(self.object_id.as_ref().map(|id| ("object_id", id)))
-            .or(client_id.as_ref().map(|id| ("client_id", id)));
+        let identity = match (resource_id, &self.object_id, client_id) {
+            (Some(id), _, _) => Some((resource_id_parameter, id)),
+            (None, Some(id), _) => Some(("object_id", id)),
+            (None, None, Some(id)) => Some(("client_id", id)),
+            (None, None, None) => None,
+        };
         url.query_pairs_mut()
-            .append_pair("api-version", version)
+            .append_pair("api-version", api_version)
             .append_pair("resource", resource)
             .extend_pairs(identity);
 
-        let mut request = Request::get("Azure's metadata service", url).for_metadata().header(header, value);
+        let (name, value) = header;
+        let mut request = Request::get("Azure's metadata service", url).for_metadata().header(name, &value);
         // The metadata service responds with these statuses while it is being updated.
         request.transient_statuses = &[404, 410];
         let advice = format!(

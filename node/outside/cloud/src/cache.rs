@@ -19,6 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// changed file is noticed.
 pub type Expiring<T> = (T, Option<i64>);
 
+/// Cached credentials. The times are in Unix seconds.
 struct Kept<T> {
     value: T,
     refresh_at: i64,
@@ -49,6 +50,7 @@ impl<T: Clone> Cache<T> {
         };
 
         *kept = expires_at.map(|expires_at| {
+            // Short-lived credentials are replaced after half of their lifetime.
             let margin = MARGIN_S.min(expires_at.saturating_sub(now) / 2);
             Kept { value: value.clone(), refresh_at: expires_at.saturating_sub(margin), expires_at }
         });
@@ -72,12 +74,12 @@ pub fn time(text: Option<String>) -> Option<i64> {
 /// Returns the access token in an OAuth 2.0 response.
 pub fn access_token(answer: &Answer) -> Result<Expiring<Secret<String>>, Error> {
     let number = |pointer| answer.text(pointer)?.parse::<i64>().ok();
-    match answer.text("/access_token").filter(|_| answer.is_success()) {
+    match answer.text_if_success("/access_token") {
         Some(token) => {
             let end = number("/expires_in").map(|seconds| now_s().saturating_add(seconds));
             Ok((Secret::new(token), end.or_else(|| number("/expires_on"))))
         }
-        None => Err(answer.without("access token", answer.text("/error"))),
+        None => Err(answer.missing_error("access token", answer.text("/error"))),
     }
 }
 

@@ -20,6 +20,7 @@ const IMPERSONATION_URL: &str = "/service_account_impersonation_url";
 
 type Token = Expiring<Secret<String>>;
 
+/// Fetches access tokens from the first source that is configured, and caches them.
 pub struct Chain {
     given: Option<Secret<String>>,
     variables: Variables,
@@ -54,10 +55,12 @@ impl Chain {
 
         let answer = request.send().await.map_err(missing)?;
         if answer.is_transient() {
-            return Err(answer.without("identity token", None));
+            return Err(answer.missing_error("identity token", None));
         }
-        let token = answer.plain().filter(|_| answer.is_success());
-        Ok(Secret::new(token.ok_or_else(|| missing(answer.without("identity token", None)))?.to_owned()))
+        let token = answer.plain_if_success();
+        Ok(Secret::new(
+            token.ok_or_else(|| missing(answer.missing_error("identity token", None)))?.to_owned(),
+        ))
     }
 
     /// Returns a token for `audience` that is signed with a key of `account`, or else of the account that the
@@ -91,27 +94,29 @@ impl Chain {
         let service = secure_url(setting, self.variables.get(setting).as_deref().unwrap_or(IAM_CREDENTIALS))?;
         let url = below(&service, ["v1", "projects", "-", "serviceAccounts", &format!("{account}:signJwt")]);
         let mut body = json!({ "payload": claims.to_string() });
-        let token = match file.as_ref().filter(|_| impersonated == Some(account)) {
+        let token = match &file {
             // The source credentials have the right to sign as the account, which the account itself seldom
             // has.
-            Some(file) => {
+            Some(file) if impersonated == Some(account) => {
                 body["delegates"] = file.delegates();
                 file.source().token().await?.0
             }
-            None => self.token().await?,
+            _ => self.token().await?,
         };
 
         let answer =
             Request::json("Google's IAM", url, &body).idempotent().bearer(token.expose()).send().await?;
-        let token = answer.text("/signedJwt").filter(|_| answer.is_success()).map(Secret::new);
+        let token = answer.text_if_success("/signedJwt").map(Secret::new);
         token.ok_or_else(|| {
-            answer.without(
+            answer.missing_error(
                 "signed token (that needs roles/iam.serviceAccountTokenCreator)",
                 answer.text("/error/status"),
             )
         })
     }
 
+    /// Reads the credentials file that was given, that the variable names, or that gcloud has written. Returns
+    /// `None` if there is none.
     async fn file(&self) -> Result<Option<File>, Error> {
         let text = if let Some(given) = &self.given {
             match given.expose().trim_start_matches('\u{feff}') {
@@ -139,7 +144,7 @@ impl Chain {
     }
 
     async fn fetch(&self) -> Result<Token, Error> {
-        let Some(file) = self.file().await? else { return self.of_metadata().await };
+        let Some(file) = self.file().await? else { return self.instance_token().await };
         if file.text("/type")? == IMPERSONATED {
             return file.impersonate(file.source().token().await?).await;
         }
@@ -159,7 +164,8 @@ impl Chain {
         Ok(Request::get("Google's metadata server", url).for_metadata().header("metadata-flavor", "Google"))
     }
 
-    async fn of_metadata(&self) -> Result<Token, Error> {
+    /// Fetches the token of the instance's service account from the metadata server.
+    async fn instance_token(&self) -> Result<Token, Error> {
         let advice = format!(
             "no Google credentials: set {FILE_VARIABLE}, or give the machine or pod a service account. Also tried: \
              ~/{GCLOUD_FILE}; the metadata server"
@@ -189,6 +195,7 @@ impl File {
         }
     }
 
+    /// Returns the credentials with which an account is impersonated.
     fn source(&self) -> Self {
         Self(self.0["source_credentials"].clone())
     }
@@ -199,7 +206,10 @@ impl File {
     }
 
     fn impersonated_account(&self) -> Option<&str> {
-        let url = self.text(IMPERSONATION_URL).ok().filter(|_| self.0["type"] == IMPERSONATED)?;
+        if self.0["type"] != IMPERSONATED {
+            return None;
+        }
+        let url = self.text(IMPERSONATION_URL).ok()?;
         url.rsplit('/').next()?.strip_suffix(":generateAccessToken")
     }
 
@@ -209,7 +219,8 @@ impl File {
 
     /// Obtains an access token with an assertion that is signed with the account's key (RFC 7523).
     async fn service_account(&self) -> Result<Token, Error> {
-        let (account, now) = (self.text("/client_email")?, now_s());
+        let account = self.text("/client_email")?;
+        let now = now_s();
         // `iat` is backdated, because a clock that is a little ahead would otherwise make an assertion from
         // the future.
         let claims = json!({ "iss": account, "scope": SCOPE, "aud": self.token_uri(), "iat": now - 10, "exp": now + 600 });
@@ -272,9 +283,9 @@ impl File {
         let request =
             Request::json("Google's IAM", url, &json!({ "scope": [SCOPE], "delegates": self.delegates() }));
         let answer = request.idempotent().bearer(source.0.expose()).send().await?;
-        match answer.text("/accessToken").filter(|_| answer.is_success()) {
+        match answer.text_if_success("/accessToken") {
             Some(token) => Ok((Secret::new(token), time(answer.text("/expireTime")))),
-            None => Err(answer.without("token of the service account", answer.text("/error/status"))),
+            None => Err(answer.missing_error("token of the service account", answer.text("/error/status"))),
         }
     }
 }

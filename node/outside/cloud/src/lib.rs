@@ -6,7 +6,8 @@
 //! http:                the one client: proxies, retries, bounds in time and bytes
 //! ```
 //!
-//! A source that is configured and fails ends the search: the next one would be another identity. No error contains a secret.
+//! If a configured source fails, the search ends, because the next source would give another identity. No
+//! error contains a secret.
 
 mod assertion;
 pub mod aws;
@@ -39,6 +40,7 @@ pub enum ErrorKind {
 /// A failure of a request that may go away by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Transient {
+    /// No connection was made, so the request has had no effect.
     NotConnected,
     /// The server has turned the request away without acting on it.
     Throttled,
@@ -131,8 +133,10 @@ pub async fn read_file(setting: &str, path: impl AsRef<Path>) -> Result<Secret<S
     let path = path.as_ref();
     let fault = |error| Error::failed(format!("cannot read {setting} {}: {error}", path.display()));
     let file = tokio::fs::File::open(path).await.map_err(fault)?;
+
     let mut text = Zeroizing::new(String::new());
-    if file.take(FILE_BYTES_MAX).read_to_string(&mut text).await.map_err(fault)? as u64 == FILE_BYTES_MAX {
+    let length = file.take(FILE_BYTES_MAX).read_to_string(&mut text).await.map_err(fault)?;
+    if length as u64 == FILE_BYTES_MAX {
         return Err(fault(std::io::ErrorKind::FileTooLarge.into()));
     }
     Ok(Secret::new(text.trim_start_matches('\u{feff}').trim().to_owned()))

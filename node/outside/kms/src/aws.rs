@@ -12,7 +12,7 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use crate::envelope::Encrypted;
-use crate::error::{KmsError, SettingError, decoded};
+use crate::error::{KmsError, SettingError, decode_field};
 use crate::settings::Settings;
 
 const SERVER: &str = "AWS KMS";
@@ -30,8 +30,9 @@ impl AwsKms {
     pub fn new(settings: &mut Settings) -> Result<Self, SettingError> {
         let key_id =
             settings.required("kms_key_id", &["AWSKMS_WRAPPER_KEY_ID", "VAULT_AWSKMS_SEAL_KEY_ID"])?;
-        let of_arn = key_id.strip_prefix("arn:").and_then(|rest| rest.split(':').nth(2)).map(str::to_owned);
-        let region = settings.text("region", &[]).or(of_arn);
+        let arn_region =
+            key_id.strip_prefix("arn:").and_then(|rest| rest.split(':').nth(2)).map(str::to_owned);
+        let region = settings.text("region", &[]).or(arn_region);
         if aws::checked_region(region.clone()).is_err() {
             return Err(SettingError::new("region", "must be an AWS region, such as eu-central-1"));
         }
@@ -90,13 +91,14 @@ impl AwsKms {
                 json!({ "purpose": "conclave-seal", "context": aws_signature::hash(context) });
         }
 
-        let (credentials, region) = (self.chain.credentials().await?, self.region().await?);
-        let usual = || Url::parse(&format!("https://{}/", aws::host("kms", &region, &self.variables))).ok();
-        let url = self
-            .endpoint
-            .clone()
-            .or_else(usual)
-            .ok_or_else(|| KmsError::new("the region has no endpoint"))?;
+        let credentials = self.chain.credentials().await?;
+        let region = self.region().await?;
+        let url = match &self.endpoint {
+            Some(endpoint) => endpoint.clone(),
+            None => Url::parse(&format!("https://{}/", aws::host("kms", &region, &self.variables)))
+                .map_err(|_| KmsError::new("the region has no endpoint"))?,
+        };
+
         let request = Request::post(SERVER, url, "application/x-amz-json-1.1", body.to_string())
             .header("x-amz-target", &format!("TrentService.{action}"))
             .tls(aws::tls(&self.variables))
@@ -131,7 +133,7 @@ impl AwsKms {
         let key_version =
             code(answer.text("/KeyId").and_then(|arn| arn.rsplit('/').next().map(str::to_owned)));
         let key_version = key_version.ok_or_else(|| KmsError::malformed(SERVER, "KeyId"))?;
-        Ok(Encrypted { key_version, bytes: decoded(SERVER, &answer, "/CiphertextBlob")?.to_vec() })
+        Ok(Encrypted { key_version, bytes: decode_field(SERVER, &answer, "/CiphertextBlob")?.to_vec() })
     }
 
     pub async fn decrypt(
@@ -141,6 +143,6 @@ impl AwsKms {
     ) -> Result<Zeroizing<Vec<u8>>, KmsError> {
         let answer =
             self.call("Decrypt", context, json!({ "CiphertextBlob": STANDARD.encode(encrypted) })).await?;
-        decoded(SERVER, &answer, "/Plaintext")
+        decode_field(SERVER, &answer, "/Plaintext")
     }
 }

@@ -9,7 +9,7 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use crate::envelope::Encrypted;
-use crate::error::{KmsError, SettingError, decoded};
+use crate::error::{KmsError, SettingError, decode_field};
 use crate::settings::Settings;
 
 const SERVER: &str = "Azure Key Vault";
@@ -21,8 +21,9 @@ pub struct KeyVault {
     chain: Chain,
 }
 
+/// Parses `auth_method`. Returns `None` if the first method that is configured is to be used.
 fn method(settings: &mut Settings) -> Result<Option<Method>, SettingError> {
-    // Ignoring a certificate would choose another identity.
+    // These settings are refused, because ignoring a certificate would log in with another identity.
     for (key, variables) in
         [("cert_path", &["VAULT_AZUREKEYVAULT_CERTIFICATE_PATH"][..]), ("cert_bytes", &[])]
     {
@@ -62,6 +63,7 @@ impl KeyVault {
                 "must be AzurePublicCloud, AzureUSGovernmentCloud or AzureChinaCloud",
             )
         })?;
+
         let domain = settings.text("resource", &["AZURE_AD_RESOURCE"]);
         let domain = domain
             .as_deref()
@@ -120,11 +122,11 @@ impl KeyVault {
         let answer = self.call("wrapkey", None, plaintext).await?;
         let key_version = code(answer.text("/kid").and_then(|url| url.rsplit('/').next().map(str::to_owned)));
         let key_version = key_version.ok_or_else(|| KmsError::malformed(SERVER, "kid"))?;
-        Ok(Encrypted { key_version, bytes: decoded(SERVER, &answer, "/value")?.to_vec() })
+        Ok(Encrypted { key_version, bytes: decode_field(SERVER, &answer, "/value")?.to_vec() })
     }
 
     pub async fn decrypt(&self, version: &str, encrypted: &[u8]) -> Result<Zeroizing<Vec<u8>>, KmsError> {
         let version = code(Some(version.to_owned())).ok_or_else(KmsError::damaged)?;
-        decoded(SERVER, &self.call("unwrapkey", Some(&version), encrypted).await?, "/value")
+        decode_field(SERVER, &self.call("unwrapkey", Some(&version), encrypted).await?, "/value")
     }
 }

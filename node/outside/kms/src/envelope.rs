@@ -55,6 +55,8 @@ fn cipher(data_key: &[u8]) -> Option<(LessSafeKey, Nonce)> {
     ))
 }
 
+/// Encrypts `key` with the data key, bound to `context`, and appends the data key as the service has
+/// encrypted it.
 pub fn seal(
     data_key: &Secret<[u8; 32]>,
     context: &[u8],
@@ -78,10 +80,12 @@ pub fn parts(wrapped: &Wrapped) -> Result<(&[u8], &[u8]), KmsError> {
         .ok_or_else(KmsError::damaged)
 }
 
+/// Decrypts the sealed key with the data key that the service has decrypted.
 pub fn open(data_key: &[u8], context: &[u8], sealed: &[u8]) -> Result<Secret<[u8; 32]>, KmsError> {
     let mut buffer = Zeroizing::new(sealed.to_vec());
     let key = cipher(data_key).and_then(|(cipher, nonce)| {
-        <[u8; 32]>::try_from(&*cipher.open_in_place(nonce, Aad::from(context), &mut buffer).ok()?).ok()
+        let plain = cipher.open_in_place(nonce, Aad::from(context), &mut buffer).ok()?;
+        <[u8; 32]>::try_from(&*plain).ok()
     });
     key.map(Secret::new).ok_or_else(|| {
         KmsError::new(

@@ -65,7 +65,7 @@ impl From<conclave_cloud::Error> for KmsError {
 }
 
 /// Decodes the bytes at a JSON pointer of a response, in either alphabet of base64.
-pub fn decoded(server: &str, answer: &Answer, pointer: &str) -> Result<Zeroizing<Vec<u8>>, KmsError> {
+pub fn decode_field(server: &str, answer: &Answer, pointer: &str) -> Result<Zeroizing<Vec<u8>>, KmsError> {
     let text = Zeroizing::new(answer.text(pointer).unwrap_or_default());
     let standard = text.trim_end_matches('=').bytes().map(|byte| match byte {
         b'-' => b'+',

@@ -10,7 +10,7 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use crate::envelope::Encrypted;
-use crate::error::{KmsError, SettingError, decoded};
+use crate::error::{KmsError, SettingError, decode_field};
 use crate::settings::Settings;
 
 const SERVER: &str = "Google Cloud KMS";
@@ -29,8 +29,8 @@ fn checksum(bytes: &[u8]) -> String {
 }
 
 /// Decodes the bytes of a field, and verifies the checksum that comes with them.
-fn checked(answer: &Answer, field: &str) -> Result<Zeroizing<Vec<u8>>, KmsError> {
-    let bytes = decoded(SERVER, answer, &format!("/{field}"))?;
+fn decode_and_verify(answer: &Answer, field: &str) -> Result<Zeroizing<Vec<u8>>, KmsError> {
+    let bytes = decode_field(SERVER, answer, &format!("/{field}"))?;
     if answer.text(&format!("/{field}Crc32c")) != Some(checksum(&bytes)) {
         return Err(KmsError::malformed(SERVER, "checksum"));
     }
@@ -44,6 +44,7 @@ impl CloudKms {
         let ring = settings.name("key_ring", &["GCPCKMS_WRAPPER_KEY_RING", "VAULT_GCPCKMS_SEAL_KEY_RING"])?;
         let key =
             settings.name("crypto_key", &["GCPCKMS_WRAPPER_CRYPTO_KEY", "VAULT_GCPCKMS_SEAL_CRYPTO_KEY"])?;
+
         let json = settings.text("credentials_json", &[]);
         let credentials = settings.text("credentials", &["GOOGLE_CREDENTIALS"]).or(json).map(Secret::new);
         let endpoint = settings.text("endpoint", &[]);
@@ -89,16 +90,16 @@ impl CloudKms {
         }
 
         // The response may name the project by its number, so only the rest of the key's name is matched.
-        let (name, versions) =
-            (answer.text("/name").unwrap_or_default(), format!("/{}/cryptoKeyVersions/", self.key));
+        let name = answer.text("/name").unwrap_or_default();
+        let versions = format!("/{}/cryptoKeyVersions/", self.key);
         let key_version = code(name.split_once(&versions).map(|(_, version)| version.to_owned()));
         let key_version = key_version.ok_or_else(|| KmsError::malformed(SERVER, "name of this key"))?;
-        Ok(Encrypted { key_version, bytes: checked(&answer, "ciphertext")?.to_vec() })
+        Ok(Encrypted { key_version, bytes: decode_and_verify(&answer, "ciphertext")?.to_vec() })
     }
 
     pub async fn decrypt(&self, context: &[u8], encrypted: &[u8]) -> Result<Zeroizing<Vec<u8>>, KmsError> {
         let body =
             json!({ "ciphertext": STANDARD.encode(encrypted), "ciphertextCrc32c": checksum(encrypted) });
-        checked(&self.call("decrypt", context, body).await?, "plaintext")
+        decode_and_verify(&self.call("decrypt", context, body).await?, "plaintext")
     }
 }

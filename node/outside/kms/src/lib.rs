@@ -6,7 +6,8 @@
 //! settings:                             Vault's keys and variables
 //! ```
 //!
-//! The service sees only a random data key. So every kind binds the context, and a service that returns other bytes is noticed.
+//! The service sees only a random data key. So the context is bound even if the service cannot bind one, and
+//! a service that returns a wrong data key is noticed.
 
 mod aws;
 mod azure;
@@ -54,6 +55,7 @@ pub struct Kms {
     kind: &'static str,
     service: Arc<Service>,
     warnings: Vec<String>,
+    /// What the last renewal has shown about the token of a transit seal.
     token: Arc<Mutex<TokenLife>>,
 }
 

@@ -21,6 +21,7 @@ pub struct Settings {
 #[derive(Clone)]
 pub enum Source {
     Given(Secret<String>),
+    /// The key of the setting, for error messages, and the file's path.
     File(&'static str, String),
 }
 
@@ -41,10 +42,9 @@ impl Settings {
     /// Consumes a setting. As in Vault, the first of `variables` that is set overrides it.
     pub fn text(&mut self, key: &str, variables: &[&str]) -> Option<String> {
         let given = self.values.remove(key).filter(|value| !value.expose().is_empty());
-        let Some((name, value)) = variables.iter().find_map(|name| Some((name, self.variables.get(name)?)))
-        else {
-            return given.map(|value| value.expose().clone());
-        };
+        let variable = variables.iter().find_map(|name| Some((name, self.variables.get(name)?)));
+        let Some((name, value)) = variable else { return given.map(|value| value.expose().clone()) };
+
         if given.is_some_and(|given| !given.matches(value.as_bytes())) {
             self.warnings.push(format!("the variable {name} overrides {key}"));
         }
@@ -125,6 +125,7 @@ impl Settings {
     }
 }
 
+/// Returns the error for a required setting that is not set.
 pub fn missing(key: &str, variables: &[&str]) -> SettingError {
     let or = variables.last().map(|name| format!(", or the variable {name}")).unwrap_or_default();
     SettingError::new(key, format!("is required{or}"))

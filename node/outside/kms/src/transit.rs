@@ -11,7 +11,7 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use crate::envelope::Encrypted;
-use crate::error::{KmsError, SettingError, decoded};
+use crate::error::{KmsError, SettingError, decode_field};
 use crate::settings::{Settings, Source, missing};
 
 const SERVER: &str = "the transit server";
@@ -37,15 +37,17 @@ pub struct Transit {
 }
 
 /// Returns a variable of Vault's client, which applies if the block has no such setting.
-fn of_client(settings: &Settings, name: &str) -> Option<String> {
-    let found =
-        ["BAO", "VAULT"].iter().find_map(|prefix| settings.variables.get(&format!("{prefix}_{name}")));
-    found.filter(|_| settings.has_client_variables)
+fn client_variable(settings: &Settings, name: &str) -> Option<String> {
+    if !settings.has_client_variables {
+        return None;
+    }
+    ["BAO", "VAULT"].iter().find_map(|prefix| settings.variables.get(&format!("{prefix}_{name}")))
 }
 
 fn tls(settings: &mut Settings) -> Result<Tls, SettingError> {
-    let mut text = |key, variable| settings.text(key, &[]).or_else(|| of_client(settings, variable));
-    let (file, folder) = (text("tls_ca_cert", "CACERT"), text("tls_ca_path", "CAPATH"));
+    let mut text = |key, variable| settings.text(key, &[]).or_else(|| client_variable(settings, variable));
+    let file = text("tls_ca_cert", "CACERT");
+    let folder = text("tls_ca_path", "CAPATH");
     let identity = match (text("tls_client_cert", "CLIENT_CERT"), text("tls_client_key", "CLIENT_KEY")) {
         (Some(certificate), Some(key)) => Some((certificate.into(), key.into())),
         (None, None) => None,
@@ -77,8 +79,9 @@ impl Transit {
     pub fn new(settings: &mut Settings) -> Result<Self, SettingError> {
         let address = settings.text("address", &["TRANSIT_WRAPPER_ADDR", "VAULT_TRANSIT_SEAL_ADDR"]);
         let variable = if settings.has_client_variables { "VAULT_ADDR" } else { "VAULT_TRANSIT_SEAL_ADDR" };
-        let address =
-            address.or_else(|| of_client(settings, "ADDR")).ok_or_else(|| missing("address", &[variable]))?;
+        let address = address
+            .or_else(|| client_variable(settings, "ADDR"))
+            .ok_or_else(|| missing("address", &[variable]))?;
         let mount_path = settings
             .required("mount_path", &["TRANSIT_WRAPPER_MOUNT_PATH", "VAULT_TRANSIT_SEAL_MOUNT_PATH"])?;
 
@@ -97,7 +100,7 @@ impl Transit {
             namespace: settings.text("namespace", &["VAULT_NAMESPACE"]),
             token: token
                 .or(file)
-                .or_else(|| of_client(settings, "TOKEN").map(Secret::new).map(Source::Given)),
+                .or_else(|| client_variable(settings, "TOKEN").map(Secret::new).map(Source::Given)),
             renews: !settings.flag("disable_renewal", &renewal)?,
             tls: tls(settings)?,
         })
@@ -159,13 +162,18 @@ impl Transit {
 
     pub async fn decrypt(&self, encrypted: &[u8]) -> Result<Zeroizing<Vec<u8>>, KmsError> {
         let ciphertext = std::str::from_utf8(encrypted).map_err(|_| KmsError::damaged())?;
-        decoded(SERVER, &self.call("decrypt", json!({ "ciphertext": ciphertext })).await?, "/data/plaintext")
+        decode_field(
+            SERVER,
+            &self.call("decrypt", json!({ "ciphertext": ciphertext })).await?,
+            "/data/plaintext",
+        )
     }
 
     /// Renews the token, and finds out how long it will last.
     pub async fn renew(&self) -> Result<TokenLife, KmsError> {
         // There is nothing to track if a proxy adds the token, or an agent replaces its file.
-        if matches!((&self.token, self.renews), (None, _) | (Some(Source::File(..)), false)) {
+        let is_replaced_by_agent = matches!(self.token, Some(Source::File(..))) && !self.renews;
+        if self.token.is_none() || is_replaced_by_agent {
             return Ok(TokenLife::default());
         }
 
@@ -180,15 +188,17 @@ impl Transit {
             }
         }
 
-        let (now, lease) = (SystemTime::now(), seconds(&renewed["auth"]["lease_duration"]));
+        let now = SystemTime::now();
+        let lease = seconds(&renewed["auth"]["lease_duration"]);
+
         let answer = self.send("auth/token/lookup-self", None).await?;
-        let end = match answer.json().filter(|_| answer.is_success()) {
-            Some(found) => end_of(&found["data"], lease.is_some(), now),
+        let lookup = if answer.is_success() { answer.json() } else { None };
+        let end = match (lookup, lease) {
+            (Some(lookup), _) => token_expiry(&lookup["data"], lease.is_some(), now),
             // Without a lookup, the only sign of the expiry is the warning on a renewal that was cut short.
-            None if lease.is_some() => {
-                lease.filter(|_| renewed["warnings"][0].is_string()).and_then(|lease| now.checked_add(lease))
-            }
-            None => {
+            (None, Some(lease)) if renewed["warnings"][0].is_string() => now.checked_add(lease),
+            (None, Some(_)) => None,
+            (None, None) => {
                 let hint = "replace the token if it has expired, or give it the policy default";
                 return Err(KmsError::refused(SERVER, "renew or look up the token", &answer, None, hint));
             }
@@ -197,18 +207,23 @@ impl Transit {
     }
 }
 
+/// Reads a duration in seconds. Returns `None` for 0, which means "not set".
 fn seconds(number: &Value) -> Option<Duration> {
     number.as_u64().filter(|seconds| *seconds > 0).map(Duration::from_secs)
 }
 
 /// Returns when the token may expire in spite of renewals. Only a periodic token outlives its server's
 /// maximum lifetime, which a lookup does not show. So any other token is trusted only for its current TTL.
-fn end_of(token: &Value, is_renewed: bool, now: SystemTime) -> Option<SystemTime> {
+fn token_expiry(token: &Value, is_renewed: bool, now: SystemTime) -> Option<SystemTime> {
     if is_renewed && seconds(&token["period"]).is_some() {
         let created = UNIX_EPOCH.checked_add(seconds(&token["creation_time"])?)?;
         return created.checked_add(seconds(&token["explicit_max_ttl"])?);
     }
 
-    // In its last second a token has a `ttl` of 0, like a token that never expires.
-    token["expire_time"].as_str().and_then(|_| now.checked_add(seconds(&token["ttl"]).unwrap_or_default()))
+    // Only `expire_time` tells whether the token expires: in its last second, its `ttl` is 0 like that of a
+    // token that never does.
+    if !token["expire_time"].is_string() {
+        return None;
+    }
+    now.checked_add(seconds(&token["ttl"]).unwrap_or_default())
 }

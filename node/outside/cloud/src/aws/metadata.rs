@@ -28,10 +28,8 @@ fn container_url(variables: &Variables) -> Result<Option<Url>, Error> {
     };
 
     let url = plain_url(setting, &text)?;
-    if url.scheme() == "https"
-        || is_loopback(&url)
-        || CONTAINER_HOSTS.contains(&url.host_str().unwrap_or_default())
-    {
+    let is_agent = CONTAINER_HOSTS.contains(&url.host_str().unwrap_or_default());
+    if url.scheme() == "https" || is_loopback(&url) || is_agent {
         return Ok(Some(url));
     }
     Err(Error::invalid(format!(
@@ -40,7 +38,7 @@ fn container_url(variables: &Variables) -> Result<Option<Url>, Error> {
 }
 
 /// Fetches the container's credentials. Returns `None` if the variables name no endpoint.
-pub async fn of_container(variables: &Variables) -> Result<Option<Expiring<Credentials>>, Error> {
+pub async fn container_credentials(variables: &Variables) -> Result<Option<Expiring<Credentials>>, Error> {
     let Some(url) = container_url(variables)? else { return Ok(None) };
     let setting = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
     let token = match variables.get(setting) {
@@ -52,36 +50,38 @@ pub async fn of_container(variables: &Variables) -> Result<Option<Expiring<Crede
     if let Some(token) = token {
         request = request.header("authorization", token.expose());
     }
-    credentials(&request.send().await?).map(Some)
+    parse_credentials(&request.send().await?).map(Some)
 }
 
-fn credentials(answer: &Answer) -> Result<Expiring<Credentials>, Error> {
+fn parse_credentials(answer: &Answer) -> Result<Expiring<Credentials>, Error> {
     match (answer.text("/AccessKeyId"), answer.text("/SecretAccessKey")) {
         (Some(key_id), Some(secret_key)) if answer.is_success() => Ok((
             Credentials::new(key_id, secret_key, answer.text("/Token")),
             time(answer.text("/Expiration")),
         )),
-        _ => Err(answer.without("credentials", answer.text("/Code").or_else(|| answer.text("/code")))),
+        _ => Err(answer.missing_error("credentials", answer.text("/Code").or_else(|| answer.text("/code")))),
     }
 }
 
-pub async fn of_instance(variables: &Variables) -> Result<Expiring<Credentials>, Error> {
+/// Fetches the credentials of the instance's role.
+pub async fn instance_credentials(variables: &Variables) -> Result<Expiring<Credentials>, Error> {
     let session = Session::open(variables).await?;
     let roles = session.get("iam/security-credentials/").await?;
     if roles.status == 404 {
         return Err(Error::missing("the instance has no role"));
     }
-    let role = roles.plain().filter(|_| roles.is_success()).and_then(|names| names.lines().next());
-    let role = role.ok_or_else(|| roles.without("role", None))?;
+    let role = roles.plain_if_success().and_then(|names| names.lines().next());
+    let role = role.ok_or_else(|| roles.missing_error("role", None))?;
 
-    let found = credentials(&session.get(&format!("iam/security-credentials/{role}")).await?)?;
+    let found = parse_credentials(&session.get(&format!("iam/security-credentials/{role}")).await?)?;
     HAS_ROLE.store(true, Ordering::Relaxed);
     Ok(found)
 }
 
+/// Returns the instance's region, or `None` if the metadata service does not tell it.
 pub async fn region(variables: &Variables) -> Option<String> {
     let answer = Session::open(variables).await.ok()?.get("placement/region").await.ok()?;
-    code(answer.plain().filter(|_| answer.is_success()).map(str::to_owned))
+    code(answer.plain_if_success().map(str::to_owned))
 }
 
 /// A session of IMDSv2. Version 1, which has no sessions, is never used.
@@ -106,13 +106,11 @@ impl Session {
         let base = plain_url(setting, variables.get(setting).as_deref().unwrap_or(usual))?;
 
         let request = Request::get(INSTANCE, below(&base, ["latest", "api", "token"])).for_metadata_session();
-        let token =
-            request.header("x-aws-ec2-metadata-token-ttl-seconds", "60").send().await.and_then(|answer| {
-                let token = answer.plain().filter(|_| answer.is_success());
-                token
-                    .map(|token| Secret::new(token.to_owned()))
-                    .ok_or_else(|| answer.without("session", None))
-            });
+        let answer = request.header("x-aws-ec2-metadata-token-ttl-seconds", "60").send().await;
+        let token = answer.and_then(|answer| match answer.plain_if_success() {
+            Some(token) => Ok(Secret::new(token.to_owned())),
+            None => Err(answer.missing_error("session", None)),
+        });
 
         match token {
             Ok(token) => Ok(Self { base, token }),

@@ -56,7 +56,8 @@ impl Credentials {
 
         let headers: Vec<_> =
             request.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        let (path, query) = (request.url.path(), request.url.query().unwrap_or_default());
+        let path = request.url.path();
+        let query = request.url.query().unwrap_or_default();
         let unsigned =
             Unsigned { method: request.method.as_str(), path, query, headers: &headers, body_sha256 };
         request.headers = self.sign(Scope { service, region, host: http::authority(&request.url) }, unsigned);
@@ -78,6 +79,7 @@ pub struct Options {
     pub region: Option<String>,
 }
 
+/// Finds AWS credentials in the first source that is configured, and caches temporary ones.
 pub struct Chain {
     options: Options,
     variables: Variables,
@@ -112,6 +114,7 @@ impl Chain {
         metadata::region(&self.variables).await
     }
 
+    /// Finds credentials, and assumes the role of the options with them if there is one.
     async fn fetch(&self) -> Result<Expiring<Credentials>, Error> {
         let Some(arn) = self.options.role_arn.clone() else { return self.find().await };
         let role = sts::Role { arn, session_name: self.options.role_session_name.clone(), external_id: None };
@@ -131,7 +134,7 @@ impl Chain {
             return Ok((keys.clone(), None));
         }
         if self.options.profile.is_none()
-            && let Some(keys) = of_variables(variables)?
+            && let Some(keys) = keys_from_variables(variables)?
         {
             return Ok((keys, None));
         }
@@ -145,15 +148,15 @@ impl Chain {
             return Ok(found);
         }
 
-        if let Some(found) = metadata::of_container(variables).await? {
+        if let Some(found) = metadata::container_credentials(variables).await? {
             return Ok(found);
         }
-        metadata::of_instance(variables).await.map_err(|error| match error.kind {
+        metadata::instance_credentials(variables).await.map_err(|error| match error.kind {
             ErrorKind::Missing => Error::missing(format!(
                 "no AWS credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_ROLE_ARN and \
                  AWS_WEB_IDENTITY_TOKEN_FILE. Also tried: the container's endpoint (none is set); instance \
                  metadata ({error}); {}",
-                profiles.tried()
+                profiles.describe_search()
             )),
             _ => error,
         })
@@ -169,8 +172,12 @@ impl Chain {
 
         let file = options.web_identity_token_file.clone().or_else(|| variables.get(TOKEN_FILE))?;
         let arn = variables.get("AWS_ROLE_ARN")?;
-        let given = options.role_session_name.clone().filter(|_| options.role_arn.as_ref() == Some(&arn));
-        let session_name = given.or_else(|| variables.get("AWS_ROLE_SESSION_NAME"));
+
+        // The session name of the options applies only to the role of the options.
+        let session_name = match &options.role_session_name {
+            Some(name) if options.role_arn.as_ref() == Some(&arn) => Some(name.clone()),
+            _ => variables.get("AWS_ROLE_SESSION_NAME"),
+        };
         Some((sts::Role { arn, session_name, external_id: None }, file))
     }
 
@@ -179,7 +186,7 @@ impl Chain {
     }
 }
 
-fn of_variables(variables: &Variables) -> Result<Option<Credentials>, Error> {
+fn keys_from_variables(variables: &Variables) -> Result<Option<Credentials>, Error> {
     let Some(key_id) = variables.get("AWS_ACCESS_KEY_ID") else { return Ok(None) };
     let secret_key = variables.get("AWS_SECRET_ACCESS_KEY").ok_or_else(|| {
         Error::invalid(

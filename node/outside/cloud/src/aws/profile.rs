@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use conclave_proto::secret::Secret;
 
 use super::sts::{Role, Sts};
-use super::{Credentials, Options, metadata, of_variables};
+use super::{Credentials, Options, keys_from_variables, metadata};
 use crate::cache::Expiring;
 use crate::{Error, Variables, read_file};
 
@@ -47,9 +47,8 @@ impl Profiles {
             let Some(path) = path else { continue };
             // A service often may not enter its home folder, so an error counts as a missing file.
             if tokio::fs::try_exists(&path).await.unwrap_or(false) {
-                profiles
-                    .values
-                    .extend(parse(read_file("AWS's shared file", &path).await?.expose(), is_config));
+                let text = read_file("AWS's shared file", &path).await?;
+                profiles.values.extend(parse(text.expose(), is_config));
             }
             profiles.files.push(path);
         }
@@ -65,7 +64,7 @@ impl Profiles {
     }
 
     /// Describes where credentials were looked for.
-    pub fn tried(&self) -> String {
+    pub fn describe_search(&self) -> String {
         let files: Vec<_> = self.files.iter().map(|file| file.display().to_string()).collect();
         let files =
             if files.is_empty() { "no file, since HOME is not set".to_owned() } else { files.join(" and ") };
@@ -85,12 +84,17 @@ impl Profiles {
         let sts = Sts { region: sts.region.or(region.as_deref()), ..*sts };
 
         // Follow `source_profile` until a profile has credentials, and collect the roles on the way.
-        let (mut name, mut roles) = (self.name.clone(), Vec::new());
+        let mut name = self.name.clone();
+        let mut roles = Vec::new();
         let mut found = loop {
             let value = |key| self.value(&name, key);
-            let (arn, keys) = (value("role_arn"), self.keys(&name)?);
+            let arn = value("role_arn");
+
             // A source's own keys come before its role, so that a profile can be its own source.
-            if let Some(keys) = keys.filter(|_| arn.is_none() || !roles.is_empty()) {
+            let is_source = !roles.is_empty();
+            if let Some(keys) = self.keys(&name)?
+                && (arn.is_none() || is_source)
+            {
                 break (keys, None);
             }
             if let Some(key) = UNSUPPORTED.into_iter().find(|key| value(key).is_some()) {
@@ -99,11 +103,14 @@ impl Profiles {
             }
 
             let Some(arn) = arn else {
-                if !roles.is_empty() {
+                if is_source {
                     return Err(invalid(&name, "is a source_profile, and has no credentials"));
                 }
                 if self.is_named && !self.values.keys().any(|(profile, _)| *profile == name) {
-                    return Err(Error::invalid(format!("there are no credentials in {}", self.tried())));
+                    return Err(Error::invalid(format!(
+                        "there are no credentials in {}",
+                        self.describe_search()
+                    )));
                 }
                 return Ok(None);
             };
@@ -117,7 +124,7 @@ impl Profiles {
             match value("source_profile") {
                 Some(source) if roles.len() <= ROLES_MAX => name = source,
                 Some(_) => return Err(invalid(&name, "has a source_profile that leads to no credentials")),
-                None => break of_source(&name, value("credential_source"), sts.variables).await?,
+                None => break source_credentials(&name, value("credential_source"), sts.variables).await?,
             }
         };
 
@@ -129,15 +136,16 @@ impl Profiles {
     }
 }
 
-async fn of_source(
+/// Fetches the credentials from a profile's `credential_source`.
+async fn source_credentials(
     profile: &str,
     source: Option<String>,
     variables: &Variables,
 ) -> Result<Expiring<Credentials>, Error> {
     let found = match source.as_deref() {
-        Some("Environment") => of_variables(variables)?.map(|keys| (keys, None)),
-        Some("EcsContainer") => metadata::of_container(variables).await?,
-        Some("Ec2InstanceMetadata") => Some(metadata::of_instance(variables).await?),
+        Some("Environment") => keys_from_variables(variables)?.map(|keys| (keys, None)),
+        Some("EcsContainer") => metadata::container_credentials(variables).await?,
+        Some("Ec2InstanceMetadata") => Some(metadata::instance_credentials(variables).await?),
         _ => None,
     };
     found.ok_or_else(|| {
@@ -151,18 +159,22 @@ fn invalid(profile: &str, problem: &str) -> Error {
 
 /// Parses a shared file. Unknown lines are skipped, because other programs use the files too.
 fn parse(text: &str, is_config: bool) -> Vec<((String, String), Secret<String>)> {
-    let (mut values, mut profile, mut is_nested) = (Vec::new(), None, false);
+    let mut values = Vec::new();
+    let mut profile = None;
+    let mut is_nested = false;
     for line in text.lines() {
         let is_indented = line.starts_with([' ', '\t']);
         let comment = [" #", " ;", "\t#", "\t;"].iter().filter_map(|mark| line.find(mark)).min();
         let line = line[..comment.unwrap_or(line.len())].trim();
+
         if let Some((section, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             profile = match section.trim() {
                 name if !is_config || name == "default" => Some(name),
                 section => section.strip_prefix("profile ").map(str::trim),
             };
             is_nested = false;
-        } else if let (Some(profile), Some((key, value))) = (profile, line.split_once('='))
+        } else if let Some(profile) = profile
+            && let Some((key, value)) = line.split_once('=')
             && !line.starts_with(['#', ';'])
             && !(is_nested && is_indented)
         {

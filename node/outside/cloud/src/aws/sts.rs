@@ -30,12 +30,14 @@ impl Sts<'_> {
         setting: &str,
         file: &str,
     ) -> Result<Expiring<Credentials>, Error> {
-        let (url, token) = (self.endpoint()?, read_file(setting, file).await?);
+        let url = self.endpoint()?;
+        let token = read_file(setting, file).await?;
         let request =
             form(url, "AssumeRoleWithWebIdentity", role, Some(("WebIdentityToken", token.expose())));
         self.send(role, request).await
     }
 
+    /// Assumes a role with a request that is signed with the `source` credentials.
     pub async fn assume(&self, role: &Role, source: &Credentials) -> Result<Expiring<Credentials>, Error> {
         let external_id = role.external_id.as_deref().map(|id| ("ExternalId", id));
         let request = form(self.endpoint()?, "AssumeRole", role, external_id);
@@ -48,7 +50,7 @@ impl Sts<'_> {
             [Some(key_id), Some(secret_key), token @ Some(_)] if answer.is_success() => {
                 Ok((Credentials::new(key_id, secret_key, token), time(answer.element("Expiration"))))
             }
-            _ => Err(answer.without(&format!("credentials for {}", role.arn), answer.element("Code"))),
+            _ => Err(answer.missing_error(&format!("credentials for {}", role.arn), answer.element("Code"))),
         }
     }
 

@@ -62,9 +62,19 @@ impl Answer {
         std::str::from_utf8(&self.body).ok().map(str::trim).filter(|text| !text.is_empty())
     }
 
+    /// Like [`Answer::plain`], but returns `None` unless the status reports success.
+    pub(crate) fn plain_if_success(&self) -> Option<&str> {
+        if self.is_success() { self.plain() } else { None }
+    }
+
+    /// Like [`Answer::text`], but returns `None` unless the status reports success.
+    pub(crate) fn text_if_success(&self, pointer: &str) -> Option<String> {
+        if self.is_success() { self.text(pointer) } else { None }
+    }
+
     /// Returns the error for a response that lacks `what`. The server's reason is shown only if it is a short
     /// code, because a message may repeat the request.
-    pub(crate) fn without(&self, what: &str, reason: Option<String>) -> Error {
+    pub(crate) fn missing_error(&self, what: &str, reason: Option<String>) -> Error {
         let reason = code(reason).unwrap_or_else(|| "it names no reason".to_owned());
         Error::failed(format!("{} gives no {what}: {reason} (status {})", self.server, self.status))
     }
@@ -94,7 +104,7 @@ mod tests {
         #[test]
         fn an_error_repeats_at_most_a_short_word(reason in "\\PC{0,80}|[a-z\n]{0,80}") {
             let answer = answer(serde_json::json!({ "error": reason }).to_string());
-            let message = answer.without("token", answer.text("/error")).to_string();
+            let message = answer.missing_error("token", answer.text("/error")).to_string();
             assert!(message.len() < 2 * CODE_BYTES_MAX && message.bytes().all(|byte| (32..127).contains(&byte)), "{message}");
         }
     }

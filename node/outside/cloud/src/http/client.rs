@@ -57,7 +57,9 @@ impl Client {
     pub fn new(tls: ClientConfig, settings: Settings) -> Result<Self, Error> {
         let proxies =
             Arc::new(if settings.is_direct { Proxies::default() } else { Proxies::from_environment() });
-        let (for_connections, for_redirects) = (Arc::clone(&proxies), Arc::clone(&proxies));
+        let for_connections = Arc::clone(&proxies);
+        let for_redirects = Arc::clone(&proxies);
+
         let redirects_max = settings.redirects_max;
         let follow = move |attempt: Attempt<'_>| {
             let had_tls = attempt.previous().iter().any(|url| url.scheme() == "https");
@@ -95,9 +97,9 @@ impl Client {
             let is_absent = request.is_for_metadata
                 && outcome.as_ref().is_err_and(|error| error.transient == Some(Transient::NotConnected));
             let is_final = is_absent || (request.is_probe && outcome.is_ok());
-            match backoff.pause_after(&outcome).filter(|_| !is_final) {
-                Some(pause) => sleep(pause).await,
-                None => {
+            match backoff.pause_after(&outcome) {
+                Some(pause) if !is_final => sleep(pause).await,
+                _ => {
                     return outcome
                         .map(|answer| Answer { follows_unknown: backoff.is_outcome_unknown, ..answer });
                 }
@@ -129,7 +131,8 @@ impl Client {
 
     async fn attempt(&self, request: &Request) -> Result<Answer, Error> {
         let mut response = self.open(request).await?;
-        let (server, bytes_max) = (request.server, request.answer_bytes_max);
+        let server = request.server;
+        let bytes_max = request.answer_bytes_max;
         let headers = std::mem::take(response.headers_mut());
         let mut answer = Answer { server, headers, ..Answer::new(response.status().as_u16(), "") };
 
@@ -143,13 +146,14 @@ impl Client {
     }
 
     fn timed_out(&self, request: &Request) -> Error {
-        self.unanswered(request, TOO_LONG, Some(Transient::UnknownOutcome))
+        self.no_answer_error(request, TOO_LONG, Some(Transient::UnknownOutcome))
     }
 
+    /// Converts an error of the HTTP library, and classifies whether it is transient.
     fn failure(&self, request: &Request, error: reqwest::Error) -> Error {
         let error = error.without_url();
         if let Some(reason) = conclave_tls::explain(&error) {
-            return self.unanswered(request, &reason, None);
+            return self.no_answer_error(request, &reason, None);
         }
 
         // The innermost error says what happened ("connection refused"); the outer ones only where.
@@ -176,11 +180,17 @@ impl Client {
             other => other,
         };
 
-        let transient = if error.is_connect() { Transient::NotConnected } else { Transient::UnknownOutcome };
-        self.unanswered(request, reason, (!error.is_builder()).then_some(transient))
+        let transient = if error.is_builder() {
+            None
+        } else if error.is_connect() {
+            Some(Transient::NotConnected)
+        } else {
+            Some(Transient::UnknownOutcome)
+        };
+        self.no_answer_error(request, reason, transient)
     }
 
-    fn unanswered(&self, request: &Request, reason: &str, transient: Option<Transient>) -> Error {
+    fn no_answer_error(&self, request: &Request, reason: &str, transient: Option<Transient>) -> Error {
         let origin = request.origin.as_ref().map(|origin| format!(" at {origin}")).unwrap_or_default();
         let route =
             if matches!(self.proxies.select(&request.url), Ok(Some(_))) { " through the proxy" } else { "" };
@@ -205,10 +215,13 @@ impl Request {
             ..Settings::default()
         };
 
-        if let Some(name) = self.tls.server_name.take().filter(|_| self.url.scheme() == "https") {
+        if let Some(name) = self.tls.server_name.take()
+            && self.url.scheme() == "https"
+        {
             // The handshake takes its server name from the URL, so the URL gets that name. No proxy is used,
             // because it would connect to that name.
-            (settings.host, settings.is_direct) = (self.url.host_str().map(str::to_owned), true);
+            settings.host = self.url.host_str().map(str::to_owned);
+            settings.is_direct = true;
             self.headers.push(("host".to_owned(), authority(&self.url).to_owned().into()));
             if self.url.set_host(Some(&name)).is_err() || self.url.domain().is_none() {
                 return Err(Error::invalid(format!(

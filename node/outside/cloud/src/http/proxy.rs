@@ -32,6 +32,7 @@ pub fn disable_proxies() {
 pub struct Proxies {
     http: Option<Result<Url, Error>>,
     https: Option<Result<Url, Error>>,
+    /// The hosts that are reached directly, in the syntax of `NO_PROXY` and in lower case.
     exceptions: String,
 }
 
@@ -63,8 +64,11 @@ impl Proxies {
     /// no request bypasses it.
     pub(super) fn select(&self, url: &Url) -> Result<Option<Url>, Error> {
         let proxy = if url.scheme() == "https" { &self.https } else { &self.http };
-        let is_excepted = || self.exceptions.split([',', ' ']).any(|entry| matches(entry.trim(), url));
-        proxy.clone().filter(|_| !is_excepted()).transpose()
+        let Some(proxy) = proxy else { return Ok(None) };
+        if self.exceptions.split([',', ' ']).any(|entry| matches(entry.trim(), url)) {
+            return Ok(None);
+        }
+        proxy.clone().map(Some)
     }
 }
 
@@ -86,7 +90,10 @@ fn matches(entry: &str, url: &Url) -> bool {
     let network = |text: &str| {
         text.parse::<IpNet>().ok().or_else(|| without_brackets(text).parse::<IpAddr>().ok().map(IpNet::from))
     };
-    let pattern = match entry.rsplit_once(':').filter(|_| network(entry).is_none()) {
+
+    let pattern = match entry.rsplit_once(':') {
+        // The colons of an IPv6 address or network do not begin a port.
+        Some(_) if network(entry).is_some() => entry,
         Some((pattern, port)) if port.parse().ok() == url.port_or_known_default() => pattern,
         Some(_) => return false,
         None => entry,

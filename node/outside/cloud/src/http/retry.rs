@@ -13,6 +13,7 @@ use crate::{Error, Transient};
 /// AWS throttles with the status 400 and one of these codes.
 const THROTTLING_CODES: [&str; 4] =
     ["Throttling", "ThrottlingException", "TooManyRequestsException", "RequestLimitExceeded"];
+/// Google throttles with the status 403 and one of these reasons.
 const GOOGLE_THROTTLING: [&str; 2] = ["rateLimitExceeded", "userRateLimitExceeded"];
 /// The most retries after a failure to connect. A wrong address is likelier than a restart, and should be
 /// reported soon.
@@ -28,21 +29,24 @@ impl Answer {
     }
 
     pub(super) fn transient(&self) -> Option<Transient> {
-        let is_throttling = |code: String| code.split('#').any(|part| THROTTLING_CODES.contains(&part));
         match self.status {
             408 | 429 => Some(Transient::Throttled),
-            400 if self.text("/__type").or_else(|| self.element("Code")).is_some_and(is_throttling) => {
-                Some(Transient::Throttled)
-            }
-            403 if self
-                .text("/error/errors/0/reason")
-                .is_some_and(|reason| GOOGLE_THROTTLING.contains(&&*reason)) =>
-            {
-                Some(Transient::Throttled)
-            }
+            400 if self.has_aws_throttling_code() => Some(Transient::Throttled),
+            403 if self.has_google_throttling_reason() => Some(Transient::Throttled),
             500 | 502..=504 => Some(Transient::UnknownOutcome),
             _ => None,
         }
+    }
+
+    fn has_aws_throttling_code(&self) -> bool {
+        // The code is in JSON or XML, and may follow a namespace and `#`.
+        let code = self.text("/__type").or_else(|| self.element("Code"));
+        code.is_some_and(|code| code.split('#').any(|part| THROTTLING_CODES.contains(&part)))
+    }
+
+    fn has_google_throttling_reason(&self) -> bool {
+        let reason = self.text("/error/errors/0/reason");
+        reason.is_some_and(|reason| GOOGLE_THROTTLING.contains(&reason.as_str()))
     }
 
     /// Parses the header `Retry-After`, which is in seconds or a date.
@@ -108,6 +112,8 @@ impl Backoff {
         let asked = outcome.as_ref().ok().and_then(Answer::retry_after).unwrap_or_default();
         let pause = asked.max(self.pause).saturating_add(jitter);
         self.pause = PAUSE_MAX.min(self.pause * 2);
-        (pause.saturating_add(ATTEMPT_MIN) < self.time_left()).then_some(pause)
+
+        let has_time = pause.saturating_add(ATTEMPT_MIN) < self.time_left();
+        has_time.then_some(pause)
     }
 }

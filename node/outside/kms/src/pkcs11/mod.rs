@@ -17,7 +17,7 @@ use cryptoki::types::AuthPin;
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
-use self::module::failed;
+use self::module::to_kms_error;
 use crate::envelope::{Encrypted, random};
 use crate::error::{KmsError, SettingError};
 use crate::settings::{Settings, Source, missing};
@@ -54,6 +54,7 @@ struct Key {
     refused_pin: Mutex<Option<Secret<String>>>,
 }
 
+/// Parses a decimal number, or a hexadecimal one that begins with `0x`.
 fn number(text: &str) -> Option<u64> {
     match text.to_ascii_lowercase().strip_prefix("0x") {
         Some(digits) => u64::from_str_radix(digits, 16).ok(),
@@ -68,7 +69,7 @@ fn text(settings: &mut Settings, key: &str) -> Option<String> {
 }
 
 /// Parses a setting with `read`, and fails if it is set but invalid.
-fn parsed<T>(
+fn parse_setting<T>(
     settings: &mut Settings,
     key: &str,
     expected: &str,
@@ -84,7 +85,7 @@ impl Pkcs11Key {
         let library = library.ok_or_else(|| missing("lib", &["VAULT_HSM_LIB"]))?;
         let pin = settings.source("pin", &["BAO_HSM_PIN", "VAULT_HSM_PIN"])?;
 
-        let cipher = parsed(
+        let cipher = parse_setting(
             settings,
             "mechanism",
             "CKM_AES_GCM (0x1087) or CKM_RSA_PKCS_OAEP (0x0009)",
@@ -95,20 +96,22 @@ impl Pkcs11Key {
             },
         )?;
         let oaep_hash =
-            parsed(settings, "rsa_oaep_hash", "sha1, sha224, sha256, sha384 or sha512", |name| match name {
-                "sha1" => Some((MechanismType::SHA1, PkcsMgfType::MGF1_SHA1)),
-                "sha224" => Some((MechanismType::SHA224, PkcsMgfType::MGF1_SHA224)),
-                "sha256" => Some((MechanismType::SHA256, PkcsMgfType::MGF1_SHA256)),
-                "sha384" => Some((MechanismType::SHA384, PkcsMgfType::MGF1_SHA384)),
-                "sha512" => Some((MechanismType::SHA512, PkcsMgfType::MGF1_SHA512)),
-                _ => None,
+            parse_setting(settings, "rsa_oaep_hash", "sha1, sha224, sha256, sha384 or sha512", |name| {
+                match name {
+                    "sha1" => Some((MechanismType::SHA1, PkcsMgfType::MGF1_SHA1)),
+                    "sha224" => Some((MechanismType::SHA224, PkcsMgfType::MGF1_SHA224)),
+                    "sha256" => Some((MechanismType::SHA256, PkcsMgfType::MGF1_SHA256)),
+                    "sha384" => Some((MechanismType::SHA384, PkcsMgfType::MGF1_SHA384)),
+                    "sha512" => Some((MechanismType::SHA512, PkcsMgfType::MGF1_SHA512)),
+                    _ => None,
+                }
             })?;
 
         let key = Key {
-            slot: parsed(settings, "slot", "a number", number)?,
+            slot: parse_setting(settings, "slot", "a number", number)?,
             token_label: text(settings, "token_label").or_else(|| settings.text("token", &[])),
             label: text(settings, "key_label").or_else(|| settings.text("label", &[])),
-            id: parsed(settings, "key_id", "hexadecimal", |id| {
+            id: parse_setting(settings, "key_id", "hexadecimal", |id| {
                 hex::decode(id.trim_start_matches("0x")).ok()
             })?,
             cipher,
@@ -142,25 +145,25 @@ impl Pkcs11Key {
 
     /// Decrypts a ciphertext in OpenBao's format, in which the nonce of AES-GCM comes first.
     pub async fn decrypt_with_nonce_first(&self, encrypted: &[u8]) -> Result<Zeroizing<Vec<u8>>, KmsError> {
-        let operation: Operation = |key, session, encrypted| match (
-            key.find(session, ObjectClass::PRIVATE_KEY)?.0,
-            encrypted.split_at_checked(NONCE_BYTES),
-        ) {
-            (Cipher::AesGcm, Some((nonce, ciphertext))) => {
-                key.decrypt(session, &[ciphertext, nonce].concat())
+        let operation: Operation = |key, session, encrypted| {
+            let (cipher, _) = key.find(session, ObjectClass::PRIVATE_KEY)?;
+            if cipher == Cipher::AesGcm
+                && let Some((nonce, ciphertext)) = encrypted.split_at_checked(NONCE_BYTES)
+            {
+                return key.decrypt(session, &[ciphertext, nonce].concat());
             }
-            _ => key.decrypt(session, encrypted),
+            key.decrypt(session, encrypted)
         };
         self.call(operation, encrypted).await
     }
 
+    /// Runs an operation on the module's thread, in a new session.
     async fn call(&self, operation: Operation, input: &[u8]) -> Result<Zeroizing<Vec<u8>>, KmsError> {
-        let (key, pin, input) = (self.key.clone(), self.pin.read().await?, Zeroizing::new(input.to_vec()));
-        module::run(
-            &self.library,
-            Box::new(move |module| operation(&key, &key.log_in(module, &pin)?, &input)),
-        )
-        .await
+        let key = Arc::clone(&self.key);
+        let pin = self.pin.read().await?;
+        let input = Zeroizing::new(input.to_vec());
+        let work = move |module: &Pkcs11| operation(&key, &key.log_in(module, &pin)?, &input);
+        module::run(&self.library, Box::new(work)).await
     }
 }
 
@@ -168,33 +171,33 @@ impl Key {
     /// Opens a session and logs in. Each call gets its own session, because a session does not survive a
     /// restart of the HSM.
     fn log_in(&self, module: &Pkcs11, pin: &Secret<String>) -> Result<Session, KmsError> {
-        let wrong = || {
+        let pin_refused = || {
             KmsError::new(
                 "the HSM refused the PIN: correct pin. It is not tried again, so that the token does not lock",
             )
         };
         if self.refused_pin.lock().as_ref().is_some_and(|refused| refused.matches(pin.expose().as_bytes())) {
-            return Err(wrong());
+            return Err(pin_refused());
         }
 
         let is_wanted = |slot: &Slot| {
             let has = |label: &String| module.get_token_info(*slot).is_ok_and(|token| token.label() == label);
             self.slot.is_none_or(|id| slot.id() == id) && self.token_label.as_ref().is_none_or(has)
         };
-        let slot = module.get_slots_with_token().map_err(failed)?.into_iter().find(is_wanted);
+        let slot = module.get_slots_with_token().map_err(to_kms_error)?.into_iter().find(is_wanted);
         let slot =
             slot.ok_or_else(|| KmsError::new("the HSM has no such token: check token_label and slot"))?;
 
         // Older libraries of CloudHSM have no read-only sessions.
         let session =
-            module.open_ro_session(slot).or_else(|_| module.open_rw_session(slot)).map_err(failed)?;
+            module.open_ro_session(slot).or_else(|_| module.open_rw_session(slot)).map_err(to_kms_error)?;
         match session.login(UserType::User, Some(&AuthPin::from(pin.expose().as_str()))) {
             Ok(()) | Err(Error::Pkcs11(RvError::UserAlreadyLoggedIn, _)) => Ok(session),
             Err(Error::Pkcs11(RvError::PinIncorrect | RvError::PinInvalid | RvError::PinLenRange, _)) => {
                 *self.refused_pin.lock() = Some(pin.clone());
-                Err(wrong())
+                Err(pin_refused())
             }
-            Err(error) => Err(failed(error)),
+            Err(error) => Err(to_kms_error(error)),
         }
     }
 
@@ -208,9 +211,9 @@ impl Key {
                 let mut template = vec![Attribute::Class(class), Attribute::KeyType(kind)];
                 template.extend(self.label.clone().map(|label| Attribute::Label(label.into_bytes())));
                 template.extend(self.id.clone().map(Attribute::Id));
-                found.extend(
-                    session.find_objects(&template).map_err(failed)?.into_iter().map(|key| (cipher, key)),
-                );
+
+                let keys = session.find_objects(&template).map_err(to_kms_error)?;
+                found.extend(keys.into_iter().map(|key| (cipher, key)));
             }
         }
 
@@ -224,21 +227,18 @@ impl Key {
     }
 
     fn oaep(&self) -> Mechanism<'static> {
-        Mechanism::RsaPkcsOaep(PkcsOaepParams::new(
-            self.oaep_hash.0,
-            self.oaep_hash.1,
-            PkcsOaepSource::empty(),
-        ))
+        let (hash, mask_function) = self.oaep_hash;
+        Mechanism::RsaPkcsOaep(PkcsOaepParams::new(hash, mask_function, PkcsOaepSource::empty()))
     }
 
     fn encrypt(&self, session: &Session, plaintext: &[u8]) -> Result<Vec<u8>, KmsError> {
         let (cipher, key) = self.find(session, ObjectClass::PUBLIC_KEY)?;
         if cipher == Cipher::RsaOaep {
-            return session.encrypt(&self.oaep(), key, plaintext).map_err(failed_oaep);
+            return session.encrypt(&self.oaep(), key, plaintext).map_err(oaep_error);
         }
 
         let encrypt = |mut nonce: [u8; NONCE_BYTES]| -> Result<Vec<u8>, KmsError> {
-            let mut encrypted = session.encrypt(&gcm(&mut nonce)?, key, plaintext).map_err(failed)?;
+            let mut encrypted = session.encrypt(&gcm(&mut nonce)?, key, plaintext).map_err(to_kms_error)?;
             // Some HSMs choose the nonce themselves: they overwrite ours, or append theirs.
             if encrypted.len() == plaintext.len() + TAG_BYTES {
                 encrypted.extend(nonce);
@@ -265,7 +265,7 @@ impl Key {
             (Cipher::AesGcm, _) => return Err(KmsError::damaged()),
         };
         decrypted.map_err(|error| {
-            KmsError::new(format!("{}: check that this is the key that wrapped it", failed(error)))
+            KmsError::new(format!("{}: check that this is the key that wrapped it", to_kms_error(error)))
         })
     }
 }
@@ -273,12 +273,12 @@ impl Key {
 fn gcm(nonce: &mut [u8]) -> Result<Mechanism<'_>, KmsError> {
     GcmParams::new(nonce, &[], std::ffi::c_ulong::from(TAG_BITS).into())
         .map(Mechanism::AesGcm)
-        .map_err(failed)
+        .map_err(to_kms_error)
 }
 
-fn failed_oaep(error: Error) -> KmsError {
+fn oaep_error(error: Error) -> KmsError {
     KmsError::new(format!(
         "{}: check that it supports this rsa_oaep_hash; SoftHSM knows only sha1",
-        failed(error)
+        to_kms_error(error)
     ))
 }

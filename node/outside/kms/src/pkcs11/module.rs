@@ -21,22 +21,25 @@ type Job = (Work, oneshot::Sender<Result<Zeroizing<Vec<u8>>, KmsError>>);
 /// share its thread.
 static THREADS: Mutex<BTreeMap<PathBuf, mpsc::Sender<Job>>> = Mutex::new(BTreeMap::new());
 
+/// Runs `work` on the thread of the module at the path `library`.
 pub async fn run(library: &str, work: Work) -> Result<Zeroizing<Vec<u8>>, KmsError> {
     // A name without a folder is for the system's loader to find.
     let library = tokio::fs::canonicalize(library).await.unwrap_or_else(|_| library.into());
     let (reply, answer) = oneshot::channel();
     let ended = || KmsError::new("the thread of the PKCS#11 module has ended: restart this node");
-    thread_of(library)?.send((work, reply)).await.map_err(|_| ended())?;
+    job_queue(library)?.send((work, reply)).await.map_err(|_| ended())?;
     answer.await.map_err(|_| ended())?
 }
 
-fn thread_of(library: PathBuf) -> Result<mpsc::Sender<Job>, KmsError> {
+/// Returns the job queue of a module, and starts its thread on first use.
+fn job_queue(library: PathBuf) -> Result<mpsc::Sender<Job>, KmsError> {
     let mut threads = THREADS.lock();
     if let Some(sender) = threads.get(&library) {
         return Ok(sender.clone());
     }
 
-    let ((sender, jobs), path) = (mpsc::channel(WAITING_MAX), library.clone());
+    let (sender, jobs) = mpsc::channel(WAITING_MAX);
+    let path = library.clone();
     let started = std::thread::Builder::new().name("pkcs11".to_owned()).spawn(move || serve(&path, jobs));
     started
         .map_err(|error| KmsError::new(format!("cannot start a thread for the PKCS#11 module: {error}")))?;
@@ -52,7 +55,7 @@ fn serve(library: &Path, mut jobs: mpsc::Receiver<Job>) {
             continue;
         }
 
-        let result = initialized(library, &mut loaded).and_then(|module| work(&module));
+        let result = initialize(library, &mut loaded).and_then(|module| work(&module));
         // Many modules find a token again, or reconnect to it, only when they are initialized. So a failure
         // finalizes the module, and the next job initializes it.
         if result.is_err()
@@ -64,17 +67,24 @@ fn serve(library: &Path, mut jobs: mpsc::Receiver<Job>) {
     }
 }
 
-fn initialized(library: &Path, loaded: &mut Option<Pkcs11>) -> Result<Pkcs11, KmsError> {
+/// Loads the module unless it is `loaded`, and initializes it.
+fn initialize(library: &Path, loaded: &mut Option<Pkcs11>) -> Result<Pkcs11, KmsError> {
     let unloadable = |error| KmsError::new(format!("cannot load the PKCS#11 module: {error}: check lib"));
-    let module = loaded.take().map_or_else(|| Pkcs11::new(library).map_err(unloadable), Ok)?;
+    let module = match loaded.take() {
+        Some(module) => module,
+        None => Pkcs11::new(library).map_err(unloadable)?,
+    };
     *loaded = Some(module.clone());
+
     match module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK)) {
         Ok(()) | Err(Error::Pkcs11(RvError::CryptokiAlreadyInitialized, _)) => Ok(module),
-        Err(error) => Err(KmsError::new(format!("{}: check the module's own configuration", failed(error)))),
+        Err(error) => {
+            Err(KmsError::new(format!("{}: check the module's own configuration", to_kms_error(error))))
+        }
     }
 }
 
-pub fn failed(error: Error) -> KmsError {
+pub fn to_kms_error(error: Error) -> KmsError {
     KmsError::new(match error {
         // The library's own texts are whole paragraphs of the standard.
         Error::Pkcs11(code, function) => format!("the HSM failed in C_{function:?} with {code:?}"),
