@@ -61,6 +61,16 @@ fn explain_alert(alert: Alert) -> String {
     message.to_owned()
 }
 
+/// Whether TLS failed because this side refused the peer's certificate.
+pub fn is_certificate_refused(error: &(dyn Error + 'static)) -> bool {
+    match tls_cause(error) {
+        Some(rustls::Error::InvalidCertificate(_)) => true,
+        // The verifier reports trusted authorities that cannot be loaded in this way.
+        Some(rustls::Error::General(message)) => message.starts_with(UNTRUSTED),
+        _ => false,
+    }
+}
+
 /// Finds the rustls error in the chain of causes of `error`.
 fn tls_cause<'e>(mut error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
     while !error.is::<rustls::Error>() {

@@ -21,7 +21,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{default_provider, kx_group};
 
 pub use chain::{find_issuer, is_signed_by, is_well_formed};
-pub use explain::{OTHER_PROTOCOL, UNTRUSTED, explain, explain_to_holder};
+pub use explain::{OTHER_PROTOCOL, UNTRUSTED, explain, explain_to_holder, is_certificate_refused};
 pub use host::verify_name;
 pub use limits::Usage;
 pub use pem::{Error, Identity, Roots, certificates, private_key_der};

@@ -168,6 +168,16 @@ fn bundles_are_read_as_people_save_them() {
 }
 
 #[test]
+fn a_refused_certificate_is_told_from_other_failures() {
+    let is_refused = |error: rustls::Error| crate::is_certificate_refused(&io::Error::other(error));
+    assert!(is_refused(rustls::CertificateError::UnknownIssuer.into()));
+    assert!(is_refused(rustls::Error::General(format!("{}: none can be read", crate::UNTRUSTED))));
+    // Here the peer has refused this side's certificate.
+    assert!(!is_refused(rustls::Error::AlertReceived(rustls::AlertDescription::BadCertificate)));
+    assert!(!crate::is_certificate_refused(&io::Error::other("its certificate")));
+}
+
+#[test]
 fn a_peer_of_another_protocol_is_explained() {
     let error = rustls::Error::AlertReceived(rustls::AlertDescription::NoApplicationProtocol);
     assert_eq!(explain(&error).as_deref(), Some(OTHER_PROTOCOL));

@@ -53,6 +53,7 @@ pub struct Error {
     pub kind: ErrorKind,
     message: String,
     transient: Option<Transient>,
+    is_certificate_refused: bool,
 }
 
 impl Error {
@@ -60,16 +61,25 @@ impl Error {
         self.transient == Some(Transient::UnknownOutcome)
     }
 
+    /// Whether the request failed because the server's TLS certificate was refused.
+    pub fn is_certificate_refused(&self) -> bool {
+        self.is_certificate_refused
+    }
+
+    fn new(kind: ErrorKind, message: String) -> Self {
+        Self { kind, message, transient: None, is_certificate_refused: false }
+    }
+
     fn missing(message: impl Into<String>) -> Self {
-        Self { kind: ErrorKind::Missing, message: message.into(), transient: None }
+        Self::new(ErrorKind::Missing, message.into())
     }
 
     fn invalid(message: impl Into<String>) -> Self {
-        Self { kind: ErrorKind::Invalid, message: message.into(), transient: None }
+        Self::new(ErrorKind::Invalid, message.into())
     }
 
     fn failed(message: impl Into<String>) -> Self {
-        Self { kind: ErrorKind::Failed, message: message.into(), transient: None }
+        Self::new(ErrorKind::Failed, message.into())
     }
 }
 

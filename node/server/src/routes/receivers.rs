@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(11);
 /// Makes one attempt to post a message. Returns `None` if the receiver has accepted it.
 pub async fn post(client: &ExternalClient, request: &ExternalRequest) -> Option<Rejection> {
     let result = client.run(request, Instant::now() + TIMEOUT).await;
-    Rejection::of(&result.unwrap_or_else(|overloaded| Err(overloaded.to_string()).into()))
+    Rejection::of(&result.unwrap_or_else(|overloaded| Err(overloaded.to_string().into()).into()))
 }
 
 /// Sends a test message directly, without the queue, and answers with the receiver's verdict.

@@ -226,7 +226,7 @@ impl DueWork {
             let deadline = Instant::now() + Duration::from_millis(ANSWER_MS_MAX);
             let result = self.effects.run(effect, deadline, &self.cluster.queues, Caller::node).await;
             let unsent = |failure: Failure| {
-                EffectResult::Response(request.clone(), Arc::new(Err(failure.messages().concat())))
+                EffectResult::Response(request.clone(), Arc::new(Err(failure.messages().concat().into())))
             };
             let results = result.unwrap_or_else(unsent).into();
             next = self.settle(&results, false).await;

@@ -153,7 +153,8 @@ impl Client {
     fn failure(&self, request: &Request, error: reqwest::Error) -> Error {
         let error = error.without_url();
         if let Some(reason) = conclave_tls::explain(&error) {
-            return self.no_answer_error(request, &reason, None);
+            let is_certificate_refused = conclave_tls::is_certificate_refused(&error);
+            return Error { is_certificate_refused, ..self.no_answer_error(request, &reason, None) };
         }
 
         // The innermost error says what happened ("connection refused"); the outer ones only where.

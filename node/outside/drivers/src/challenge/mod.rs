@@ -61,7 +61,7 @@ impl Prober {
         let deadline = Instant::now() + limit;
         let queue = if probe.is_for_stranger { &self.stranger_permits } else { &self.other_permits };
         let Ok(_permit) = timeout_at(deadline - limit / 2, queue.acquire()).await else {
-            return Err("too many challenges are being validated: try again later".to_owned());
+            return Err("too many challenges are being validated: try again later".into());
         };
 
         let fetched = async {
@@ -80,7 +80,7 @@ impl Prober {
         // that the server's futures are `Send`.
         let fetched: std::pin::Pin<Box<dyn Future<Output = _> + Send + '_>> = Box::pin(fetched);
         let fetched = timeout_at(deadline, fetched).await.unwrap_or(Err("the server did not answer in time"));
-        fetched.map_err(str::to_owned)
+        fetched.map_err(Into::into)
     }
 }
 

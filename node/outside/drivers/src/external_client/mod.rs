@@ -11,7 +11,9 @@ use std::time::Duration;
 use conclave_cloud::http::{
     Client, DOCUMENT_BYTES_MAX, Method, RETRIES, Request, Settings, authority, parse_url,
 };
-use conclave_kernel::external_call::{ExternalRequest, ExternalResponse, ExternalResult, PodFile, Task};
+use conclave_kernel::external_call::{
+    ExternalError, ExternalRequest, ExternalResponse, ExternalResult, PodFile, Task,
+};
 use conclave_kernel::strict_json;
 use conclave_proto::wire::MAY_HAVE_TAKEN_EFFECT;
 use futures::future::try_join_all;
@@ -338,7 +340,7 @@ impl ExternalClient {
             return outcome.inspect_err(|error| self.warn(&external.url, error));
         }
 
-        let url = parse_url(&external.url)?;
+        let url = parse_url(&external.url).map_err(to_external_error)?;
         let new =
             |method| Request::new("the server", method, url.clone()).answer_bytes_max(DOCUMENT_BYTES_MAX);
         let request = match &external.task {
@@ -355,9 +357,9 @@ impl ExternalClient {
         let outcome = self.client(external)?.send(&request.limit(limit).retries(retries)).await;
         let answer = match outcome.inspect_err(|error| self.warn(authority(&url), error)) {
             Err(error) if error.is_outcome_unknown() && matches!(external.task, Task::Post(_)) => {
-                return Err(format!("{error}. {MAY_HAVE_TAKEN_EFFECT}"));
+                return Err(format!("{error}. {MAY_HAVE_TAKEN_EFFECT}").into());
             }
-            other => other?,
+            other => other.map_err(to_external_error)?,
         };
 
         let content_type = answer.header("content-type").unwrap_or_default().to_owned();
@@ -396,6 +398,10 @@ impl ExternalClient {
     }
 }
 
+fn to_external_error(error: conclave_cloud::Error) -> ExternalError {
+    ExternalError { is_certificate_refused: error.is_certificate_refused(), message: error.into() }
+}
+
 /// Returns a key that is equal for all requests that may share a response.
 fn cache_key(external: &ExternalRequest) -> [u8; 32] {
     let question = if let Task::Question { body, .. } = &external.task { body.as_slice() } else { &[] };
@@ -415,7 +421,7 @@ fn cache_key(external: &ExternalRequest) -> [u8; 32] {
 const UNANSWERED: &str = "the server did not answer in time";
 
 fn timeout_outcome() -> Arc<ExternalResult> {
-    Arc::new(Err(UNANSWERED.to_owned()))
+    Arc::new(Err(UNANSWERED.into()))
 }
 
 /// Limits the concurrent requests, in total and to each server.

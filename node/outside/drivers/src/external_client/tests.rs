@@ -45,7 +45,7 @@ async fn read(client: &ExternalClient, url: &str, anew: bool, now: Instant) -> S
     let outcome = client.document(&external, anew, PATIENCE, now).await.unwrap();
     match &*outcome {
         Ok(brought) => format!("{} {}", brought.status, String::from_utf8_lossy(&brought.body)),
-        Err(message) => message.clone(),
+        Err(error) => error.to_string(),
     }
 }
 
@@ -149,7 +149,10 @@ async fn a_server_that_says_nothing_costs_no_more_than_the_requests_time() {
     let client = ExternalClient::default();
     let outcome =
         client.run(&external, Instant::now() + TIME_LEFT + Duration::from_millis(200)).await.unwrap();
-    assert_eq!(outcome.as_ref().as_ref().err().unwrap(), "the server did not answer: it took too long");
+    assert_eq!(
+        outcome.as_ref().as_ref().err().unwrap().message,
+        "the server did not answer: it took too long"
+    );
 }
 
 /// A server that gives a document once and then says nothing any more.
@@ -267,7 +270,7 @@ async fn who_finds_a_hanging_servers_places_taken_can_go_on_without_its_answer()
         (0..AT_ONCE_OF_ONE_MAX).map(|_| client.concurrency.take(&server.url).unwrap()).collect();
     let deadline = || Instant::now() + TIME_LEFT + Duration::from_millis(200);
     let outcome = client.run(&question(&server.url, "a", false), deadline()).await.unwrap();
-    assert_eq!(outcome.as_ref().as_ref().err().unwrap(), UNANSWERED);
+    assert_eq!(outcome.as_ref().as_ref().err().unwrap().message, UNANSWERED);
     let document = client.run(&ExternalRequest::document(&server.url, "", false), deadline()).await;
     assert!(matches!(document, Err(Overloaded)), "what cannot be done without is tried again");
 }

@@ -107,12 +107,12 @@ impl Directories {
             }
             failures.push(format!("{url}: {reason}"));
         }
-        Err(failures.join("; "))
+        Err(failures.join("; ").into())
     }
 }
 
 fn to_response(outcomes: &[Outcome]) -> ExternalResult {
-    serde_json::to_vec(outcomes).map(ExternalResponse::of_file).map_err(|error| error.to_string())
+    serde_json::to_vec(outcomes).map(ExternalResponse::of_file).map_err(|error| error.to_string().into())
 }
 
 fn timeout_or_default(setting_s: u64) -> Duration {

@@ -12,6 +12,7 @@ pub mod challenge;
 pub mod ldap;
 
 use std::fmt;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -118,8 +119,37 @@ impl ExternalResponse {
     }
 }
 
-/// The outcome of an external request: the response, or an error message if there was none.
-pub type ExternalResult = Result<ExternalResponse, String>;
+/// The outcome of an external request: the response, or why there was none.
+pub type ExternalResult = Result<ExternalResponse, ExternalError>;
+
+/// Why an external request got no response. It dereferences to its message, which is only for showing.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct ExternalError {
+    pub message: String,
+    /// Whether the TLS certificate of an HTTPS server was refused.
+    pub is_certificate_refused: bool,
+}
+
+impl From<String> for ExternalError {
+    fn from(message: String) -> Self {
+        Self { message, is_certificate_refused: false }
+    }
+}
+
+impl From<&str> for ExternalError {
+    fn from(message: &str) -> Self {
+        message.to_owned().into()
+    }
+}
+
+impl Deref for ExternalError {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.message
+    }
+}
 
 /// The results of the external requests that were made for one client request.
 #[derive(Clone, Default)]

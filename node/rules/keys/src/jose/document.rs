@@ -77,6 +77,6 @@ pub fn body(outcome: &ExternalResult) -> Result<&[u8], FetchError> {
     match outcome {
         Ok(response) if response.is_success() => Ok(&response.body),
         Ok(response) => Err(FetchError::Bad(format!("the server answered with status {}", response.status))),
-        Err(message) => Err(FetchError::Bad(message.clone())),
+        Err(error) => Err(FetchError::Bad(error.to_string())),
     }
 }

@@ -166,7 +166,7 @@ mod tests {
         let mut bytes = response(200, "text/xml", &good).unwrap();
         bytes.body.push(0xff);
         assert!(CallerIdentity::read(&Ok(bytes)).is_err(), "not UTF-8");
-        assert!(matches!(CallerIdentity::read(&Err("refused".to_owned())), Err(Error::Upstream(_))));
+        assert!(matches!(CallerIdentity::read(&Err("refused".into())), Err(Error::Upstream(_))));
     }
 
     #[test]

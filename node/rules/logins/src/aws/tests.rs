@@ -112,7 +112,7 @@ fn whom_sts_does_not_vouch_for_gets_nothing() {
     let error = login(&mut world).unwrap_err();
     assert_eq!(error, Error::invalid("error making upstream request: received error code 403 from STS"));
     for failing in
-        [response(302, "text/html", ""), response(200, "text/html", "<p>"), Err("no answer".to_owned())]
+        [response(302, "text/html", ""), response(200, "text/html", "<p>"), Err("no answer".into())]
     {
         world.elsewhere = failing;
         assert!(matches!(login(&mut world), Err(Error::Upstream(_))));

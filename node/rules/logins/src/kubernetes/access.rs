@@ -65,7 +65,7 @@ fn read_pod_file(
     file: PodFile,
 ) -> Result<Result<Zeroizing<String>, String>, Halt> {
     let content = responses.outcome(ExternalRequest::pod_file(file))?.as_ref();
-    Ok(content.map_err(Clone::clone).map(|response| {
+    Ok(content.map_err(ToString::to_string).map(|response| {
         let text = std::str::from_utf8(&response.body).unwrap_or_default();
         Zeroizing::new(text.trim().to_owned())
     }))

@@ -72,7 +72,7 @@ impl World {
             now_ms: NOW_MS,
             hashed: 0,
             web: BTreeMap::new(),
-            elsewhere: Err("it cannot be reached".to_owned()),
+            elsewhere: Err("it cannot be reached".into()),
             asked: Vec::new(),
             pod: None,
             responses: ExternalResponses::default(),
@@ -247,7 +247,7 @@ impl World {
                 PodFile::Authorities => authorities,
                 PodFile::Token => token,
             });
-            let content = content.ok_or_else(|| "there is no such file".to_owned());
+            let content = content.ok_or_else(|| "there is no such file".into());
             let outcome = content.map(|content| ExternalResponse::of_file(content.into_bytes()));
             return self.responses.add(external, Arc::new(outcome));
         }

@@ -309,7 +309,7 @@ impl PendingWrite<'_> {
             && !matches!(request.task, Task::PodFile(_))
         {
             // Imported settings are still stored, as they are when their provider is down.
-            let outcome = Err("a rehearsal calls no other system".to_owned());
+            let outcome = Err("a rehearsal calls no other system".into());
             call.results.lock().add(EffectResult::Response(request.clone(), outcome.into()));
             return Ok(());
         }

@@ -129,7 +129,7 @@ fn responder_status(
             Ok(_) => return Ok(Err("its OCSP responder returned an error")),
             // The original error is not passed on, because it may contain the URL, which the client must not
             // see.
-            Err(error) if error.contains("its certificate") => {
+            Err(error) if error.is_certificate_refused => {
                 return Ok(Err(
                     "the TLS certificate of its OCSP responder is not accepted: check its name and dates, and add its CA to ocsp_ca_certificates",
                 ));

@@ -2,7 +2,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use conclave_kernel::external_call::Halt;
-use conclave_kernel::external_call::{ExternalResponse, ExternalResponses, ExternalResult, Task};
+use conclave_kernel::external_call::{
+    ExternalError, ExternalResponse, ExternalResponses, ExternalResult, Task,
+};
 use conclave_kernel::testing::START_MS as NOW_MS;
 use rcgen::{
     CertificateParams, CustomExtension, ExtendedKeyUsagePurpose, KeyPair, SigningKey as _, date_time_ymd,
@@ -230,7 +232,7 @@ fn who_does_not_answer_is_as_the_role_says() {
     let leaf = [root.issue(&client("alice"))];
     let mut world = World::asking(&root);
     for outcome in [
-        Err("canary".to_owned()),
+        Err("canary".into()),
         Ok(ExternalResponse {
             status: 302,
             content_type: String::new(),
@@ -247,6 +249,22 @@ fn who_does_not_answer_is_as_the_role_says() {
         world.certificates = Some(leaf.to_vec());
         let answer = world.write("cert/login", json!({})).unwrap();
         assert!(answer.warnings[0].contains("ocsp_fail_open"), "{:?}", answer.warnings);
+    }
+}
+
+#[test]
+fn a_refused_certificate_of_the_responder_is_known_by_the_errors_type() {
+    let root = Authority::new("root");
+    let leaf = [root.issue(&client("alice"))];
+    let mut world = World::asking(&root);
+    world.role("web", json!({ "ocsp_fail_open": false }));
+    for (is_certificate_refused, expected) in
+        [(true, "the TLS certificate of its OCSP responder"), (false, "does not answer")]
+    {
+        let message = "its certificate is a canary".to_owned();
+        world.elsewhere = Err(ExternalError { message, is_certificate_refused });
+        let refused = world.show(&leaf).unwrap_err();
+        assert!(refused.contains(expected) && !refused.contains("canary"), "{refused}");
     }
 }
 

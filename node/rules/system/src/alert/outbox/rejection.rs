@@ -41,7 +41,7 @@ impl Rejection {
         let response = match result {
             Ok(response) => response,
             Err(reason) => {
-                return Some(Self { reason: reason.clone(), blame: Blame::Receiver, retry_after: None });
+                return Some(Self { reason: reason.to_string(), blame: Blame::Receiver, retry_after: None });
             }
         };
 

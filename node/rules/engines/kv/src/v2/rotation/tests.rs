@@ -76,7 +76,7 @@ impl Service {
             _ => panic!("{asked}"),
         }
         if matches!(fault, Some(Fault::Silence)) {
-            return Err("it took too long".to_owned());
+            return Err("it took too long".into());
         }
         answer(200, &reported)
     }

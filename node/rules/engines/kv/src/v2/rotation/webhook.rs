@@ -98,7 +98,7 @@ impl Message<'_> {
         let response = match outcome {
             Ok(response) if response.is_success() => return Verdict::Done(response.body.clone()),
             Ok(response) => response,
-            Err(message) => return Verdict::Failed(message.clone()),
+            Err(error) => return Verdict::Failed(error.to_string()),
         };
 
         let step = self.step.name();
