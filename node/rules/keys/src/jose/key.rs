@@ -31,7 +31,7 @@ const NO_KEY: &str = "data does not contain any valid public keys";
 /// A public key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Key {
-    /// The key's type. An RSA key of more than 2048 bits has the type `Rsa4096`, as an estimate of its cost.
+    /// The key's type. An RSA key of a size that has no type of its own counts as `Rsa4096`.
     key_type: KeyType,
     public: Vec<u8>,
 }
@@ -91,8 +91,8 @@ impl Key {
         }
     }
 
-    /// Builds this key's pair from the private members of a JWK. Returns `None` if they are malformed, or
-    /// belong to another key.
+    /// Builds this key's pair from the private members of a JWK. Returns `None` if they are malformed or
+    /// belong to another key, or if an RSA key is not of 2048, 3072 or 4096 bits.
     pub fn pair_from_jwk(&self, jwk: &Value) -> Option<Material> {
         let bytes = |name: &str| {
             let bytes = Zeroizing::new(URL_SAFE_NO_PAD.decode(jwk[name].as_str()?).ok()?);
@@ -123,6 +123,7 @@ impl Key {
         let modulus_bits = n.first().map_or(0, |first| n.len() * 8 - first.leading_zeros() as usize);
         let key_type = match modulus_bits {
             2_048 => KeyType::Rsa2048,
+            3_072 => KeyType::Rsa3072,
             2_049..=8_192 => KeyType::Rsa4096,
             // Shorter keys can be broken, and longer ones cost too much.
             _ => return Err("an RSA key must have 2048 to 8192 bits"),

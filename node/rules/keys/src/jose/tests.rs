@@ -91,6 +91,21 @@ fn a_key_is_the_same_in_every_form() {
     );
 }
 
+#[test]
+fn a_private_jwk_of_3072_bits_gives_its_pair() {
+    use ::rsa::traits::PrivateKeyParts as _;
+
+    let generated = crate::rsa::generate(3_072).unwrap();
+    let private = crate::rsa::private(&generated.secret).unwrap();
+    let mut jwk = Key::from_der(&generated.public).unwrap().to_jwk().unwrap();
+    for (name, number) in [("d", private.d()), ("p", &private.primes()[0]), ("q", &private.primes()[1])] {
+        jwk[name] = encode(number.to_be_bytes()).into();
+    }
+
+    let pair = Key::from_jwk(&jwk).unwrap().pair_from_jwk(&jwk).expect("the JWK is complete");
+    assert_eq!(pair.public(), generated.public);
+}
+
 /// CVE-2015-9235 and many like it: the public key must not be enough to sign a token.
 #[test]
 fn no_token_chooses_by_what_it_is_verified() {
