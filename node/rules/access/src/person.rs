@@ -6,8 +6,8 @@ use conclave_api::identity::{PersonEntity, PersonRequest};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::Payload;
 use serde::Deserialize;
-use serde_json::{Map, Value};
 
 use crate::identity::{self, Alias, Entity, name};
 use crate::params::TokenParams;
@@ -114,8 +114,12 @@ pub fn create(
 }
 
 /// Handles `identity/person`.
-pub fn handle(ctx: &mut Context<'_>, mounts: &MountTable, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let PersonRequest { name: typed, create } = PersonRequest::parse(body)?;
+pub fn handle(
+    ctx: &mut Context<'_>,
+    mounts: &MountTable,
+    payload: Payload<'_, PersonRequest>,
+) -> Result<Plan<PersonEntity>, Error> {
+    let PersonRequest { name: typed, create } = payload.parse()?;
     let mut txn = Txn::default();
     let entity = find_or_create(ctx, &mut txn, mounts, &typed)?;
     if !txn.is_empty() && create.get()? != Some(true) {
@@ -123,7 +127,7 @@ pub fn handle(ctx: &mut Context<'_>, mounts: &MountTable, body: &Map<String, Val
             "{typed:?} has never logged in, and so has no entity and is in no group"
         )));
     }
-    let reply = Reply::legacy(&PersonEntity { id: entity.id, name: entity.name, created: !txn.is_empty() });
+    let reply = Reply::of(&PersonEntity { id: entity.id, name: entity.name, created: !txn.is_empty() });
     Ok(Plan { txn, reply })
 }
 

@@ -6,8 +6,8 @@ use conclave_api::policy::{
     TokenCapabilitiesRequest,
 };
 use conclave_kernel::backend::read_rights::TargetRead;
-use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, ResolvedPath};
-use conclave_schema::lenient;
+use conclave_kernel::{Context, Error, MountTable, Operation, Reply, ResolvedPath};
+use conclave_schema::{Payload, lenient};
 use serde_json::{Map, Value};
 
 use crate::identity::ResolvedEntity;
@@ -18,16 +18,6 @@ use crate::token;
 
 /// Maximum number of paths in one request.
 const PATHS_MAX: usize = 1_000;
-
-/// The requests about rights.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum RightsRequest {
-    Capabilities,
-    CapabilitiesSelf,
-    CapabilitiesAccessor,
-    Explain,
-    ResultantAcl,
-}
 
 /// The properties of a queried path. The server derives them from its routes and mounts.
 #[derive(Default)]
@@ -78,36 +68,41 @@ pub struct Paths<'a> {
     pub targets: TargetResolver<'a>,
 }
 
-/// Handles a request. The caller must already be permitted to make it.
-pub fn handle(
+/// Handles `sys/capabilities-self`.
+pub fn own_capabilities(
     ctx: &Context<'_>,
-    request: RightsRequest,
     caller: &Caller,
-    body: &Map<String, Value>,
+    payload: Payload<'_, CapabilitiesRequest>,
     paths: Paths<'_>,
-) -> Result<Plan, Error> {
-    match request {
-        RightsRequest::CapabilitiesSelf => {
-            capabilities(ctx, caller, CapabilitiesRequest::parse(body)?, paths)
-        }
-        RightsRequest::Capabilities => {
-            let TokenCapabilitiesRequest { token, question } = TokenCapabilitiesRequest::parse(body)?;
-            let found = token::find_token(ctx.view, ctx.barrier, &token.unwrap_or_default(), ctx.now_ms)?;
-            let found = found.ok_or_else(|| Error::invalid("invalid token"))?;
-            capabilities(ctx, &holder(ctx, paths, &found)?, question, paths)
-        }
-        RightsRequest::CapabilitiesAccessor => {
-            let AccessorCapabilitiesRequest { accessor, question } =
-                AccessorCapabilitiesRequest::parse(body)?;
-            let accessor = accessor.filter(|accessor| !accessor.is_empty());
-            let accessor = accessor.ok_or_else(|| Error::invalid("missing accessor"))?;
-            let found = token::find_by_accessor(ctx.view, ctx.barrier, &accessor, ctx.now_ms)?;
-            let found = found.ok_or_else(|| Error::invalid("invalid accessor"))?;
-            capabilities(ctx, &holder(ctx, paths, &found)?, question, paths)
-        }
-        RightsRequest::ResultantAcl => Ok(Reply::legacy(&caller.acl().resultant()).into()),
-        RightsRequest::Explain => explain(ctx, caller, body, paths),
-    }
+) -> Result<Reply<CapabilitiesByPath>, Error> {
+    capabilities(ctx, caller, payload.parse()?, paths)
+}
+
+/// Handles `sys/capabilities`.
+pub fn token_capabilities(
+    ctx: &Context<'_>,
+    payload: Payload<'_, TokenCapabilitiesRequest>,
+    paths: Paths<'_>,
+) -> Result<Reply<CapabilitiesByPath>, Error> {
+    let TokenCapabilitiesRequest { token, question } = payload.parse()?;
+    let found = token::find_token(ctx.view, ctx.barrier, &token.unwrap_or_default(), ctx.now_ms)?;
+    let found = found.ok_or_else(|| Error::invalid("invalid token"))?;
+    capabilities(ctx, &holder(ctx, paths, &found)?, question, paths)
+}
+
+/// Handles `sys/capabilities-accessor`.
+pub fn accessor_capabilities(
+    ctx: &Context<'_>,
+    payload: Payload<'_, AccessorCapabilitiesRequest>,
+    paths: Paths<'_>,
+) -> Result<Reply<CapabilitiesByPath>, Error> {
+    let AccessorCapabilitiesRequest { accessor, question } = payload.parse()?;
+    let accessor = accessor.filter(|accessor| !accessor.is_empty());
+    let accessor = accessor.ok_or_else(|| Error::invalid("missing accessor"))?;
+
+    let found = token::find_by_accessor(ctx.view, ctx.barrier, &accessor, ctx.now_ms)?;
+    let found = found.ok_or_else(|| Error::invalid("invalid accessor"))?;
+    capabilities(ctx, &holder(ctx, paths, &found)?, question, paths)
 }
 
 /// Builds the `Caller` for the holder of the token that a request asks about.
@@ -126,7 +121,7 @@ fn capabilities(
     caller: &Caller,
     question: CapabilitiesRequest,
     known: Paths<'_>,
-) -> Result<Plan, Error> {
+) -> Result<Reply<CapabilitiesByPath>, Error> {
     let paths = if question.paths.is_empty() { question.path.get()? } else { question.paths };
     if paths.is_empty() {
         return Err(Error::invalid("paths must be supplied"));
@@ -149,19 +144,18 @@ fn capabilities(
         }
         data.insert(path.clone(), owned(granted));
     }
-    Ok(Reply::legacy(&data).into())
+    Ok(Reply::of(&data))
 }
 
 /// Explains why a request would be allowed or denied: for the caller's token, or, for callers with
 /// `sudo`, for the token of an accessor.
-fn explain(
+pub fn explain(
     ctx: &Context<'_>,
     caller: &Caller,
-    body: &Map<String, Value>,
+    payload: Payload<'_, ExplainRequest<'static>>,
     paths: Paths<'_>,
-) -> Result<Plan, Error> {
-    let ExplainRequest { path, operation: asked, parameters, wrap_ttl, accessor } =
-        ExplainRequest::parse(body)?;
+) -> Result<Reply<Explanation>, Error> {
+    let ExplainRequest { path, operation: asked, parameters, wrap_ttl, accessor } = payload.parse()?;
     let path = path.trim_start_matches('/').trim_start_matches("v1/");
     if path.is_empty() {
         return Err(Error::invalid("path must be supplied"));
@@ -243,7 +237,7 @@ fn explain(
     explanation.path.clone_from(&api_path);
     note_approval(&mut explanation, operation, &resolved);
     note_former_name(&mut explanation, operation, &resolved, paths);
-    Ok(Reply::legacy(&explanation).into())
+    Ok(Reply::of(&explanation))
 }
 
 /// Adds a note to the explanation if the change needs approval. Only callers whom policies allow the change

@@ -1,17 +1,20 @@
-//! `auth/token/*`: requests about tokens and their roles, with the same responses as OpenBao.
+//! `auth/token/*`: requests about tokens, with the same responses as OpenBao. The caller must already be permitted
+//! to make them. `token/role_api.rs` has the requests about token roles.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use conclave_api::token::{
-    ByAccessorRequest, ByTokenRequest, TokenCreateRequest, TokenOrOwnRequest, TokenRenewRequest,
+    ByAccessorRequest, ByTokenRequest, TokenCreateRequest, TokenLookup, TokenOrOwnRequest, TokenRenewRequest,
 };
+use conclave_kernel::backend::schema::{Field, ignored};
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Stored, fields};
+use conclave_kernel::{Context, Error, MountTable, Plan, PlanOutcome, Reply, Stored, fields};
 use conclave_proto::log::Txn;
+use conclave_schema::Payload;
 use conclave_schema::list::Keys;
-use serde_json::{Map, Value};
+use conclave_schema::payload::FieldGroup;
 use zeroize::Zeroizing;
 
 use crate::identity::{self, ResolvedEntity};
@@ -26,33 +29,8 @@ use crate::token::renew::{issuing_mount, plan_renew};
 use crate::token::revoke::{end_invalid, plan_revoke, plan_revoke_orphan};
 use crate::token::role::{self, Role};
 use crate::token::store::{self, StoredToken};
-use crate::token::{role_api, tidy};
 
 const MS_PER_S: u64 = 1_000;
-
-/// The requests about tokens and their roles.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum TokenRequest {
-    Create,
-    CreateOrphan,
-    CreateByRole,
-    Lookup,
-    LookupSelf,
-    LookupAccessor,
-    Renew,
-    RenewSelf,
-    RenewAccessor,
-    Revoke,
-    RevokeSelf,
-    RevokeAccessor,
-    RevokeOrphan,
-    Accessors,
-    Tidy,
-    RoleList,
-    RoleRead,
-    RoleWrite,
-    RoleDelete,
-}
 
 /// The caller, and the request.
 pub struct Caller<'a> {
@@ -73,67 +51,44 @@ pub struct Caller<'a> {
     pub responses: &'a ExternalResponses,
 }
 
-/// Handles a request. The caller must already be permitted to make it.
-///
-/// # Errors
-/// [`Error`]. [`Halt::Blocked`]: another server must be asked first.
-pub fn handle(
-    ctx: &mut Context<'_>,
-    request: TokenRequest,
-    caller: &Caller<'_>,
-    body: &Map<String, Value>,
-) -> Result<Plan, Halt> {
-    use TokenRequest as R;
-    let planned = match request {
-        R::Create => create(ctx, caller, Creation::of(body)?, None, body),
-        R::CreateOrphan => create(ctx, caller, Creation::of(body)?.as_orphan(), None, body),
-        R::CreateByRole => {
-            let unknown = || Error::invalid(format!("unknown role {}", caller.captured));
-            let role = role::load(ctx.view, ctx.barrier, caller.captured)?.ok_or_else(unknown)?;
-            create(ctx, caller, Creation::of(body)?, Some(&role), body)
-        }
-        R::LookupSelf => Ok(lookup_self(ctx, caller)),
-        R::Lookup => match TokenOrOwnRequest::parse(body)?.token {
-            Some(token) if !token.is_empty() => lookup(ctx, caller, &token),
-            _ => Ok(lookup_self(ctx, caller)),
-        },
-        R::LookupAccessor => {
-            let found = by_accessor(ctx, &accessor_in(body)?)?.ok_or_else(invalid_accessor)?;
-            lookup_reply(ctx, &found, "")
-        }
-        R::RenewSelf => return renew(ctx, caller, caller.token, body),
-        R::Renew => return renew(ctx, caller, &token_in(body)?, body),
-        R::RenewAccessor => {
-            let found = by_accessor(ctx, &accessor_in(body)?)?.ok_or_else(invalid_accessor)?;
-            return renew_found(ctx, caller, &found, "", body);
-        }
-        R::RevokeSelf => revoke(ctx, caller.token),
-        R::Revoke => revoke(ctx, &token_in(body)?),
-        R::RevokeAccessor => revoke_accessor(ctx, &accessor_in(body)?),
-        R::RevokeOrphan => {
-            let token = token_in(body)?;
-            let found = find(ctx, &token)?.ok_or_else(|| Error::invalid("token to revoke not found"))?;
-            Ok(done(plan_revoke_orphan(ctx, &found)?))
-        }
-        R::Accessors => {
-            let keys = store::accessors(ctx.view, ctx.barrier, ctx.now_ms)?;
-            Ok(Reply::legacy(&Keys { keys }).into())
-        }
-        R::Tidy => tidy::plan_start(ctx),
-        R::RoleList => role_api::list(ctx),
-        R::RoleRead => role_api::read(ctx, caller.captured),
-        R::RoleWrite => role_api::write(ctx, caller.mounts.token_mount(), caller.captured, body),
-        R::RoleDelete => role_api::delete(ctx, caller.captured),
-    };
-    Ok(planned?)
+/// The field `token`, which clients also send when they renew their own token.
+pub struct IgnoredToken;
+
+impl FieldGroup for IgnoredToken {
+    const FIELDS: &'static [Field] = &[ignored("token")];
 }
 
-fn create(
+type CreatePayload<'a> = Payload<'a, TokenCreateRequest>;
+
+pub fn create(ctx: &mut Context<'_>, caller: &Caller<'_>, payload: CreatePayload<'_>) -> Result<Plan, Error> {
+    issue(ctx, caller, Creation::parse(payload)?, None, payload)
+}
+
+pub fn create_orphan(
+    ctx: &mut Context<'_>,
+    caller: &Caller<'_>,
+    payload: CreatePayload<'_>,
+) -> Result<Plan, Error> {
+    issue(ctx, caller, Creation::parse(payload)?.as_orphan(), None, payload)
+}
+
+pub fn create_by_role(
+    ctx: &mut Context<'_>,
+    caller: &Caller<'_>,
+    payload: CreatePayload<'_>,
+) -> Result<Plan, Error> {
+    let unknown = || Error::invalid(format!("unknown role {}", caller.captured));
+    let role = role::load(ctx.view, ctx.barrier, caller.captured)?.ok_or_else(unknown)?;
+    issue(ctx, caller, Creation::parse(payload)?, Some(&role), payload)
+}
+
+/// Creates a token, and responds with it.
+fn issue(
     ctx: &mut Context<'_>,
     caller: &Caller<'_>,
     creation: Creation,
     role: Option<&Stored<Role>>,
-    body: &Map<String, Value>,
+    payload: CreatePayload<'_>,
 ) -> Result<Plan, Error> {
     let may_sudo = caller.identified.identity.acl().may_sudo(caller.path);
     let Caller { identified, path, mounts, .. } = *caller;
@@ -146,7 +101,7 @@ fn create(
             warnings.push(format!("Policy {policy:?} does not exist"));
         }
     }
-    warnings.extend(fields::body_warnings(body, &[TokenCreateRequest::FIELDS]));
+    warnings.extend(fields::body_warnings(payload.json(), &[TokenCreateRequest::FIELDS]));
 
     let entry = &created.entry;
     let token = created.token.expose();
@@ -157,31 +112,54 @@ fn create(
     Ok(Plan { txn: created.txn, reply })
 }
 
-fn lookup(ctx: &Context<'_>, caller: &Caller<'_>, token: &str) -> Result<Plan, Error> {
+/// Looks up the token in the body, or else the caller's own.
+pub fn lookup(
+    ctx: &Context<'_>,
+    caller: &Caller<'_>,
+    payload: Payload<'_, TokenOrOwnRequest>,
+) -> Result<Reply<TokenLookup>, Error> {
+    let token = match payload.parse()?.token {
+        Some(token) if !token.is_empty() => token,
+        _ => return Ok(lookup_self(ctx, caller)),
+    };
+
     // As in OpenBao, looking up a token that does not exist fails with "bad token".
-    let found = find(ctx, token)?.ok_or(Error::BadToken)?;
+    let found = find(ctx, &token)?.ok_or(Error::BadToken)?;
     if found.hash == caller.identified.hash() {
         return Ok(lookup_self(ctx, caller));
     }
-    lookup_reply(ctx, &found, token)
+    lookup_reply(ctx, &found, &token)
+}
+
+pub fn lookup_accessor(
+    ctx: &Context<'_>,
+    payload: Payload<'_, ByAccessorRequest>,
+) -> Result<Reply<TokenLookup>, Error> {
+    let found = by_accessor(ctx, &accessor_in(payload)?)?.ok_or_else(invalid_accessor)?;
+    lookup_reply(ctx, &found, "")
+}
+
+pub fn list_accessors(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
+    let keys = store::accessors(ctx.view, ctx.barrier, ctx.now_ms)?;
+    Ok(Reply::of(&Keys { keys }))
 }
 
 /// Looks up the caller's own token. Identifying the caller has read all that is needed, except for the role
 /// of its login.
-fn lookup_self(ctx: &Context<'_>, caller: &Caller<'_>) -> Plan {
+pub fn lookup_self(ctx: &Context<'_>, caller: &Caller<'_>) -> Reply<TokenLookup> {
     let Identified { entry, resolved, expires_at_ms, .. } = caller.identified;
     let policies = resolved.as_ref().map_or(&[][..], |resolved| &resolved.policies);
     let is_orphan = caller.identified.is_orphan();
     let mut data = LookupData::of(entry, caller.token, is_orphan, *expires_at_ms, ctx.now_ms, policies);
     data.outdated = caller.methods.is_outdated(ctx, entry);
-    Reply::json(&data.after_this_use()).into()
+    data.after_this_use().to_reply()
 }
 
-fn lookup_reply(ctx: &Context<'_>, found: &StoredToken, id: &str) -> Result<Plan, Error> {
+fn lookup_reply(ctx: &Context<'_>, found: &StoredToken, id: &str) -> Result<Reply<TokenLookup>, Error> {
     let policies = identity_policies(ctx, found)?;
     let StoredToken { entry, expires_at_ms, .. } = found;
     let data = LookupData::of(entry, id, found.is_orphan(), *expires_at_ms, ctx.now_ms, &policies);
-    Ok(Reply::json(&data).into())
+    Ok(data.to_reply())
 }
 
 /// The policies that the token has from its entity.
@@ -193,14 +171,42 @@ fn identity_policies(ctx: &Context<'_>, found: &StoredToken) -> Result<Vec<Strin
     Ok(resolved.map(|resolved| resolved.policies).unwrap_or_default())
 }
 
-fn renew(
+pub fn renew_self(
+    ctx: &mut Context<'_>,
+    caller: &Caller<'_>,
+    payload: Payload<'_, (TokenRenewRequest, IgnoredToken)>,
+) -> Result<PlanOutcome, Error> {
+    let (renewal, _) = payload.split();
+    renew_token(ctx, caller, caller.token, renewal)
+}
+
+pub fn renew(
+    ctx: &mut Context<'_>,
+    caller: &Caller<'_>,
+    payload: Payload<'_, (ByTokenRequest, TokenRenewRequest)>,
+) -> Result<PlanOutcome, Error> {
+    let (token, renewal) = payload.split();
+    renew_token(ctx, caller, &token_in(token)?, renewal)
+}
+
+pub fn renew_accessor(
+    ctx: &mut Context<'_>,
+    caller: &Caller<'_>,
+    payload: Payload<'_, (ByAccessorRequest, TokenRenewRequest)>,
+) -> Result<PlanOutcome, Error> {
+    let (accessor, renewal) = payload.split();
+    let found = by_accessor(ctx, &accessor_in(accessor)?)?.ok_or_else(invalid_accessor)?;
+    PlanOutcome::of(renew_found(ctx, caller, &found, "", renewal))
+}
+
+fn renew_token(
     ctx: &mut Context<'_>,
     caller: &Caller<'_>,
     token: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Halt> {
+    payload: Payload<'_, TokenRenewRequest>,
+) -> Result<PlanOutcome, Error> {
     let found = find(ctx, token)?.ok_or_else(|| Error::invalid("token not found"))?;
-    renew_found(ctx, caller, &found, token, body)
+    PlanOutcome::of(renew_found(ctx, caller, &found, token, payload))
 }
 
 /// Renews a token that was looked up. `token` is its text for the response, or empty in a renewal by
@@ -210,9 +216,9 @@ fn renew_found(
     caller: &Caller<'_>,
     found: &StoredToken,
     token: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, TokenRenewRequest>,
 ) -> Result<Plan, Halt> {
-    let mut increment_ms = TokenRenewRequest::parse(body)?.increment.get()?.saturating_mul(MS_PER_S);
+    let mut increment_ms = payload.parse()?.increment.get()?.saturating_mul(MS_PER_S);
     let (held, params) =
         caller.methods.may_renew(ctx, &found.entry, caller.certificates, caller.responses)?;
 
@@ -267,7 +273,12 @@ fn renew_found(
     Ok(Plan { txn: renewed.txn, reply })
 }
 
-fn revoke(ctx: &mut Context<'_>, token: &str) -> Result<Plan, Error> {
+pub fn revoke(ctx: &mut Context<'_>, payload: Payload<'_, ByTokenRequest>) -> Result<Plan, Error> {
+    revoke_token(ctx, &token_in(payload)?)
+}
+
+/// Revokes a token and its descendants. It is no error if the token is not valid.
+pub fn revoke_token(ctx: &mut Context<'_>, token: &str) -> Result<Plan, Error> {
     match find(ctx, token)? {
         Some(found) => Ok(done(plan_revoke(ctx, &found)?)),
         None => {
@@ -277,10 +288,22 @@ fn revoke(ctx: &mut Context<'_>, token: &str) -> Result<Plan, Error> {
     }
 }
 
-fn revoke_accessor(ctx: &mut Context<'_>, accessor: &str) -> Result<Plan, Error> {
-    match by_accessor(ctx, accessor)? {
+pub fn revoke_orphan(ctx: &mut Context<'_>, payload: Payload<'_, ByTokenRequest>) -> Result<Plan, Error> {
+    let found = find(ctx, &token_in(payload)?)?.ok_or_else(|| Error::invalid("token to revoke not found"))?;
+    Ok(done(plan_revoke_orphan(ctx, &found)?))
+}
+
+pub fn revoke_accessor(
+    ctx: &mut Context<'_>,
+    payload: Payload<'_, ByAccessorRequest>,
+) -> Result<Plan, Error> {
+    let accessor = accessor_in(payload)?;
+    match by_accessor(ctx, &accessor)? {
         Some(found) => Ok(done(plan_revoke(ctx, &found)?)),
-        None => Ok(Plan { txn: end_invalid(ctx, accessor)?, ..warned("No token found with this accessor") }),
+        None => Ok(Plan {
+            txn: end_invalid(ctx, &accessor)?,
+            ..warning_only("No token found with this accessor")
+        }),
     }
 }
 
@@ -292,13 +315,13 @@ fn by_accessor(ctx: &Context<'_>, accessor: &str) -> Result<Option<StoredToken>,
     store::find_by_accessor(ctx.view, ctx.barrier, accessor, ctx.now_ms)
 }
 
-fn accessor_in(body: &Map<String, Value>) -> Result<String, Error> {
-    let ByAccessorRequest { accessor } = ByAccessorRequest::parse(body)?;
+fn accessor_in(payload: Payload<'_, ByAccessorRequest>) -> Result<String, Error> {
+    let ByAccessorRequest { accessor } = payload.parse()?;
     accessor.filter(|accessor| !accessor.is_empty()).ok_or_else(|| Error::invalid("missing accessor"))
 }
 
-fn token_in(body: &Map<String, Value>) -> Result<Zeroizing<String>, Error> {
-    let ByTokenRequest { token } = ByTokenRequest::parse(body)?;
+fn token_in(payload: Payload<'_, ByTokenRequest>) -> Result<Zeroizing<String>, Error> {
+    let ByTokenRequest { token } = payload.parse()?;
     token.filter(|token| !token.is_empty()).ok_or_else(|| Error::invalid("missing token ID"))
 }
 
@@ -306,7 +329,7 @@ fn done(txn: Txn) -> Plan {
     Plan { txn, reply: Reply::no_content() }
 }
 
-fn warned(message: &str) -> Plan {
+fn warning_only(message: &str) -> Plan {
     Reply { warnings: vec![message.to_owned()], ..Reply::empty(200) }.into()
 }
 

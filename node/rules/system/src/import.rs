@@ -22,6 +22,7 @@ use conclave_kernel::view::Record;
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
+use conclave_schema::payload::Payload;
 use conclave_schema::{Deferred, Invalid, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -328,8 +329,12 @@ fn items<'a>(body: &'a Fields, name: &str) -> Result<Vec<&'a Fields>, Invalid> {
 
 /// Gives the new and the changed items of a request to `handler`. The items and their journal entries are
 /// written in one transaction, so the journal knows exactly what is here, whatever happens to the client.
-pub fn batch(ctx: &mut Context<'_>, body: &Fields, handler: &mut Handler<'_>) -> Result<Plan, Error> {
-    let request = BatchRequest::parse(body)?;
+pub fn batch(
+    ctx: &mut Context<'_>,
+    payload: Payload<'_, BatchRequest<'static>>,
+    handler: &mut Handler<'_>,
+) -> Result<Plan<BatchResponse>, Error> {
+    let request = payload.parse()?;
     let batch = Batch {
         journal: request.source.as_deref().map(Journal::of).transpose()?,
         overwrites: request.overwrite,
@@ -376,7 +381,7 @@ pub fn batch(ctx: &mut Context<'_>, body: &Fields, handler: &mut Handler<'_>) ->
         }
     }
 
-    let reply = Reply::legacy(&BatchResponse { results });
+    let reply = Reply::of(&BatchResponse { results });
     if request.dry_run {
         return Ok(reply.into());
     }
@@ -453,7 +458,7 @@ mod tests {
 
     const OLD: Journal<'static> = Journal("old");
 
-    fn commit(state: &mut Fixture, plan: Plan) -> Value {
+    fn commit<T>(state: &mut Fixture, plan: Plan<T>) -> Value {
         assert!(plan.txn.is_empty() || state.view.apply(&plan.txn).is_ok(), "conflict");
         plan.reply.data.map_or(Value::Null, |text| serde_json::from_slice(&text).unwrap())
     }
@@ -464,10 +469,15 @@ mod tests {
     }
 
     /// Each item is a record of its name, and needs that of the name without its last letter.
-    fn plan(state: &mut Fixture, run: u64, fingerprint: &str, names: &[&str]) -> Result<Plan, Error> {
+    fn plan(
+        state: &mut Fixture,
+        run: u64,
+        fingerprint: &str,
+        names: &[&str],
+    ) -> Result<Plan<BatchResponse>, Error> {
         let item = |name| json!({ "id": format!("g/{name}"), "fingerprint": fingerprint, "note": "n", "data": { "name": name } });
         let request = json!({ "source": "old", "run": run, "items": Vec::from_iter(names.iter().map(item)) });
-        batch(&mut state.context(), request.as_object().unwrap(), &mut |ctx, txn, item| {
+        batch(&mut state.context(), Payload::new(request.as_object().unwrap()), &mut |ctx, txn, item| {
             let name = item.fields["name"].as_str().unwrap().as_bytes();
             if item.is_known && ctx.view.get(name)?.is_none() {
                 return Ok(Outcome::Ended);

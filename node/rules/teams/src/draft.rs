@@ -1,8 +1,7 @@
 //! Joins the plans of several requests into one transaction. Each step is planned on top of the earlier
 //! steps' writes. History, trash and deletion protection treat it as if it had been sent alone.
 
-use conclave_access::identity::{self, AuthMounts, IdentityRequest};
-use conclave_access::mfa;
+use conclave_access::identity::{self, AuthMounts, Selector};
 use conclave_access::policy::{Right, authorize};
 use conclave_access::review::preview::{Preview, append_step};
 use conclave_api::identity::GroupRequest;
@@ -14,7 +13,7 @@ use conclave_kernel::{
 };
 use conclave_logins::METHODS;
 use conclave_proto::log::Txn;
-use conclave_schema::Response;
+use conclave_schema::{Payload, Response};
 use conclave_system::mount;
 use conclave_system::undo::{Realm, Tracker, VersionCause, on_view};
 use serde_json::{Map, Value};
@@ -115,20 +114,30 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Adds a request below `identity/` as a step. `captured` is the ID or name in the request's path.
-    pub fn identity(
+    /// Adds a request below `identity/` as a step. `handler` is that of the request's route.
+    pub fn identity<P, T>(
         &mut self,
         ctx: &mut Context<'_>,
-        request: IdentityRequest,
-        captured: &str,
         body: &Value,
-    ) -> Result<Value, Error> {
+        handler: impl FnOnce(&mut Context<'_>, &AuthMounts, Payload<'_, P>) -> Result<Plan<T>, Error>,
+    ) -> Result<(), Error> {
         let none = Map::new();
-        let body = body.as_object().unwrap_or(&none);
-        self.plan(ctx, "identity", |ctx, table| {
+        let payload = Payload::new(body.as_object().unwrap_or(&none));
+        self.step(ctx, "identity", |ctx, table, txn| {
             let mounts = AuthMounts::of(ctx.barrier, table);
-            identity::handle(ctx, request, &mounts, mfa::forget_entity, captured, body)
+            txn.append(handler(ctx, &mounts, payload)?.txn);
+            Ok(())
         })
+    }
+
+    /// Adds a step that creates or updates a group.
+    pub fn write_group(
+        &mut self,
+        ctx: &mut Context<'_>,
+        group: Selector<'_>,
+        body: &Value,
+    ) -> Result<(), Error> {
+        self.identity(ctx, body, |ctx, _, payload| identity::group::write(ctx, group, payload))
     }
 
     /// Adds an entity to a group, or removes it.
@@ -144,7 +153,7 @@ impl<'a> Draft<'a> {
             true => GroupRequest { add_member_entity_ids: ids, ..GroupRequest::default() },
             false => GroupRequest { remove_member_entity_ids: ids, ..GroupRequest::default() },
         };
-        self.identity(ctx, IdentityRequest::GroupWriteById, group_id, &request.to_body()).map(drop)
+        self.write_group(ctx, Selector::Id(group_id), &request.to_body())
     }
 
     pub(crate) fn set_subgroups(
@@ -154,7 +163,7 @@ impl<'a> Draft<'a> {
         subgroup_ids: Vec<String>,
     ) -> Result<(), Error> {
         let request = GroupRequest { member_group_ids: Some(subgroup_ids), ..GroupRequest::default() };
-        self.identity(ctx, IdentityRequest::GroupWriteById, group_id, &request.to_body()).map(drop)
+        self.write_group(ctx, Selector::Id(group_id), &request.to_body())
     }
 
     /// Adds a request to a login mount as a step. `path` is the full API path. The request must not need an

@@ -6,17 +6,30 @@
 use std::collections::BTreeMap;
 
 use conclave_api::identity::EntityAliasRequest;
+use conclave_kernel::backend::schema::{Field, ignored};
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value};
+use conclave_schema::Payload;
+use conclave_schema::list::KeysWithInfo;
+use conclave_schema::payload::FieldGroup;
 
 use super::mounts::AuthMounts;
 use super::record::{Alias, Entity};
-use super::response::{self, AliasIds};
+use super::response::{self, AliasIds, AliasResponse, ListedAlias};
 use super::{entity, name, store};
 
 /// Maximum number of aliases of an entity.
 pub const ALIASES_MAX: usize = 128;
+
+/// Fields of Vault that are accepted and have no effect. They are apart from the request, because a response with
+/// data warns of them.
+pub struct IgnoredAliasFields;
+
+impl FieldGroup for IgnoredAliasFields {
+    const FIELDS: &'static [Field] = &[ignored("external_id issuer")];
+}
+
+pub type AliasBody = (EntityAliasRequest, IgnoredAliasFields);
 
 /// Creates an alias, or updates the fields that the body has. An existing alias is found by its `id`, or else
 /// by its mount and name.
@@ -24,9 +37,10 @@ pub fn write(
     ctx: &mut Context<'_>,
     mounts: &AuthMounts,
     id: Option<&str>,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let mut request = EntityAliasRequest::parse(body)?;
+    payload: Payload<'_, AliasBody>,
+) -> Result<Plan<AliasIds>, Error> {
+    let (request, _) = payload.split();
+    let mut request = request.parse()?;
     request.id = id.map(str::to_owned).or(request.id);
     request.canonical_id = request.canonical_id.or(request.entity_id.take());
     if let Some(metadata) = request.custom_metadata {
@@ -65,7 +79,7 @@ pub fn write(
         _ => create(ctx, &request)?,
     };
     if plan.reply.status == 200 {
-        plan.reply.warnings = fields::body_warnings(body, &[EntityAliasRequest::FIELDS]);
+        plan.reply.warnings = fields::body_warnings(payload.json(), &[EntityAliasRequest::FIELDS]);
     }
     Ok(plan)
 }
@@ -81,7 +95,7 @@ pub fn check_mount(mounts: &AuthMounts, accessor: &str) -> Result<(), Error> {
     }
 }
 
-fn create(ctx: &mut Context<'_>, request: &EntityAliasRequest) -> Result<Plan, Error> {
+fn create(ctx: &mut Context<'_>, request: &EntityAliasRequest) -> Result<Plan<AliasIds>, Error> {
     let (Some(accessor), Some(given)) = (&request.mount_accessor, &request.name) else {
         return Err(Error::invalid("'id' or 'mount_accessor' and 'name' must be provided"));
     };
@@ -113,7 +127,7 @@ fn change(
     owner: &Stored<Entity>,
     alias: &Alias,
     request: &EntityAliasRequest,
-) -> Result<Plan, Error> {
+) -> Result<Plan<AliasIds>, Error> {
     let mut changed = alias.clone();
     if let Some(name) = &request.name {
         changed.name.clone_from(name);
@@ -183,14 +197,14 @@ pub fn add(entity: &mut Entity, alias: Alias) -> Result<(), Error> {
     Ok(())
 }
 
-fn ids_reply(entity_id: &str, alias_id: &str) -> Reply {
-    Reply::legacy(&AliasIds { id: alias_id.to_owned(), canonical_id: entity_id.to_owned() })
+fn ids_reply(entity_id: &str, alias_id: &str) -> Reply<AliasIds> {
+    Reply::of(&AliasIds { id: alias_id.to_owned(), canonical_id: entity_id.to_owned() })
 }
 
-pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Reply<AliasResponse>, Error> {
     let owner = store::entity_by_alias_id(ctx, id)?.ok_or(Error::NotFound)?.value;
     let alias = owner.aliases.iter().find(|alias| alias.id == id).ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(&response::lone_alias(alias, &owner.id, mounts)).into())
+    Ok(Reply::of(&response::lone_alias(alias, &owner.id, mounts)))
 }
 
 /// Deletes an alias; it is no error if there is none. The entity stays.
@@ -204,7 +218,7 @@ pub fn delete(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-pub fn list(ctx: &Context<'_>, mounts: &AuthMounts) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>, mounts: &AuthMounts) -> Result<Reply<KeysWithInfo<ListedAlias>>, Error> {
     let mut keys = Vec::new();
     let mut info = BTreeMap::new();
     entity::each(ctx, |entity| {
@@ -214,5 +228,5 @@ pub fn list(ctx: &Context<'_>, mounts: &AuthMounts) -> Result<Plan, Error> {
         }
         entity::check_list_length(keys.len())
     })?;
-    entity::listed(keys, info, false)
+    entity::list_reply(keys, info)
 }

@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 
 use conclave_api::identity::{CreatedEntity, EntityRequest, EntityResponse, WriteTarget};
+use conclave_kernel::backend::schema::{Field, ignored};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::list::{Keys, KeysWithInfo};
-use conclave_schema::{Request, Response};
-use serde_json::{Map, Value};
+use conclave_schema::payload::FieldGroup;
+use conclave_schema::{Payload, Request, Response};
 
 use super::mounts::AuthMounts;
 use super::record::{Entity, EntityRecord};
 use super::resolved_entity::ResolvedEntity;
 use super::response;
+use super::response::ListedEntity;
 use super::{former, member, name, policies, store};
 use crate::policy::name::Spellings;
 
@@ -47,6 +49,16 @@ pub struct BatchDeleteRequest {
     entity_ids: Vec<String>,
 }
 
+/// Fields of Vault that are accepted and have no effect. They are apart from the request, because a response with
+/// data warns of them.
+pub struct IgnoredEntityFields;
+
+impl FieldGroup for IgnoredEntityFields {
+    const FIELDS: &'static [Field] = &[ignored("external_id scim_client_id")];
+}
+
+pub type EntityBody = (EntityRequest, IgnoredEntityFields);
+
 pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Entity>>, Error> {
     match which {
         Selector::Any => Ok(None),
@@ -56,8 +68,13 @@ pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Enti
 }
 
 /// Creates an entity, or updates the fields that are in the body.
-pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let request = EntityRequest::parse(body)?;
+pub fn write(
+    ctx: &mut Context<'_>,
+    which: Selector<'_>,
+    payload: Payload<'_, EntityBody>,
+) -> Result<Plan<CreatedEntity>, Error> {
+    let (request, _) = payload.split();
+    let request = request.parse()?;
     let (id, given_name) = which.id_and_name(&request.target);
     if let Some(given) = given_name {
         name::checked(given)?;
@@ -100,9 +117,14 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
         return Ok(Plan { txn, reply: Reply::no_content() });
     }
 
-    let warnings = fields::body_warnings(body, &[EntityRequest::FIELDS]);
+    let warnings = fields::body_warnings(payload.json(), &[EntityRequest::FIELDS]);
     let data = CreatedEntity { id: after.id, name: after.name, aliases: None };
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&data) } })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&data) } })
+}
+
+/// Updates the entity with this ID. That never creates one, so the response has no data.
+pub fn update(ctx: &mut Context<'_>, id: &str, payload: Payload<'_, EntityBody>) -> Result<Plan, Error> {
+    write(ctx, Selector::Id(id), payload).map(Plan::erase_type)
 }
 
 /// Builds a new entity, which is not stored yet. Without a given name it gets a random one.
@@ -111,9 +133,13 @@ pub fn fresh(ctx: &mut Context<'_>, given_name: Option<&str>) -> Result<Entity, 
     Ok(Entity::new(name::new_id(ctx), name, ctx.now_ms))
 }
 
-pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Selector<'_>) -> Result<Plan, Error> {
+pub fn read(
+    ctx: &Context<'_>,
+    mounts: &AuthMounts,
+    which: Selector<'_>,
+) -> Result<Reply<EntityResponse>, Error> {
     let found = find(ctx, which)?.ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(&describe(ctx, mounts, &found.value.id)?.ok_or(Error::NotFound)?).into())
+    Ok(Reply::of(&describe(ctx, mounts, &found.value.id)?.ok_or(Error::NotFound)?))
 }
 
 /// Builds the complete response about an entity; `None`: there is no such entity.
@@ -134,9 +160,9 @@ pub fn delete(ctx: &mut Context<'_>, on_delete: OnDelete, which: Selector<'_>) -
 pub fn delete_all(
     ctx: &mut Context<'_>,
     on_delete: OnDelete,
-    body: &Map<String, Value>,
+    payload: Payload<'_, BatchDeleteRequest>,
 ) -> Result<Plan, Error> {
-    let mut ids = BatchDeleteRequest::parse(body)?.entity_ids;
+    let mut ids = payload.parse()?.entity_ids;
     if ids.is_empty() {
         return Err(Error::invalid("missing entity ids to delete"));
     }
@@ -175,19 +201,24 @@ pub(super) fn remove(ctx: &Context<'_>, txn: &mut Txn, entity: &Stored<Entity>) 
     }
 }
 
-pub fn list(ctx: &Context<'_>, mounts: &AuthMounts, by_name: bool) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>, mounts: &AuthMounts) -> Result<Reply<KeysWithInfo<ListedEntity>>, Error> {
     let mut keys = Vec::new();
     let mut info = BTreeMap::new();
     each(ctx, |entity| {
-        if by_name {
-            keys.push(entity.name);
-        } else {
-            info.insert(entity.id.clone(), response::listed_entity(&entity, mounts));
-            keys.push(entity.id);
-        }
+        info.insert(entity.id.clone(), response::listed_entity(&entity, mounts));
+        keys.push(entity.id);
         check_list_length(keys.len())
     })?;
-    listed(keys, info, by_name)
+    list_reply(keys, info)
+}
+
+pub fn list_names(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
+    let mut names = Vec::new();
+    each(ctx, |entity| {
+        names.push(entity.name);
+        check_list_length(names.len())
+    })?;
+    Ok(Reply::of(&Keys { keys: sort_keys(names)? }))
 }
 
 /// Calls `visit` with all entities, in arbitrary order.
@@ -211,19 +242,21 @@ pub fn check_list_length(listed: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Builds the sorted response to a list request. A list of names has no `key_info`.
-pub fn listed<T: Response>(
-    mut keys: Vec<String>,
+/// Builds the sorted response to a list request.
+pub(super) fn list_reply<T: Response>(
+    keys: Vec<String>,
     key_info: BTreeMap<String, T>,
-    by_name: bool,
-) -> Result<Plan, Error> {
+) -> Result<Reply<KeysWithInfo<T>>, Error> {
+    Ok(Reply::of(&KeysWithInfo { keys: sort_keys(keys)?, key_info }))
+}
+
+/// Sorts the keys of a list. As in Vault, an empty list is not found.
+pub(super) fn sort_keys(mut keys: Vec<String>) -> Result<Vec<String>, Error> {
     if keys.is_empty() {
         return Err(Error::NotFound);
     }
     keys.sort_unstable();
-    let reply =
-        if by_name { Reply::legacy(&Keys { keys }) } else { Reply::legacy(&KeysWithInfo { keys, key_info }) };
-    Ok(reply.into())
+    Ok(keys)
 }
 
 /// Deletes what other modules store about the entity with this ID, which is its MFA secrets, in the

@@ -3,18 +3,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_api::identity::{GroupRequest, GroupResponse};
+use conclave_kernel::backend::schema::{Field, ignored};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_proto::log::Txn;
-use conclave_schema::OneOf;
-use serde_json::{Map, Value};
+use conclave_schema::list::{Keys, KeysWithInfo};
+use conclave_schema::payload::FieldGroup;
+use conclave_schema::{OneOf, Payload};
 
-use super::entity::{Selector, check_list_length, listed};
+use super::entity::{Selector, check_list_length, list_reply, sort_keys};
 use super::mounts::AuthMounts;
 use super::record::{Group, GroupKind};
-use super::response::{self, IdAndName};
+use super::response::{self, IdAndName, ListedGroup};
 use super::{clear, graph, member, name, policies, store};
 use crate::policy::name::Spellings;
+
+/// Fields of Vault that are accepted and have no effect. They are apart from the request, because a response with
+/// data warns of them.
+pub struct IgnoredGroupFields;
+
+impl FieldGroup for IgnoredGroupFields {
+    const FIELDS: &'static [Field] = &[ignored("scim_client_id")];
+}
+
+pub type GroupBody = (GroupRequest, IgnoredGroupFields);
 
 pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Group>>, Error> {
     match which {
@@ -25,8 +37,13 @@ pub fn find(ctx: &Context<'_>, which: Selector<'_>) -> Result<Option<Stored<Grou
 }
 
 /// Creates a group, or updates the fields that are in the body.
-pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let request = GroupRequest::parse(body)?;
+pub fn write(
+    ctx: &mut Context<'_>,
+    which: Selector<'_>,
+    payload: Payload<'_, GroupBody>,
+) -> Result<Plan<IdAndName>, Error> {
+    let (request, _) = payload.split();
+    let request = request.parse()?;
     let (id, given_name) = which.id_and_name(&request.target);
     if let Some(given) = given_name {
         name::checked(given)?;
@@ -71,9 +88,14 @@ pub fn write(ctx: &mut Context<'_>, which: Selector<'_>, body: &Map<String, Valu
         return Ok(Plan { txn, reply: Reply::no_content() });
     }
 
-    let warnings = fields::body_warnings(body, &[GroupRequest::FIELDS]);
-    let reply = Reply::legacy(&IdAndName { id: after.id, name: after.name });
+    let warnings = fields::body_warnings(payload.json(), &[GroupRequest::FIELDS]);
+    let reply = Reply::of(&IdAndName { id: after.id, name: after.name });
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
+}
+
+/// Updates the group with this ID. That never creates one, so the response has no data.
+pub fn update(ctx: &mut Context<'_>, id: &str, payload: Payload<'_, GroupBody>) -> Result<Plan, Error> {
+    write(ctx, Selector::Id(id), payload).map(Plan::erase_type)
 }
 
 /// The group that people join when they set up a second factor. `conclave auth totp` uses the same.
@@ -195,9 +217,13 @@ fn link(
     store::put_group(ctx, txn, Some(child), &after)
 }
 
-pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, which: Selector<'_>) -> Result<Plan, Error> {
+pub fn read(
+    ctx: &Context<'_>,
+    mounts: &AuthMounts,
+    which: Selector<'_>,
+) -> Result<Reply<GroupResponse>, Error> {
     let found = find(ctx, which)?.ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(&describe(ctx, mounts, &found.value)?).into())
+    Ok(Reply::of(&describe(ctx, mounts, &found.value)?))
 }
 
 /// Builds the complete response about a group.
@@ -239,20 +265,25 @@ pub fn delete(ctx: &mut Context<'_>, which: Selector<'_>) -> Result<Plan, Error>
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-pub fn list(ctx: &Context<'_>, mounts: &AuthMounts, by_name: bool) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>, mounts: &AuthMounts) -> Result<Reply<KeysWithInfo<ListedGroup>>, Error> {
     let mut keys = Vec::new();
     let mut info = BTreeMap::new();
     each(ctx, |group| {
-        if by_name {
-            keys.push(group.name);
-        } else {
-            let members = member::count(ctx, &group.id, member::SHOWN_MAX)?;
-            info.insert(group.id.clone(), response::listed_group(&group, members, mounts));
-            keys.push(group.id);
-        }
+        let members = member::count(ctx, &group.id, member::SHOWN_MAX)?;
+        info.insert(group.id.clone(), response::listed_group(&group, members, mounts));
+        keys.push(group.id);
         check_list_length(keys.len())
     })?;
-    listed(keys, info, by_name)
+    list_reply(keys, info)
+}
+
+pub fn list_names(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
+    let mut names = Vec::new();
+    each(ctx, |group| {
+        names.push(group.name);
+        check_list_length(names.len())
+    })?;
+    Ok(Reply::of(&Keys { keys: sort_keys(names)? }))
 }
 
 /// Calls `visit` with all groups, in arbitrary order.

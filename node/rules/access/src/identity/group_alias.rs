@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use conclave_api::identity::non_empty;
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
-use conclave_schema::Request;
-use serde_json::{Map, Value};
+use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{Payload, Request};
 
 use super::alias::check_mount;
-use super::entity::{check_list_length, listed};
+use super::entity::{check_list_length, list_reply};
 use super::mounts::AuthMounts;
 use super::record::{Alias, Group, GroupKind};
-use super::response::{self, AliasIds};
+use super::response::{self, AliasIds, AliasResponse, ListedAlias};
 use super::{group, name, store};
 
 #[derive(Request)]
@@ -36,9 +36,9 @@ pub fn write(
     ctx: &mut Context<'_>,
     mounts: &AuthMounts,
     id: Option<&str>,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let request = GroupAliasRequest::parse(body)?;
+    payload: Payload<'_, GroupAliasRequest>,
+) -> Result<Plan<AliasIds>, Error> {
+    let request = payload.parse()?;
     let id = id.map(str::to_owned).or(request.id);
     let held_by = match &id {
         Some(id) => {
@@ -73,7 +73,7 @@ pub fn write(
     };
     alias.name = given;
     alias.mount_accessor = accessor;
-    let reply = Reply::legacy(&AliasIds { id: alias.id.clone(), canonical_id: after.id.clone() });
+    let reply = Reply::of(&AliasIds { id: alias.id.clone(), canonical_id: after.id.clone() });
     after.alias = Some(alias);
     after.modify_index += 1;
 
@@ -88,7 +88,7 @@ pub fn write(
     store::put_group(ctx, &mut txn, owner.as_ref(), &after)?;
     store::begin_group_epoch(ctx, &mut txn)?;
 
-    let warnings = fields::body_warnings(body, &[GroupAliasRequest::FIELDS]);
+    let warnings = fields::body_warnings(payload.json(), &[GroupAliasRequest::FIELDS]);
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
 }
 
@@ -113,10 +113,10 @@ fn owner(
     }
 }
 
-pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, mounts: &AuthMounts, id: &str) -> Result<Reply<AliasResponse>, Error> {
     let owner = store::group_by_alias_id(ctx, id)?.ok_or(Error::NotFound)?.value;
     let alias = owner.alias.as_ref().ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(&response::lone_alias(alias, &owner.id, mounts)).into())
+    Ok(Reply::of(&response::lone_alias(alias, &owner.id, mounts)))
 }
 
 /// Deletes an alias; it is no error if there is none. The group stays, with its members.
@@ -132,7 +132,7 @@ pub fn delete(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-pub fn list(ctx: &Context<'_>, mounts: &AuthMounts) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>, mounts: &AuthMounts) -> Result<Reply<KeysWithInfo<ListedAlias>>, Error> {
     let mut keys = Vec::new();
     let mut info = BTreeMap::new();
     group::each(ctx, |group| {
@@ -142,5 +142,5 @@ pub fn list(ctx: &Context<'_>, mounts: &AuthMounts) -> Result<Plan, Error> {
         }
         check_list_length(keys.len())
     })?;
-    listed(keys, info, false)
+    list_reply(keys, info)
 }

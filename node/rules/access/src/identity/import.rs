@@ -11,9 +11,11 @@ use std::collections::BTreeMap;
 use conclave_api::identity::{EntitySettings, GroupSettings};
 use conclave_kernel::{Context, Error, Plan, Reply, format};
 use conclave_proto::log::Txn;
-use conclave_schema::{Request, Response, lenient};
+use conclave_schema::{Either, Payload, Request, Response, lenient};
 use serde_json::{Map, Value};
 
+use super::entity::IgnoredEntityFields;
+use super::group::IgnoredGroupFields;
 use super::offboarded::Offboarded;
 use super::record::{Alias, Entity, Group, GroupKind};
 use super::response::{AliasIds, IdAndName};
@@ -54,8 +56,12 @@ pub struct LockedOutAlias {
     offboarded: bool,
 }
 
-pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let entity = given_entity(ctx, body)?;
+type ImportedEntity = (ImportRequest, EntitySettings, IgnoredEntityFields);
+type ImportedGroup = (ImportRequest, GroupSettings, IgnoredGroupFields);
+type ImportedAlias = (ImportRequest, AliasImportRequest);
+
+pub fn entity(ctx: &mut Context<'_>, payload: Payload<'_, ImportedEntity>) -> Result<Plan<IdAndName>, Error> {
+    let entity = given_entity(ctx, payload.json())?;
     // The record of a merged entity counts too: its tokens are still in use.
     if store::entity_record(ctx.view, ctx.barrier, &entity.id)?.is_some() {
         return Err(Error::invalid("entity ID is already in use"));
@@ -66,18 +72,24 @@ pub fn entity(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, 
 
     let mut txn = Txn::default();
     store::put_entity(ctx, &mut txn, None, &entity)?;
-    Ok(Plan { txn, reply: Reply::legacy(&IdAndName { id: entity.id, name: entity.name }) })
+    Ok(Plan { txn, reply: Reply::of(&IdAndName { id: entity.id, name: entity.name }) })
 }
 
-pub fn entity_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let (alias, owner_id) = given_alias(ctx, body)?;
-    match Offboarded::load(ctx)?.lock_out(ctx, &owner_id, &alias)? {
-        Some(txn) => Ok(Plan { txn, reply: Reply::legacy(&LockedOutAlias { offboarded: true }) }),
-        None => new_entity_alias(ctx, alias, &owner_id),
+pub fn entity_alias(
+    ctx: &mut Context<'_>,
+    payload: Payload<'_, ImportedAlias>,
+) -> Result<Plan<Either<AliasIds, LockedOutAlias>>, Error> {
+    let (alias, owner_id) = given_alias(ctx, payload.json())?;
+    if let Some(txn) = Offboarded::load(ctx)?.lock_out(ctx, &owner_id, &alias)? {
+        return Ok(Plan { txn, reply: Reply::of(&Either::Right(LockedOutAlias { offboarded: true })) });
     }
+
+    let id = alias.id.clone();
+    let txn = new_entity_alias(ctx, alias, &owner_id)?;
+    Ok(Plan { txn, reply: Reply::of(&Either::Left(AliasIds { id, canonical_id: owner_id })) })
 }
 
-pub(super) fn new_entity_alias(ctx: &mut Context<'_>, alias: Alias, owner_id: &str) -> Result<Plan, Error> {
+pub(super) fn new_entity_alias(ctx: &mut Context<'_>, alias: Alias, owner_id: &str) -> Result<Txn, Error> {
     let owner = store::entity(ctx, owner_id)?;
     let owner = owner.ok_or_else(|| Error::invalid("invalid canonical ID"))?;
     if store::entity_by_alias_id(ctx, &alias.id)?.is_some() {
@@ -106,11 +118,10 @@ pub(super) fn new_entity_alias(ctx: &mut Context<'_>, alias: Alias, owner_id: &s
         return Err(Error::invalid("the entity already has an alias at this mount: upgrade all nodes first"));
     }
 
-    let reply = Reply::legacy(&AliasIds { id: alias.id.clone(), canonical_id: owner.value.id.clone() });
     let mut after = owner.value.clone();
     alias::add(&mut after, alias)?;
     store::put_entity(ctx, &mut txn, Some(&owner), &after)?;
-    Ok(Plan { txn, reply })
+    Ok(txn)
 }
 
 fn is_made_by_login(entity: &Entity) -> bool {
@@ -119,8 +130,8 @@ fn is_made_by_login(entity: &Entity) -> bool {
 
 /// Imports a group. An external group can be given members too: those that its mount reported at their last
 /// logins.
-pub fn group(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let group = given_group(ctx, body)?;
+pub fn group(ctx: &mut Context<'_>, payload: Payload<'_, ImportedGroup>) -> Result<Plan<IdAndName>, Error> {
+    let group = given_group(ctx, payload.json())?;
     if store::is_group(ctx, &group.id)? {
         return Err(Error::invalid("group ID is already in use"));
     }
@@ -133,16 +144,19 @@ pub fn group(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, E
         return Err(Error::invalid("group name is already in use"));
     }
 
-    let members = GroupSettings::parse(body)?.member_entity_ids.get()?.unwrap_or_default();
+    let members = GroupSettings::parse(payload.json())?.member_entity_ids.get()?.unwrap_or_default();
     let mut txn = Txn::default();
     member::plan_change(ctx, &mut txn, &group.id, &members.into_iter().collect())?;
     store::put_group(ctx, &mut txn, None, &group)?;
     store::begin_group_epoch(ctx, &mut txn)?;
-    Ok(Plan { txn, reply: Reply::legacy(&IdAndName { id: group.id, name: group.name }) })
+    Ok(Plan { txn, reply: Reply::of(&IdAndName { id: group.id, name: group.name }) })
 }
 
-pub fn group_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let (alias, owner_id) = given_alias(ctx, body)?;
+pub fn group_alias(
+    ctx: &mut Context<'_>,
+    payload: Payload<'_, ImportedAlias>,
+) -> Result<Plan<AliasIds>, Error> {
+    let (alias, owner_id) = given_alias(ctx, payload.json())?;
     let owner = store::group(ctx.view, ctx.barrier, &owner_id)?;
     let owner = owner.ok_or_else(|| Error::invalid("invalid group ID given in 'canonical_id'"))?;
     if owner.value.kind == GroupKind::Internal {
@@ -158,7 +172,7 @@ pub fn group_alias(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<P
         return Err(Error::invalid("the group already has an alias"));
     }
 
-    let reply = Reply::legacy(&AliasIds { id: alias.id.clone(), canonical_id: owner.value.id.clone() });
+    let reply = Reply::of(&AliasIds { id: alias.id.clone(), canonical_id: owner.value.id.clone() });
     let modify_index = owner.value.modify_index + 1;
     let after = Group { alias: Some(alias), modify_index, updated_ms: ctx.now_ms, ..owner.value.clone() };
     let mut txn = Txn::default();
@@ -227,7 +241,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::identity::IdentityRequest as R;
+    use crate::identity::test_requests::IdentityRequest as R;
     use crate::identity::testing::{JWT, UP, World};
 
     fn alias(id: &str, owner: &str, accessor: &str, name: &str) -> Value {

@@ -8,7 +8,7 @@ use conclave_api::identity::GroupRequest;
 use conclave_kernel::import::{Item, Outcome};
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields};
 use conclave_proto::log::Txn;
-use conclave_schema::{Deferred, Request};
+use conclave_schema::{Deferred, Payload, Request};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
@@ -184,7 +184,7 @@ pub fn entity_alias(
     match (&owner, present) {
         (_, None) if item.is_known => return Ok(Outcome::Ended),
         (None, _) => return Err(Error::invalid("its entity is not here")),
-        (Some(_), None) => txn.append(import::new_entity_alias(ctx, alias, &owner_id)?.txn),
+        (Some(_), None) => txn.append(import::new_entity_alias(ctx, alias, &owner_id)?),
         (Some(_), Some(present)) if *present == alias => {}
         (Some(owner), Some(_)) => {
             alias.updated_ms = ctx.now_ms;
@@ -220,7 +220,7 @@ pub fn group(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<Ou
     }
 
     match before {
-        None => txn.append(import::group(ctx, item.fields)?.txn),
+        None => txn.append(import::group(ctx, Payload::new(item.fields))?.txn),
         Some(before) if before.value == after => {}
         Some(before) => update(ctx, txn, &before, after)?,
     }
@@ -240,7 +240,7 @@ pub fn group_alias(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Res
         if item.is_known {
             return Ok(Outcome::Ended);
         }
-        txn.append(import::group_alias(ctx, item.fields)?.txn);
+        txn.append(import::group_alias(ctx, Payload::new(item.fields))?.txn);
     }
     Ok(Outcome::Brought(String::new()))
 }
@@ -260,9 +260,9 @@ pub fn membership(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Resu
 
 /// Removes a member from a group. Unlike the ordinary route, this works for external groups too. It is no
 /// error if the group or the member is gone.
-pub fn remove_member(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn remove_member(ctx: &mut Context<'_>, payload: Payload<'_, MembershipRequest>) -> Result<Plan, Error> {
     let mut txn = Txn::default();
-    set_member(ctx, &mut txn, body, false)?;
+    set_member(ctx, &mut txn, payload.json(), false)?;
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
@@ -303,7 +303,7 @@ fn set_member(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::IdentityRequest as R;
+    use crate::identity::test_requests::IdentityRequest as R;
     use crate::identity::testing::World;
 
     fn bring(

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use conclave_api::identity::IdentityLookupRequest;
-use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Stored};
-use serde_json::{Map, Value};
+use conclave_api::identity::{EntityResponse, GroupResponse, IdentityLookupRequest};
+use conclave_kernel::{Context, Error, MountTable, Reply, Stored};
+use conclave_schema::Payload;
 
 use super::mounts::AuthMounts;
 use super::record::Entity;
@@ -19,9 +19,9 @@ enum LookupKey {
 }
 
 impl LookupKey {
-    fn of(body: &Map<String, Value>) -> Result<Self, Error> {
+    fn parse(payload: Payload<'_, IdentityLookupRequest>) -> Result<Self, Error> {
         let IdentityLookupRequest { id, name, alias_id, alias_name, alias_mount_accessor } =
-            IdentityLookupRequest::parse(body)?;
+            payload.parse()?;
         let alias = match (alias_name, alias_mount_accessor) {
             (Some(name), Some(accessor)) => Some(Self::Alias { accessor, name }),
             (None, None) => None,
@@ -73,28 +73,36 @@ fn with_merged_ids(found: Stored<Entity>) -> impl Iterator<Item = String> {
 ///
 /// # Errors
 /// [`Error::Invalid`]: the query is malformed. It is no error if no entity matches.
-pub fn find_entity(ctx: &Context<'_>, mounts: &AuthMounts, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let found = match LookupKey::of(body)? {
+pub fn find_entity(
+    ctx: &Context<'_>,
+    mounts: &AuthMounts,
+    payload: Payload<'_, IdentityLookupRequest>,
+) -> Result<Reply<EntityResponse>, Error> {
+    let found = match LookupKey::parse(payload)? {
         LookupKey::Id(id) => store::entity(ctx, &id)?,
         LookupKey::Name(name) => store::entity_by_name(ctx, &name)?,
         LookupKey::AliasId(id) => store::entity_by_alias_id(ctx, &id)?,
         LookupKey::Alias { accessor, name } => store::entity_by_alias(ctx, &accessor, &name)?,
     };
     let described = found.map_or(Ok(None), |found| entity::describe(ctx, mounts, &found.value.id))?;
-    Ok(described.map_or_else(Reply::no_content, |described| Reply::legacy(&described)).into())
+    Ok(described.map_or_else(Reply::no_content, |described| Reply::of(&described)))
 }
 
 /// Handles `identity/lookup/group`.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the query is malformed. It is no error if no group matches.
-pub fn find_group(ctx: &Context<'_>, mounts: &AuthMounts, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let found = match LookupKey::of(body)? {
+pub fn find_group(
+    ctx: &Context<'_>,
+    mounts: &AuthMounts,
+    payload: Payload<'_, IdentityLookupRequest>,
+) -> Result<Reply<GroupResponse>, Error> {
+    let found = match LookupKey::parse(payload)? {
         LookupKey::Id(id) => store::group(ctx.view, ctx.barrier, &id)?,
         LookupKey::Name(name) => store::group_by_name(ctx, &name)?,
         LookupKey::AliasId(id) => store::group_by_alias_id(ctx, &id)?,
         LookupKey::Alias { accessor, name } => store::group_by_alias(ctx, &accessor, &name)?,
     };
     let described = found.map(|found| group::describe(ctx, mounts, &found.value)).transpose()?;
-    Ok(described.map_or_else(Reply::no_content, |described| Reply::legacy(&described)).into())
+    Ok(described.map_or_else(Reply::no_content, |described| Reply::of(&described)))
 }

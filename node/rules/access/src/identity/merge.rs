@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 
 use conclave_kernel::{Context, Error, Plan, Reply, Stored};
 use conclave_proto::log::Txn;
-use conclave_schema::Request;
-use serde_json::{Map, Value};
+use conclave_schema::{Payload, Request};
 
 use super::entity::OnDelete;
 use super::record::Entity;
@@ -37,8 +36,12 @@ pub struct MergeRequest {
     _force: bool,
 }
 
-pub fn merge(ctx: &mut Context<'_>, on_delete: OnDelete, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let request = MergeRequest::parse(body)?;
+pub fn merge(
+    ctx: &mut Context<'_>,
+    on_delete: OnDelete,
+    payload: Payload<'_, MergeRequest>,
+) -> Result<Plan, Error> {
+    let request = payload.parse()?;
     let to = request.to_entity_id;
     if to.is_empty() {
         return Err(Error::invalid("missing entity id to merge to"));

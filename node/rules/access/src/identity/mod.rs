@@ -9,21 +9,20 @@
 //! Names are found by keyed hashes of their lower case, so that two spellings of one name can never
 //! be two entities; nothing stands in clear on disk.
 
-mod alias;
-mod api;
+pub mod alias;
 pub mod clear;
-mod entity;
+pub mod entity;
 pub mod former;
 mod graph;
-mod group;
-mod group_alias;
+pub mod group;
+pub mod group_alias;
 pub mod group_object;
-mod import;
+pub mod import;
 pub mod import_batch;
 pub mod login;
-mod lookup;
+pub mod lookup;
 mod member;
-mod merge;
+pub mod merge;
 pub mod mounts;
 pub(crate) mod name;
 pub(crate) mod offboard;
@@ -37,17 +36,13 @@ mod response;
 mod store;
 pub mod timed;
 
-pub use api::{IdentityRequest, handle};
-pub use entity::{BatchDeleteRequest, OnDelete};
+pub use entity::{OnDelete, Selector};
 pub(crate) use entity::{each as each_entity, fresh as fresh_entity};
 pub(crate) use group::{SECOND_FACTOR_GROUP, each as each_group, join_group_without_rights};
-pub use group_alias::GroupAliasRequest;
-pub use import::{AliasImportRequest, ImportRequest, LockedOutAlias};
 pub use login::{LoggedIn, LoginAlias, plan_login};
 pub use lookup::{entity_ids, ids_of_entity};
 pub(crate) use member::SHOWN_MAX as MEMBERS_SHOWN_MAX;
 pub use member::ids as member_ids;
-pub use merge::MergeRequest;
 pub use mounts::{AuthMount, AuthMounts, TOKEN_MOUNT_PATH};
 pub(crate) use name::{imported_id, new_id};
 pub use offboard::{plan_disable, plan_refuse_tokens};
@@ -62,6 +57,8 @@ pub use store::{
     is_group,
 };
 
+#[cfg(any(test, feature = "testing"))]
+pub mod test_requests;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

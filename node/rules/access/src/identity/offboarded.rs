@@ -217,7 +217,7 @@ mod tests {
         let mut world = World::new();
         world.login(UP, "Ann", None).unwrap();
         let id = world.plan(|ctx| store::entity_by_alias(ctx, UP, "Ann")).unwrap().unwrap().value.id;
-        world.run(super::super::IdentityRequest::EntityDeleteById, &id, json!({})).unwrap();
+        world.run(super::super::test_requests::IdentityRequest::EntityDeleteById, &id, json!({})).unwrap();
         let scanned = world.plan(|ctx| Offboarded::load(ctx)).unwrap().former_logins;
         let refused = |ctx: &mut Context<'_>| {
             let view = Cached(ctx.view, Arc::clone(&scanned));

@@ -7,11 +7,11 @@ use conclave_kernel::{Barrier, Context, Error, Plan};
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 
-use super::api::{IdentityRequest, handle};
 use super::clear;
 use super::login::{LoginAlias, plan_login};
 use super::mounts::{AuthMount, AuthMounts};
 use super::resolved_entity::{EntityCache, ResolvedEntity};
+use super::test_requests::{IdentityRequest, handle};
 
 /// Two mounts with logins, beside that of tokens.
 pub const UP: &str = "auth_userpass_1";

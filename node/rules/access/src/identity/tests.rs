@@ -1,7 +1,7 @@
 use conclave_kernel::{Error, View as _};
 use serde_json::json;
 
-use super::api::IdentityRequest as R;
+use super::test_requests::IdentityRequest as R;
 use super::testing::{JWT, UP, World};
 
 #[test]

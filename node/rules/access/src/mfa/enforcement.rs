@@ -4,10 +4,10 @@
 use conclave_api::identity::LoginEnforcementRequest;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::log::Txn;
-use conclave_schema::Response;
-use serde_json::{Map, Value};
+use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{Payload, Response};
 
-use super::method::listed;
+use super::method::list_reply;
 use super::secret;
 use super::table::{Enforcement, Table};
 use crate::identity::{self, AuthMounts, ResolvedEntity, new_id};
@@ -59,9 +59,9 @@ pub fn write(
     mounts: &AuthMounts,
     caller_entity_id: &str,
     name: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, LoginEnforcementRequest>,
 ) -> Result<Plan, Error> {
-    let request = LoginEnforcementRequest::parse(body)?;
+    let request = payload.parse()?;
     let mut table = Table::load(ctx)?;
     let before = table.enforcements.get(name).cloned().unwrap_or_default();
     let mut plan = put(ctx, &mut table, name, &request)?;
@@ -151,9 +151,13 @@ fn has_second_factor(ctx: &Context<'_>, enforcement: &Enforcement, entity_id: &s
 
 /// Writes an enforcement like the ordinary route, but the mounts, groups and entities that it selects need
 /// not exist: they may be gone from the other server, or come with a later import.
-pub fn import(ctx: &mut Context<'_>, name: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn import(
+    ctx: &mut Context<'_>,
+    name: &str,
+    payload: Payload<'_, LoginEnforcementRequest>,
+) -> Result<Plan, Error> {
     let mut table = Table::load(ctx)?;
-    put(ctx, &mut table, name, &LoginEnforcementRequest::parse(body)?)
+    put(ctx, &mut table, name, &payload.parse()?)
 }
 
 fn put(
@@ -217,14 +221,14 @@ fn check_ids(field: &str, given: &[String]) -> Result<Vec<String>, Error> {
     Ok(given.to_vec())
 }
 
-pub fn read(ctx: &Context<'_>, name: &str) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, name: &str) -> Result<Reply<LoginEnforcement>, Error> {
     let table = Table::load(ctx)?;
-    Ok(Reply::legacy(&table.enforcements.get(name).ok_or(Error::NotFound)?.show()).into())
+    Ok(Reply::of(&table.enforcements.get(name).ok_or(Error::NotFound)?.show()))
 }
 
-pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>) -> Result<Reply<KeysWithInfo<LoginEnforcement>>, Error> {
     let table = Table::load(ctx)?;
-    listed(table.enforcements.iter().map(|(name, enforcement)| (name.clone(), enforcement.show())))
+    list_reply(table.enforcements.iter().map(|(name, enforcement)| (name.clone(), enforcement.show())))
 }
 
 /// Deletes an enforcement. It is no error if there is none of this name.

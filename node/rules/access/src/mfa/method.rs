@@ -3,11 +3,13 @@
 use conclave_api::identity::{
     MfaMethodName, TotpAlgorithm, TotpMethod, TotpMethodId, TotpMethodRequest, TotpScheme,
 };
+use conclave_kernel::backend::schema::{Field, ignored};
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_keys::totp::{Algorithm, Scheme};
 use conclave_proto::log::Txn;
 use conclave_schema::list::KeysWithInfo;
-use conclave_schema::{Choice as _, OneOf, Response};
+use conclave_schema::payload::FieldGroup;
+use conclave_schema::{Choice as _, OneOf, Payload, Response};
 use serde_json::{Map, Value};
 
 use super::clear;
@@ -89,7 +91,7 @@ impl Method {
     }
 }
 
-pub fn checked_scheme(request: &TotpScheme) -> Result<Scheme, Error> {
+pub(super) fn checked_scheme(request: &TotpScheme) -> Result<Scheme, Error> {
     let algorithm = match request.algorithm.as_ref().map_or(Some(TotpAlgorithm::Sha1), OneOf::known) {
         Some(TotpAlgorithm::Sha1) => Algorithm::Sha1,
         Some(TotpAlgorithm::Sha256) => Algorithm::Sha256,
@@ -121,10 +123,34 @@ fn between(value: i64, least: i64, most: i64, too_small: &str) -> Result<u64, Er
     u64::try_from(value).map_err(|_| Error::invalid(too_small))
 }
 
-/// Creates a method, or updates the one with this `id`, or with the name in the body.
-pub fn write(ctx: &mut Context<'_>, id: Option<&str>, body: &Map<String, Value>) -> Result<Plan, Error> {
+/// A field of Vault that is accepted and has no effect. It is apart from [`TotpMethodRequest`], because a response
+/// with data warns of it.
+pub struct IgnoredMethodFields;
+
+impl FieldGroup for IgnoredMethodFields {
+    const FIELDS: &'static [Field] = &[ignored("enable_self_enrollment")];
+}
+
+pub type MethodBody = (TotpMethodRequest, IgnoredMethodFields);
+
+/// Creates a method, or updates the one with the name in the body.
+pub fn create(ctx: &mut Context<'_>, payload: Payload<'_, MethodBody>) -> Result<Plan<TotpMethodId>, Error> {
+    write(ctx, None, payload)
+}
+
+/// Updates the method with this ID. The response has no data.
+pub fn update(ctx: &mut Context<'_>, id: &str, payload: Payload<'_, MethodBody>) -> Result<Plan, Error> {
+    write(ctx, Some(id), payload).map(Plan::erase_type)
+}
+
+fn write(
+    ctx: &mut Context<'_>,
+    id: Option<&str>,
+    payload: Payload<'_, MethodBody>,
+) -> Result<Plan<TotpMethodId>, Error> {
+    let (settings, _) = payload.split();
     let mut table = Table::load(ctx)?;
-    let name = name_in(body)?;
+    let name = name_in(payload.json())?;
     let named = table.methods.values().find(|method| !name.is_empty() && method.name == name).cloned();
     let present = match id {
         // As in Vault, an update of an unknown ID has no effect and is no error.
@@ -141,19 +167,15 @@ pub fn write(ctx: &mut Context<'_>, id: Option<&str>, body: &Map<String, Value>)
     let kept_name =
         if name.is_empty() { present.as_ref().map(|method| method.name.clone()) } else { Some(name) };
     let method_id = present.map_or_else(|| new_id(ctx), |present| present.id);
-    let method = Method::from_request(
-        method_id.clone(),
-        kept_name.unwrap_or_default(),
-        TotpMethodRequest::parse(body)?,
-    )?;
+    let method = Method::from_request(method_id.clone(), kept_name.unwrap_or_default(), settings.parse()?)?;
     table.methods.insert(method_id.clone(), method);
 
     let mut txn = Txn::default();
     table.put(ctx, &mut txn)?;
-    let warnings = fields::body_warnings(body, &[TotpMethodRequest::FIELDS]);
+    let warnings = fields::body_warnings(payload.json(), &[TotpMethodRequest::FIELDS]);
     let reply = match id {
         Some(_) => Reply::no_content(),
-        None => Reply { warnings, ..Reply::legacy(&TotpMethodId { method_id }) },
+        None => Reply { warnings, ..Reply::of(&TotpMethodId { method_id }) },
     };
     Ok(Plan { txn, reply })
 }
@@ -168,18 +190,19 @@ fn name_in(body: &Map<String, Value>) -> Result<String, Error> {
 }
 
 /// Creates or replaces a method under the ID that it had on another server: clients send their codes with it.
-pub fn import(ctx: &mut Context<'_>, id: &str, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn import(ctx: &mut Context<'_>, id: &str, payload: Payload<'_, MethodBody>) -> Result<Plan, Error> {
     if id.len() > NAME_BYTES_MAX || !fields::is_name(id) {
         return Err(Error::invalid("the ID of a method must consist of letters, digits and '-'"));
     }
 
+    let (settings, _) = payload.split();
     let mut table = Table::load(ctx)?;
-    let name = name_in(body)?;
+    let name = name_in(payload.json())?;
     if table.methods.values().any(|other| !name.is_empty() && other.name == name && other.id != id) {
         return Err(Error::invalid(NAME_IN_USE));
     }
 
-    let method = Method::from_request(id.to_owned(), name, TotpMethodRequest::parse(body)?)?;
+    let method = Method::from_request(id.to_owned(), name, settings.parse()?)?;
     let mut txn = Txn::default();
     if table.methods.insert(id.to_owned(), method).is_none() {
         clear::cancel(ctx, &mut txn, id);
@@ -188,23 +211,25 @@ pub fn import(ctx: &mut Context<'_>, id: &str, body: &Map<String, Value>) -> Res
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-pub fn read(ctx: &Context<'_>, id: &str) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, id: &str) -> Result<Reply<TotpMethod>, Error> {
     let table = Table::load(ctx)?;
-    Ok(Reply::legacy(&table.methods.get(id).ok_or(Error::NotFound)?.show()).into())
+    Ok(Reply::of(&table.methods.get(id).ok_or(Error::NotFound)?.show()))
 }
 
-pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>) -> Result<Reply<KeysWithInfo<TotpMethod>>, Error> {
     let table = Table::load(ctx)?;
-    listed(table.methods.iter().map(|(id, method)| (id.clone(), method.show())))
+    list_reply(table.methods.iter().map(|(id, method)| (id.clone(), method.show())))
 }
 
 /// A list response with the details of each entry.
-pub fn listed<T: Response>(found: impl Iterator<Item = (String, T)>) -> Result<Plan, Error> {
+pub(super) fn list_reply<T: Response>(
+    found: impl Iterator<Item = (String, T)>,
+) -> Result<Reply<KeysWithInfo<T>>, Error> {
     let list: KeysWithInfo<T> = found.collect();
     if list.keys.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::legacy(&list).into())
+    Ok(Reply::of(&list))
 }
 
 /// Deletes a method that no enforcement uses, and queues the deletion of its secrets. It is no

@@ -11,23 +11,19 @@
 //! A method accepts a login without creating its token (`login::plan_login`). Only this module
 //! creates one, so no method can skip the check. Design: `node/docs/guides/userpass.md`.
 
-pub mod api;
 mod basis;
 mod check;
 pub mod clear;
 mod enforce;
-mod enforcement;
+pub mod enforcement;
 pub mod enrolment;
-mod method;
+pub mod method;
 mod pending_login;
 mod record_types;
-mod secret;
+pub mod secret;
 mod table;
 
-pub use api::{MfaCall, MfaRequest, handle};
 pub use enforce::complete_login;
-pub use enforcement::{LoginEnforcement, import as import_enforcement};
-pub use method::import as import_method;
 pub use pending_login::validate;
 pub use record_types::RECORD_TYPES;
-pub use secret::{fingerprints, forget_entity, import as import_secret};
+pub use secret::{fingerprints, forget_entity};

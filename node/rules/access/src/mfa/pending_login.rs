@@ -6,8 +6,8 @@ use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::Payload;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use super::basis::Basis;
 use super::check;
@@ -51,7 +51,7 @@ pub fn put(
     stored::put(ctx, txn, &key, id, &kept, expires_at_ms)
 }
 
-/// `sys/mfa/validate`: completes a login with the codes in `body`. The client needs no token, only
+/// `sys/mfa/validate`: completes a login with the codes in the body. The client needs no token, only
 /// the ID of the pending login, which is as hard to guess as a token.
 ///
 /// # Errors
@@ -59,15 +59,15 @@ pub fn put(
 pub fn validate(
     ctx: &mut Context<'_>,
     mounts: &MountTable,
-    body: &Map<String, Value>,
+    payload: Payload<'_, MfaValidateRequest<'static>>,
     from: Option<std::net::IpAddr>,
 ) -> Result<PlanOutcome, Error> {
     let unknown_request = || Error::invalid("invalid request ID");
-    let id = MfaValidateRequest::parse(body)?.mfa_request_id;
+    let id = payload.parse()?.mfa_request_id;
     if id.is_empty() {
         return Err(Error::invalid("missing request ID"));
     }
-    let codes = Codes::of_body(body)?;
+    let codes = Codes::of_body(payload.json())?;
 
     let key = key(ctx.barrier, &id);
     let found = stored::load::<PendingLogin>(ctx.view, ctx.barrier, &key, ctx.now_ms)?

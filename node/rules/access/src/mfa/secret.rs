@@ -3,14 +3,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_api::identity::{TotpAdminRequest, TotpScheme, TotpSecret};
+use conclave_api::identity::{TotpAdminRequest, TotpMethodId, TotpScheme, TotpSecret};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::import::{Item, Outcome};
 use conclave_kernel::{Barrier, Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_keys::totp::{Scheme, barcode, otpauth};
 use conclave_proto::log::Txn;
-use conclave_schema::Request;
+use conclave_schema::{Payload, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use zeroize::{Zeroize as _, Zeroizing};
@@ -26,7 +26,7 @@ const VERSION: u32 = 1;
 const KEY_TEXT_BYTES_MAX: usize = 512;
 
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Secret {
+pub(super) struct Secret {
     version: u32,
     #[serde(with = "hex")]
     pub bytes: Vec<u8>,
@@ -48,11 +48,11 @@ fn key(barrier: &Barrier, method: &str, entity: &str) -> Vec<u8> {
 }
 
 /// The prefix of the keys of a method's secrets.
-pub fn prefix(barrier: &Barrier, method: &str) -> Vec<u8> {
+pub(super) fn prefix(barrier: &Barrier, method: &str) -> Vec<u8> {
     barrier.key(Kind::TotpSecret, [method])
 }
 
-pub fn load(ctx: &Context<'_>, method: &str, entity: &str) -> Result<Option<Stored<Secret>>, Error> {
+pub(super) fn load(ctx: &Context<'_>, method: &str, entity: &str) -> Result<Option<Stored<Secret>>, Error> {
     match stored::load::<Secret>(ctx.view, ctx.barrier, &key(ctx.barrier, method, entity), 0)? {
         Some(found) if found.value.version != VERSION => Err(stored::unknown()),
         found => Ok(found),
@@ -61,7 +61,7 @@ pub fn load(ctx: &Context<'_>, method: &str, entity: &str) -> Result<Option<Stor
 
 /// Records that the code of `step` was accepted. The transaction conflicts if another one was
 /// accepted meanwhile.
-pub fn put_used(
+pub(super) fn put_used(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     (method, entity): (&str, &str),
@@ -77,14 +77,31 @@ pub fn put_used(
     stored::put(ctx, txn, &key, &format!("{method}/{entity}"), &used, 0)
 }
 
-/// Handles `identity/mfa/method/totp/generate` and `admin-generate`: gives an entity a secret, unless it has
-/// one.
-pub fn generate(
+/// Handles `identity/mfa/method/totp/generate`, for the caller's own entity.
+pub fn generate_own(
+    ctx: &mut Context<'_>,
+    entity_id: &str,
+    payload: Payload<'_, TotpMethodId>,
+) -> Result<Plan<TotpSecret>, Error> {
+    generate(ctx, &payload.parse()?.method_id, entity_id, payload.json())
+}
+
+/// Handles `identity/mfa/method/totp/admin-generate`, for the entity in the body.
+pub fn admin_generate(
+    ctx: &mut Context<'_>,
+    payload: Payload<'_, TotpAdminRequest>,
+) -> Result<Plan<TotpSecret>, Error> {
+    let TotpAdminRequest { method, entity_id } = payload.parse()?;
+    generate(ctx, &method.method_id, &entity_id, payload.json())
+}
+
+/// Gives an entity a secret, unless it has one. `body` is only searched for unknown fields.
+fn generate(
     ctx: &mut Context<'_>,
     method_id: &str,
     entity: &str,
     body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+) -> Result<Plan<TotpSecret>, Error> {
     let table = Table::load(ctx)?;
     let method = find_method(&table, method_id)?;
     if entity.is_empty() {
@@ -100,7 +117,7 @@ pub fn generate(
 
     let mut bytes = Zeroizing::new(vec![0; method.key_bytes]);
     ctx.rng.fill_bytes(&mut bytes);
-    let reply = Reply::legacy(&show(method, entity, &bytes)?);
+    let reply = Reply::of(&show(method, entity, &bytes)?);
 
     let mut txn = Txn::default();
     table.require(&mut txn);
@@ -111,7 +128,7 @@ pub fn generate(
 }
 
 /// Formats a secret as a URL and a barcode for authenticator apps.
-pub fn show(method: &Method, account: &str, bytes: &[u8]) -> Result<TotpSecret, Error> {
+pub(super) fn show(method: &Method, account: &str, bytes: &[u8]) -> Result<TotpSecret, Error> {
     let url = otpauth::write(&method.issuer, account, &method.scheme, bytes);
     let picture = match method.barcode_pixels {
         0 => String::new(),
@@ -121,7 +138,7 @@ pub fn show(method: &Method, account: &str, bytes: &[u8]) -> Result<TotpSecret, 
 }
 
 /// Stores a secret in place of the one in the view, if there is one.
-pub fn replace(
+pub(super) fn replace(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     (method, entity): (&str, &str),
@@ -134,7 +151,7 @@ pub fn replace(
     stored::put(ctx, txn, &key, &format!("{method}/{entity}"), &secret, 0)
 }
 
-pub fn fingerprint(barrier: &Barrier, bytes: &[u8]) -> String {
+pub(super) fn fingerprint(barrier: &Barrier, bytes: &[u8]) -> String {
     barrier.token_hash(&Zeroizing::new([b"\0totp/".as_slice(), bytes].concat()))
 }
 
@@ -196,9 +213,9 @@ pub fn import(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<O
 
 /// `identity/mfa/method/totp/admin-destroy`: deletes an entity's secret, so that it needs a new
 /// one.
-pub fn destroy(ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
+pub fn destroy(ctx: &mut Context<'_>, payload: Payload<'_, TotpAdminRequest>) -> Result<Plan, Error> {
     let table = Table::load(ctx)?;
-    let TotpAdminRequest { method, entity_id: entity } = TotpAdminRequest::parse(body)?;
+    let TotpAdminRequest { method, entity_id: entity } = payload.parse()?;
     if method.method_id.is_empty() {
         return Err(Error::invalid("missing method ID"));
     }

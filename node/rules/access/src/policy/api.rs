@@ -13,15 +13,6 @@ use serde_json::{Map, Value};
 use super::terms::Terms;
 use super::{lint, name, store};
 
-/// The requests about policies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum PolicyRequest {
-    List,
-    Read,
-    Write,
-    Delete,
-}
-
 /// Which of the two APIs is used. They differ in the field that has the policy's text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Form {
@@ -54,72 +45,80 @@ pub struct LegacyPolicyList {
     policies: Vec<String>,
 }
 
-/// Plans a request about the policy `named`. For `below_mount`, see [`lint::lint`].
-pub fn handle(
-    ctx: &mut Context<'_>,
-    request: PolicyRequest,
-    form: Form,
-    named: &str,
-    body: &Map<String, Value>,
-    below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>,
-) -> Result<Plan, Error> {
-    match request {
-        PolicyRequest::List => {
-            let keys: Vec<String> = store::names(ctx.view, ctx.barrier, ctx.now_ms)?
-                .into_iter()
-                .filter(|policy| policy != name::RESPONSE_WRAPPING)
-                .collect();
-            let reply = match form {
-                Form::Policies => Reply::legacy(&Keys { keys }),
-                Form::Policy => Reply::legacy(&LegacyPolicyList { policies: keys.clone(), keys }),
-            };
-            Ok(reply.into())
-        }
-        PolicyRequest::Read => {
-            let named = name::normalised(named).map_err(|_| Error::NotFound)?;
-            let stored = store::details(ctx.view, ctx.barrier, ctx.now_ms, &named)?.ok_or(Error::NotFound)?;
-            Ok(show(form, &named, stored).into())
-        }
-        PolicyRequest::Write => {
-            let named = name::normalised(named)?;
-            let (text, mut warnings) = text_in(form, body)?;
-            let terms = Terms::of(body, ctx.now_ms)?;
-            let (policy, txn) = store::plan_write(ctx, &named, &text, &terms)?;
+/// Returns the warnings of the engine that serves a rule's path: see [`lint::lint`].
+type EngineLint<'a> = &'a dyn Fn(&PathRule<'_>) -> Vec<String>;
 
-            warnings.extend(lint::lint(&policy, below_mount, ctx.now_ms));
-            if terms.expires_at_ms > 0 && policy.has_denials() {
-                let message = "when this policy expires, its denials end, too: other policies may then allow \
-                               what it denies";
-                warnings.push(message.to_owned());
-            }
-
-            let status = if warnings.is_empty() { 204 } else { 200 };
-            Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
-        }
-        PolicyRequest::Delete => {
-            // No policy has such a name, and clients that clean up expect that to be no error.
-            let Ok(named) = name::normalised(named) else { return Ok(Reply::no_content().into()) };
-            let txn = store::plan_delete(ctx, &named)?;
-            Ok(Plan { txn, reply: Reply::no_content() })
-        }
-    }
+pub fn list(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
+    Ok(Reply::of(&Keys { keys: listed_names(ctx)? }))
 }
 
-/// Builds the response to a read of a policy.
-pub fn show(form: Form, named: &str, stored: store::PolicyDetails) -> Reply {
+pub fn list_legacy(ctx: &Context<'_>) -> Result<Reply<LegacyPolicyList>, Error> {
+    let keys = listed_names(ctx)?;
+    Ok(Reply::of(&LegacyPolicyList { policies: keys.clone(), keys }))
+}
+
+fn listed_names(ctx: &Context<'_>) -> Result<Vec<String>, Error> {
+    let mut names = store::names(ctx.view, ctx.barrier, ctx.now_ms)?;
+    names.retain(|policy| policy != name::RESPONSE_WRAPPING);
+    Ok(names)
+}
+
+/// Loads the current version of the policy that a request names.
+pub fn current(ctx: &Context<'_>, policy_name: &str) -> Result<store::PolicyDetails, Error> {
+    let policy_name = name::normalised(policy_name).map_err(|_| Error::NotFound)?;
+    store::details(ctx.view, ctx.barrier, ctx.now_ms, &policy_name)?.ok_or(Error::NotFound)
+}
+
+/// Builds the response to a read of `sys/policies/acl/NAME`.
+pub fn show(policy_name: &str, details: store::PolicyDetails) -> AclPolicy {
     let info = AclPolicyInfo {
-        name: named.to_owned(),
-        version: stored.version,
-        cas_required: stored.cas_required,
-        modified: stored.modified,
-        expiration: stored.expiration,
+        name: policy_name.to_ascii_lowercase(),
+        version: details.version,
+        cas_required: details.cas_required,
+        modified: details.modified,
+        expiration: details.expiration,
         allow_slashes_in_identity_templates: false,
         allow_wildcards_in_identity_templates: false,
     };
-    match form {
-        Form::Policies => Reply::legacy(&AclPolicy { policy: stored.text, info }),
-        Form::Policy => Reply::legacy(&LegacyPolicy { rules: stored.text, info }),
+    AclPolicy { policy: details.text, info }
+}
+
+impl From<AclPolicy> for LegacyPolicy {
+    fn from(AclPolicy { policy, info }: AclPolicy) -> Self {
+        Self { rules: policy, info }
     }
+}
+
+/// Writes a policy. `body` has the text in the field that `form` names, and the fields of a
+/// [`TermsRequest`](super::terms::TermsRequest).
+pub fn write(
+    ctx: &mut Context<'_>,
+    form: Form,
+    policy_name: &str,
+    body: &Map<String, Value>,
+    below_mount: EngineLint<'_>,
+) -> Result<Plan, Error> {
+    let policy_name = name::normalised(policy_name)?;
+    let (text, mut warnings) = text_in(form, body)?;
+    let terms = Terms::parse(body, ctx.now_ms)?;
+    let (policy, txn) = store::plan_write(ctx, &policy_name, &text, &terms)?;
+
+    warnings.extend(lint::lint(&policy, below_mount, ctx.now_ms));
+    if terms.expires_at_ms > 0 && policy.has_denials() {
+        let message = "when this policy expires, its denials end, too: other policies may then allow \
+                       what it denies";
+        warnings.push(message.to_owned());
+    }
+
+    let status = if warnings.is_empty() { 204 } else { 200 };
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::empty(status) } })
+}
+
+pub fn delete(ctx: &mut Context<'_>, policy_name: &str) -> Result<Plan, Error> {
+    // No policy has an invalid name, and clients that clean up expect its deletion to be no error.
+    let Ok(policy_name) = name::normalised(policy_name) else { return Ok(Reply::no_content().into()) };
+    let txn = store::plan_delete(ctx, &policy_name)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
 }
 
 /// The first storage format whose releases can read the policy that a request writes; `None`: all can.
@@ -150,11 +149,11 @@ pub(crate) fn text_in(form: Form, body: &Map<String, Value>) -> Result<(String, 
     if text.is_empty() {
         return Err(Error::invalid("'policy' parameter not supplied or empty"));
     }
-    Ok((decoded(text), warnings))
+    Ok((decode_text(text), warnings))
 }
 
 /// Decodes a text if it is in base64, and normalizes its line ends.
-pub(super) fn decoded(text: String) -> String {
+pub(super) fn decode_text(text: String) -> String {
     let decoded = BASE64.decode(text.trim()).ok().and_then(|bytes| String::from_utf8(bytes).ok());
     with_line_ends(decoded.unwrap_or(text))
 }

@@ -4,27 +4,16 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Barrier, Context, Error, Plan, Reply, Stored, View, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
-use conclave_schema::{Request, Response};
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use super::api::decoded;
+use super::api::decode_text;
 use super::name;
 use super::password::PasswordPolicy;
 
 /// Maximum number of password policies in a cluster.
 const POLICIES_MAX: usize = 1_000;
-
-/// The requests about password policies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum PasswordRequest {
-    List,
-    Read,
-    Write,
-    Delete,
-    Generate,
-}
 
 #[derive(Request, Response)]
 #[api(ignored = "name entropy_source")]
@@ -45,60 +34,68 @@ struct Record {
     text: String,
 }
 
-/// Plans a request about the password policy `named`.
-pub fn handle(
-    ctx: &mut Context<'_>,
-    request: PasswordRequest,
-    named: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    match request {
-        PasswordRequest::List => match names(ctx)? {
-            keys if keys.is_empty() => Err(Error::NotFound),
-            keys => Ok(Reply::legacy(&Keys { keys }).into()),
-        },
-        PasswordRequest::Read => {
-            let stored = load(ctx.view, ctx.barrier, name::checked(named)?)?.ok_or(Error::NotFound)?;
-            Ok(Reply::legacy(&PasswordPolicyText { policy: stored.value.text }).into())
-        }
-        PasswordRequest::Write => {
-            let text = PasswordPolicyText::parse(body)?.policy;
-            if text.is_empty() {
-                return Err(Error::invalid("missing policy"));
-            }
-            Ok(Plan { txn: plan_write(ctx, usable(named)?, decoded(text))?, reply: Reply::no_content() })
-        }
-        PasswordRequest::Delete => {
-            let Ok(named) = name::checked(named) else { return Ok(Reply::no_content().into()) };
-            let mut txn = Txn::default();
-            if let Some(stored) = load(ctx.view, ctx.barrier, named)? {
-                let key = key(ctx.barrier, named);
-                txn.require(key.clone(), stored.revision);
-                txn.delete(key);
-            }
-            Ok(Plan { txn, reply: Reply::no_content() })
-        }
-        PasswordRequest::Generate => {
-            if load(ctx.view, ctx.barrier, name::checked(named)?)?.is_none() {
-                return Err(Error::NotFound);
-            }
-            let password = generate(ctx, named)?;
-            Ok(Reply::legacy(&GeneratedPassword { password }).into())
-        }
+pub fn list(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
+    let keys = names(ctx)?;
+    if keys.is_empty() {
+        return Err(Error::NotFound);
     }
+    Ok(Reply::of(&Keys { keys }))
+}
+
+pub fn read(ctx: &Context<'_>, policy_name: &str) -> Result<Reply<PasswordPolicyText>, Error> {
+    let stored = load(ctx.view, ctx.barrier, name::checked(policy_name)?)?.ok_or(Error::NotFound)?;
+    Ok(Reply::of(&PasswordPolicyText { policy: stored.value.text }))
+}
+
+pub fn write(
+    ctx: &mut Context<'_>,
+    policy_name: &str,
+    payload: Payload<'_, PasswordPolicyText>,
+) -> Result<Plan, Error> {
+    let text = payload.parse()?.policy;
+    if text.is_empty() {
+        return Err(Error::invalid("missing policy"));
+    }
+    Ok(Plan {
+        txn: plan_write(ctx, check_new_name(policy_name)?, decode_text(text))?,
+        reply: Reply::no_content(),
+    })
+}
+
+/// Deletes a password policy. It is no error if there is none of this name.
+pub fn delete(ctx: &Context<'_>, policy_name: &str) -> Result<Plan, Error> {
+    let Ok(policy_name) = name::checked(policy_name) else { return Ok(Reply::no_content().into()) };
+
+    let mut txn = Txn::default();
+    if let Some(stored) = load(ctx.view, ctx.barrier, policy_name)? {
+        let key = key(ctx.barrier, policy_name);
+        txn.require(key.clone(), stored.revision);
+        txn.delete(key);
+    }
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// Handles `NAME/generate`. Unlike [`generate`], it reports a missing policy as not found.
+pub fn new_password(ctx: &mut Context<'_>, policy_name: &str) -> Result<Reply<GeneratedPassword>, Error> {
+    if load(ctx.view, ctx.barrier, name::checked(policy_name)?)?.is_none() {
+        return Err(Error::NotFound);
+    }
+    let password = generate(ctx, policy_name)?;
+    Ok(Reply::of(&GeneratedPassword { password }))
 }
 
 /// Makes a password by the policy with this name.
-pub fn generate(ctx: &mut Context<'_>, named: &str) -> Result<Zeroizing<String>, Error> {
-    let stored = load(ctx.view, ctx.barrier, name::checked(named)?)?;
-    let stored = stored.ok_or_else(|| Error::invalid(format!("there is no password policy {named:?}")))?;
+pub fn generate(ctx: &mut Context<'_>, policy_name: &str) -> Result<Zeroizing<String>, Error> {
+    let stored = load(ctx.view, ctx.barrier, name::checked(policy_name)?)?;
+    let stored =
+        stored.ok_or_else(|| Error::invalid(format!("there is no password policy {policy_name:?}")))?;
     parse(&stored.value.text)?.generate(ctx.rng)
 }
 
 /// Validates the name of a policy that is written. A name that ends in `/generate` could not be read back,
 /// because that path generates passwords.
-fn usable(named: &str) -> Result<&str, Error> {
-    match name::checked(named)? {
+fn check_new_name(policy_name: &str) -> Result<&str, Error> {
+    match name::checked(policy_name)? {
         taken if taken.ends_with("/generate") => {
             Err(Error::invalid("the name of a password policy must not end in /generate"))
         }
@@ -106,19 +103,19 @@ fn usable(named: &str) -> Result<&str, Error> {
     }
 }
 
-pub(super) fn plan_write(ctx: &mut Context<'_>, named: &str, text: String) -> Result<Txn, Error> {
+pub(super) fn plan_write(ctx: &mut Context<'_>, policy_name: &str, text: String) -> Result<Txn, Error> {
     // A policy that cannot make a password is refused when it is written.
     drop(parse(&text)?.generate(ctx.rng)?);
 
-    let before = load(ctx.view, ctx.barrier, named)?;
+    let before = load(ctx.view, ctx.barrier, policy_name)?;
     if before.is_none() && names(ctx)?.len() >= POLICIES_MAX {
         return Err(Error::invalid(format!("a cluster has at most {POLICIES_MAX} password policies")));
     }
 
-    let key = key(ctx.barrier, named);
+    let key = key(ctx.barrier, policy_name);
     let mut txn = Txn::default();
     txn.require(key.clone(), before.map_or(0, |before| before.revision));
-    stored::put(ctx, &mut txn, &key, named, &Record { name: named.to_owned(), text }, 0)?;
+    stored::put(ctx, &mut txn, &key, policy_name, &Record { name: policy_name.to_owned(), text }, 0)?;
     Ok(txn)
 }
 
@@ -136,12 +133,12 @@ fn names(ctx: &Context<'_>) -> Result<Vec<String>, Error> {
     Ok(names)
 }
 
-fn load(view: &dyn View, barrier: &Barrier, named: &str) -> Result<Option<Stored<Record>>, Error> {
-    stored::load(view, barrier, &key(barrier, named), 0)
+fn load(view: &dyn View, barrier: &Barrier, policy_name: &str) -> Result<Option<Stored<Record>>, Error> {
+    stored::load(view, barrier, &key(barrier, policy_name), 0)
 }
 
-fn key(barrier: &Barrier, named: &str) -> Vec<u8> {
-    barrier.key(Kind::PasswordPolicy, [named])
+fn key(barrier: &Barrier, policy_name: &str) -> Vec<u8> {
+    barrier.key(Kind::PasswordPolicy, [policy_name])
 }
 
 #[cfg(test)]
@@ -149,11 +146,19 @@ mod tests {
     use conclave_kernel::crypto::testing::seeded;
     use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
     use conclave_kernel::view::testing::MemoryView;
-    use serde_json::json;
+    use serde_json::{Map, Value, json};
 
     use super::*;
 
     const TEXT: &str = "length = 20\nrule \"charset\" { charset = \"abc\" min-chars = 1 }";
+
+    enum PasswordRequest {
+        List,
+        Read,
+        Write,
+        Delete,
+        Generate,
+    }
 
     fn ask(state: &mut MemoryView, request: PasswordRequest, body: Value) -> Result<Reply, Error> {
         let (barrier, mut rng) = (barrier(), seeded(1));
@@ -165,7 +170,15 @@ mod tests {
                 agreed_ms: NOW_MS,
                 rng: &mut rng,
             };
-            handle(&mut ctx, request, "mine", body.as_object().unwrap_or(&Map::new()))?
+            match request {
+                PasswordRequest::List => list(&ctx)?.erase_type().into(),
+                PasswordRequest::Read => read(&ctx, "mine")?.erase_type().into(),
+                PasswordRequest::Write => {
+                    write(&mut ctx, "mine", Payload::new(body.as_object().unwrap_or(&Map::new())))?
+                }
+                PasswordRequest::Delete => delete(&ctx, "mine")?,
+                PasswordRequest::Generate => new_password(&mut ctx, "mine")?.erase_type().into(),
+            }
         };
         state.apply(&plan.txn).unwrap();
         Ok(plan.reply)

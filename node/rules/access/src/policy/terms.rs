@@ -44,7 +44,7 @@ impl Terms {
     ///
     /// # Errors
     /// [`Error::Invalid`]: a condition is malformed, or the policy would already have expired.
-    pub fn of(body: &Map<String, Value>, now_ms: u64) -> Result<Self, Error> {
+    pub fn parse(body: &Map<String, Value>, now_ms: u64) -> Result<Self, Error> {
         let request = TermsRequest::parse(body)?;
         let asked =
             [request.allow_slashes_in_identity_templates, request.allow_wildcards_in_identity_templates];
@@ -107,7 +107,7 @@ mod tests {
     const NOW_MS: u64 = 1_800_000_000_000;
 
     fn of(body: Value) -> Result<Terms, Error> {
-        Terms::of(body.as_object().unwrap(), NOW_MS)
+        Terms::parse(body.as_object().unwrap(), NOW_MS)
     }
 
     #[test]

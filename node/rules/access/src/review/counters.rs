@@ -29,20 +29,20 @@ struct Count {
     total: u64,
 }
 
-pub fn entities(ctx: &Context<'_>) -> Result<Reply, Error> {
+pub fn entities(ctx: &Context<'_>) -> Result<Reply<Counters<EntityCounters>>, Error> {
     let mut total = 0;
     identity::each_entity(ctx, |_| {
         total += 1;
         Ok(())
     })?;
-    Ok(Reply::legacy(&Counters { counters: EntityCounters { entities: Count { total } } }))
+    Ok(Reply::of(&Counters { counters: EntityCounters { entities: Count { total } } }))
 }
 
-pub fn tokens(ctx: &Context<'_>) -> Result<Reply, Error> {
+pub fn tokens(ctx: &Context<'_>) -> Result<Reply<Counters<TokenCounters>>, Error> {
     let mut total = 0;
     live::each(ctx, None, |_| {
         total += 1;
         Ok(ControlFlow::Continue(()))
     })?;
-    Ok(Reply::legacy(&Counters { counters: TokenCounters { service_tokens: Count { total } } }))
+    Ok(Reply::of(&Counters { counters: TokenCounters { service_tokens: Count { total } } }))
 }

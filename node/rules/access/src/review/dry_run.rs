@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use conclave_api::policy::ExplainedRule;
-use conclave_api::review::{PagePosition, PolicyDryRun, PrincipalChanges, RightsChange};
+use conclave_api::review::{PagePosition, PolicyDryRun, PolicyDryRunRequest, PrincipalChanges, RightsChange};
 use conclave_kernel::backend::PathRule;
-use conclave_kernel::sorted_page::{Rows, SortedPage};
+use conclave_kernel::sorted_page::{PageRequest, Rows, SortedPage};
 use conclave_kernel::{Context, Error, Operation, Reply};
-use serde_json::{Map, Value};
+use conclave_schema::Payload;
 
 use super::overlap::PathSet;
 use super::policy_set::{Memo, PolicySet};
@@ -32,17 +32,17 @@ pub fn answer(
     ctx: &Context<'_>,
     review: Review<'_>,
     policy_name: &str,
-    request: &Map<String, Value>,
+    payload: Payload<'_, (PolicyDryRunRequest, PageRequest)>,
     below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>,
-) -> Result<Reply, Error> {
-    let mut page = SortedPage::parse(request)?;
+) -> Result<Reply<PolicyDryRun>, Error> {
+    let mut page = SortedPage::parse(payload.json())?;
     let policy_name = name::normalised(policy_name)?;
     if name::is_fixed(&policy_name) {
         return Err(Error::invalid(format!("cannot update {policy_name:?} policy")));
     }
     // The response shows the policy's present rules.
     review.acl.require(&reading_policy(&policy_name))?;
-    let (text, _) = text_in(Form::Policies, request)?;
+    let (text, _) = text_in(Form::Policies, payload.json())?;
     let policy =
         Policy::parse(&text).map_err(|error| Error::invalid(format!("failed to parse policy: {error}")))?;
     let mut warnings = lint::lint(&policy, below_mount, ctx.now_ms);
@@ -81,7 +81,7 @@ pub fn answer(
 
     let Rows { rows, total, next } = page.into_rows();
     let report = PolicyDryRun { principals: rows, page: PagePosition { total, next }, holders };
-    Ok(Reply { warnings, ..Reply::legacy(&report) })
+    Ok(Reply { warnings, ..Reply::of(&report) })
 }
 
 /// Returns the changes of rights at the paths of the policy's rules. A decision can change only where such a

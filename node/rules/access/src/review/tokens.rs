@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use conclave_api::review::{MatchingToken, MatchingTokens, PagePosition, RevokedTokens, TokenFilter};
+use conclave_api::review::{
+    MatchingToken, MatchingTokens, PagePosition, RevokeMatchingRequest, RevokedTokens, TokenFilter,
+};
 use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use conclave_proto::log::Txn;
+use conclave_schema::Payload;
 use serde_json::{Map, Value};
 
 use super::principal::{Entities, PrincipalKind};
@@ -111,7 +114,11 @@ fn entity_ids(ctx: &Context<'_>, name_or_id: &str) -> Result<BTreeSet<String>, E
     Ok(deleted.iter().flat_map(Entity::ids).cloned().collect())
 }
 
-pub fn list(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
+pub fn list(
+    ctx: &Context<'_>,
+    review: Review<'_>,
+    request: &Map<String, Value>,
+) -> Result<Reply<MatchingTokens>, Error> {
     let filter = Filter::of(ctx, review, request)?;
     let mut page = SortedPage::parse(request)?;
     let mut entities = Entities::default();
@@ -137,7 +144,7 @@ pub fn list(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>)
     })?;
 
     let Rows { rows, total, next } = page.into_rows();
-    Ok(Reply::legacy(&MatchingTokens { tokens: rows, page: PagePosition { total, next } }))
+    Ok(Reply::of(&MatchingTokens { tokens: rows, page: PagePosition { total, next } }))
 }
 
 /// Revokes one batch of the selected tokens. Only the first response has the `total`. `next` is the value of
@@ -145,14 +152,14 @@ pub fn list(ctx: &Context<'_>, review: Review<'_>, request: &Map<String, Value>)
 pub fn plan_revoke(
     ctx: &mut Context<'_>,
     review: Review<'_>,
-    request: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let filter = Filter::of(ctx, review, request)?;
+    payload: Payload<'_, RevokeMatchingRequest>,
+) -> Result<Plan<RevokedTokens>, Error> {
+    let filter = Filter::of(ctx, review, payload.json())?;
     if filter.user.is_none() && filter.role.is_none() && filter.entity_ids.is_none() {
         return Err(Error::invalid("name the tokens to revoke by user, role or entity"));
     }
 
-    let from = fields::cursor(request)?;
+    let from = fields::cursor(payload.json())?;
     let total = if from.is_none() { Some(filter.count(ctx)?) } else { None };
 
     let mut txn = Txn::default();
@@ -164,7 +171,7 @@ pub fn plan_revoke(
 
     let unknown_names = if total == Some(0) { unknown_names(ctx, review, &filter)? } else { Vec::new() };
     let revoked = tokens.len() as u64;
-    let reply = Reply::legacy(&RevokedTokens { total, revoked, unknown_names, next: next.map(hex::encode) });
+    let reply = Reply::of(&RevokedTokens { total, revoked, unknown_names, next: next.map(hex::encode) });
     Ok(Plan { txn, reply })
 }
 

@@ -31,7 +31,7 @@ pub fn answer(
     review: Review<'_>,
     probes: &[Probe],
     request: &Map<String, Value>,
-) -> Result<Reply, Error> {
+) -> Result<Reply<PathAccess>, Error> {
     let mut page = SortedPage::parse(request)?;
     let all =
         || probes.iter().chain(probes.iter().flat_map(|probe| &probe.targets).map(|(target, _)| target));
@@ -67,7 +67,7 @@ pub fn answer(
 
     let Rows { rows, total, next } = page.into_rows();
     let report = PathAccess { principals: rows, page: PagePosition { total, next } };
-    Ok(Reply { warnings: hidden.into_iter().collect(), ..Reply::legacy(&report) })
+    Ok(Reply { warnings: hidden.into_iter().collect(), ..Reply::of(&report) })
 }
 
 /// Whether a rule of the policy may match one of the paths, whatever its templates stand for. Only a rule

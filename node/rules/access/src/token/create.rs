@@ -8,8 +8,7 @@ use conclave_kernel::{Context, Error, Mount, Stored};
 use conclave_proto::duration::format_short_s;
 use conclave_proto::log::Txn;
 use conclave_proto::secret::Secret;
-use conclave_schema::lenient;
-use serde_json::{Map, Value};
+use conclave_schema::{Payload, lenient};
 
 use super::ancestry::ANCESTORS_MAX;
 use super::entry::{TokenEntry, TokenKind};
@@ -78,8 +77,8 @@ pub struct Created {
 }
 
 impl Creation {
-    pub fn of(body: &Map<String, Value>) -> Result<Self, Error> {
-        let request = TokenCreateRequest::parse(body)?;
+    pub fn parse(payload: Payload<'_, TokenCreateRequest>) -> Result<Self, Error> {
+        let request = payload.parse()?;
         let given_kind = request.kind.clone().unwrap_or_default();
         let kind = given_kind.known();
         if kind.is_none() && !given_kind.is_empty() {

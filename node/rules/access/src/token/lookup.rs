@@ -1,10 +1,11 @@
 //! Formats responses about tokens as Vault does.
 //!
 //! Logins and lookups are frequent, so these writers borrow from the token's record. They must write what
-//! [`conclave_api::token::TokenLookup`] and [`conclave_api::token::Auth`] declare.
+//! [`TokenLookup`] and [`conclave_api::token::Auth`] declare.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use conclave_api::token::TokenLookup;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Reply, fields};
 use conclave_schema::Choice as _;
@@ -118,6 +119,11 @@ impl<'a> LookupData<'a> {
             left => left - 1,
         };
         Self { num_uses, ..self }
+    }
+
+    /// Returns the response, whose declared type has the same fields as this borrowed form.
+    pub fn to_reply(&self) -> Reply<TokenLookup> {
+        Reply { data: Reply::json(self).data, ..Reply::empty(200) }
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) mod renew;
 pub(crate) mod replaced;
 pub(crate) mod revoke;
 pub mod role;
-pub(crate) mod role_api;
+pub mod role_api;
 pub(crate) mod root;
 mod shared;
 pub mod store;
@@ -50,7 +50,7 @@ pub use profile::caller_of;
 pub use record_types::RECORD_TYPES;
 pub use renew::{Renewed, plan_renew};
 pub use revoke::{end_all, end_invalid, plan_revoke, plan_revoke_once, plan_revoke_orphan};
-pub use role_api::{TokenRoleRequest, TokenRoleResponse, has_role};
+pub use role_api::has_role;
 pub use root::{plan_recovered_root_token, plan_root_token};
 pub use store::{
     StoredToken, accessor_in, accessor_of, accessors, find, find_by_accessor, find_token, public_id,

@@ -4,9 +4,8 @@ use conclave_api::token::TokenKindSetting;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
-use conclave_schema::{Deferred, OneOf, Request, Response};
+use conclave_schema::{Deferred, OneOf, Payload, Request, Response};
 use ipnet::IpNet;
-use serde_json::{Map, Value};
 
 use super::create::milliseconds;
 use super::role::{self, Role};
@@ -96,12 +95,12 @@ pub struct TokenRoleResponse {
     period: u64,
 }
 
-pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
     let keys = role::names(ctx.view, ctx.barrier)?;
     if keys.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::legacy(&Keys { keys }).into())
+    Ok(Reply::of(&Keys { keys }))
 }
 
 /// Whether there is a role of this name, so that writing it is an update.
@@ -109,9 +108,9 @@ pub fn has_role(ctx: &Context<'_>, role_name: &str) -> Result<bool, Error> {
     Ok(role::load(ctx.view, ctx.barrier, role_name)?.is_some())
 }
 
-pub fn read(ctx: &Context<'_>, role_name: &str) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, role_name: &str) -> Result<Reply<TokenRoleResponse>, Error> {
     let role = role::load(ctx.view, ctx.barrier, role_name)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::legacy(&show(&role)).into())
+    Ok(Reply::of(&show(&role)))
 }
 
 pub(super) fn show(role: &Role) -> TokenRoleResponse {
@@ -151,7 +150,7 @@ pub fn write(
     ctx: &mut Context<'_>,
     mount: &Mount,
     role_name: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, TokenRoleRequest>,
 ) -> Result<Plan, Error> {
     if !role::is_name(role_name) {
         return Err(Error::NotFound);
@@ -161,7 +160,7 @@ pub fn write(
     let revision = before.as_ref().map_or(0, |before| before.revision);
     let mut role = before.map_or_else(|| Role::new(role_name), |before| before.value);
 
-    let request = TokenRoleRequest::parse(body)?;
+    let request = payload.parse()?;
     change_lists(&mut role, &request)?;
     change_limits(&mut role, &request)?;
     if let Some(orphan) = request.orphan {

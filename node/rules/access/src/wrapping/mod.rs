@@ -13,6 +13,7 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use conclave_schema::Encode as _;
+use conclave_schema::{AnyFields, Object, Payload};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
@@ -26,15 +27,6 @@ const MS_PER_S: u64 = 1_000;
 /// The cubbyhole paths of the response, and of the information about it.
 const RESPONSE: &str = "response";
 const INFO: &str = "wrapinfo";
-
-/// The requests to `sys/wrapping`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum WrappingRequest {
-    Wrap,
-    Unwrap,
-    Lookup,
-    Rewrap,
-}
 
 /// A wrapped response.
 struct Wrapped {
@@ -198,59 +190,77 @@ fn put(
     Ok(Reply { wrap_info: Some(Zeroizing::new(wrap_info.view().to_bytes())), ..Reply::empty(200) })
 }
 
-/// Handles a request. `own` is the caller's token, used if the body names none. `is_wrapped`: the
-/// client has asked for a wrapped response. The caller must already be permitted to make the
-/// request, except for [`WrappingRequest::Lookup`], which needs only the wrapping token.
+/// Handles `sys/wrapping/wrap`: responds with the body, which the pipeline then wraps like any response.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the token is not a valid wrapping token; or a `wrap` request does not ask
-/// for a wrapped response.
-pub fn handle(
-    ctx: &mut Context<'_>,
-    request: WrappingRequest,
-    own: &str,
-    is_wrapped: bool,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    if request == WrappingRequest::Wrap {
-        return match is_wrapped {
-            true => Ok(Reply::json(body).into()),
-            false => Err(Error::invalid("endpoint requires response wrapping to be used")),
-        };
+/// [`Error::Invalid`]: the client has not asked for a wrapped response.
+pub fn echo(is_wrapped: bool, payload: Payload<'_, AnyFields>) -> Result<Reply, Error> {
+    if !is_wrapped {
+        return Err(Error::invalid("endpoint requires response wrapping to be used"));
     }
+    Ok(Reply::json(payload.json()))
+}
 
+/// Returns a wrapped response, and revokes its token.
+pub fn unwrap_response(
+    ctx: &mut Context<'_>,
+    own_token: &str,
+    payload: Payload<'_, TokenOrOwnRequest>,
+) -> Result<Plan<Object>, Error> {
+    let (found, wrapped) = find_requested(ctx, own_token, payload)?;
+    let mut txn = token::plan_revoke_once(ctx, &found)?;
+    if planted::is(Bug::UnwrapUnguarded) {
+        txn.preconditions.clear();
+    }
+    Ok(Plan { txn, reply: wrapped.into_reply()? })
+}
+
+/// Moves a wrapped response to a new token, and revokes the old one.
+pub fn rewrap(
+    ctx: &mut Context<'_>,
+    own_token: &str,
+    payload: Payload<'_, TokenOrOwnRequest>,
+) -> Result<Plan, Error> {
+    let (found, wrapped) = find_requested(ctx, own_token, payload)?;
+    let mut txn = token::plan_revoke_once(ctx, &found)?;
+
+    let info = Info { creation_ms: ctx.now_ms, wrapped_accessor: None, ..wrapped.info };
+    let maker = found.entry.maker.through(&found.entry.accessor);
+    let reply = put(ctx, &mut txn, Wrapped { info, ..wrapped }, &found.entry.wrapped_for, maker)?;
+    Ok(Plan { txn, reply })
+}
+
+/// Describes a wrapping token without using it. This request needs no other token.
+pub fn lookup(
+    ctx: &Context<'_>,
+    own_token: &str,
+    payload: Payload<'_, TokenOrOwnRequest>,
+) -> Result<Reply<WrappingLookup>, Error> {
+    let (_, wrapped) = find_requested(ctx, own_token, payload)?;
+    Ok(Reply::of(&WrappingLookup {
+        creation_path: wrapped.info.creation_path,
+        creation_time: time_text(wrapped.info.creation_ms),
+        creation_ttl: wrapped.info.creation_ttl_s,
+    }))
+}
+
+/// Finds the wrapping token that the body names, or else the caller's own token.
+///
+/// # Errors
+/// [`Error::Invalid`]: the token is not a valid wrapping token. [`Error::Denied`]: the field `token` is empty.
+fn find_requested(
+    ctx: &Context<'_>,
+    own_token: &str,
+    payload: Payload<'_, TokenOrOwnRequest>,
+) -> Result<(StoredToken, Wrapped), Error> {
     // Without the field, the caller's own token is meant; an empty field is a mistake.
-    if body.get("token").and_then(Value::as_str) == Some("") {
+    if payload.json().get("token").and_then(Value::as_str) == Some("") {
         return Err(Error::Denied);
     }
-    let named = TokenOrOwnRequest::parse(body)?.token.filter(|token| !token.is_empty());
-    let token = named.as_deref().map_or(own, String::as_str);
-    let (found, wrapped) = find(ctx, token)?.ok_or_else(not_valid)?;
 
-    match request {
-        WrappingRequest::Unwrap => {
-            let mut txn = token::plan_revoke_once(ctx, &found)?;
-            if planted::is(Bug::UnwrapUnguarded) {
-                txn.preconditions.clear();
-            }
-            Ok(Plan { txn, reply: wrapped.into_reply()? })
-        }
-        WrappingRequest::Rewrap => {
-            let mut txn = token::plan_revoke_once(ctx, &found)?;
-            let info = Info { creation_ms: ctx.now_ms, wrapped_accessor: None, ..wrapped.info };
-            let maker = found.entry.maker.through(&found.entry.accessor);
-            let reply = put(ctx, &mut txn, Wrapped { info, ..wrapped }, &found.entry.wrapped_for, maker)?;
-            Ok(Plan { txn, reply })
-        }
-        WrappingRequest::Lookup | WrappingRequest::Wrap => {
-            let lookup = WrappingLookup {
-                creation_path: wrapped.info.creation_path,
-                creation_time: time_text(wrapped.info.creation_ms),
-                creation_ttl: wrapped.info.creation_ttl_s,
-            };
-            Ok(Reply::legacy(&lookup).into())
-        }
-    }
+    let named = payload.parse()?.token.filter(|token| !token.is_empty());
+    let token = named.as_deref().map_or(own_token, String::as_str);
+    find(ctx, token)?.ok_or_else(not_valid)
 }
 
 /// The error for every token that is not a valid wrapping token: unknown, used, or of another kind.
@@ -279,7 +289,7 @@ fn find(ctx: &Context<'_>, token: &str) -> Result<Option<(StoredToken, Wrapped)>
 }
 
 impl Wrapped {
-    fn into_reply(self) -> Result<Reply, Error> {
+    fn into_reply(self) -> Result<Reply<Object>, Error> {
         let text = Zeroizing::new(self.response);
         let response: Response = serde_json::from_str(&text).map_err(|_| unreadable())?;
         let part = |value: Value| {

@@ -10,6 +10,13 @@ use crate::policy::{Access, authorize};
 use crate::token::{TokenCaches, plan_root_token};
 use crate::token_api::plan_use;
 
+#[derive(Debug, Clone, Copy)]
+enum WrappingRequest {
+    Unwrap,
+    Lookup,
+    Rewrap,
+}
+
 struct World {
     state: MemoryView,
     barrier: Barrier,
@@ -51,7 +58,12 @@ impl World {
 
     fn plan_ask(&mut self, request: WrappingRequest, token: &str) -> Result<Plan, Error> {
         let body = json!({"token": token});
-        self.plan(|ctx| handle(ctx, request, "root-token", false, body.as_object().unwrap()))
+        let payload = Payload::new(body.as_object().unwrap());
+        self.plan(|ctx| match request {
+            WrappingRequest::Unwrap => unwrap_response(ctx, "root-token", payload).map(Plan::erase_type),
+            WrappingRequest::Lookup => Ok(lookup(ctx, "root-token", payload)?.erase_type().into()),
+            WrappingRequest::Rewrap => rewrap(ctx, "root-token", payload),
+        })
     }
 
     fn ask(&mut self, request: WrappingRequest, token: &str) -> Result<Plan, Error> {
@@ -127,7 +139,7 @@ fn nothing_is_wrapped_that_hands_nothing_out() {
         assert!(plan.txn.is_empty() && plan.reply.wrap_info.is_none());
     }
     let body = Map::from_iter([("a".to_owned(), json!("b"))]);
-    let bare = world.plan(|ctx| handle(ctx, WrappingRequest::Wrap, "", false, &body));
+    let bare = echo(false, Payload::new(&body));
     assert!(matches!(bare, Err(Error::Invalid(_))));
 }
 

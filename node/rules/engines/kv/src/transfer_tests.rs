@@ -9,6 +9,7 @@ use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply};
 use conclave_schema::Encode;
+use conclave_schema::payload::Payload;
 use conclave_system::mount::{protection, trash as mount_trash};
 use conclave_system::testing::engines::Harness;
 use proptest::prelude::*;
@@ -444,9 +445,10 @@ fn an_import_needs_the_rights_of_the_single_requests() {
     ];
     let request = object(json!({ "overwrite": true, "items": items.map(|data| json!({ "data": data })) }));
     let answer = cluster.apply(|ctx, caller, table| {
-        conclave_system::import::batch(ctx, &request, &mut |ctx, txn, item| {
+        conclave_system::import::batch(ctx, Payload::new(&request), &mut |ctx, txn, item| {
             crate::import::secret(ctx, txn, (caller, Requester::default()), table, item, &mut Vec::new())
         })
+        .map(Plan::erase_type)
     });
     let results = &answer.unwrap()["results"];
     assert_eq!(

@@ -1,8 +1,9 @@
 //! The engine in a cluster of one node in memory. OpenSSH itself judges it in `node/tests/wire/ssh.py`.
 
-use conclave_access::identity::{self, AuthMounts, IdentityRequest};
+use conclave_access::identity::{self, Selector};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::plan::Requester;
+use conclave_schema::Payload;
 use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use serde_json::{Value, json};
 use ssh_key::{Certificate, PrivateKey, PublicKey};
@@ -164,16 +165,8 @@ fn a_value_of_an_identity_is_one_principal() {
         ("*", Some("*"), false),
     ] {
         let (ctx, body) = (&mut harness.context(), json!({"metadata": {"user": user}}));
-        let (mounts, forget) = (AuthMounts::new(ctx.barrier, []), conclave_access::mfa::forget_entity);
-        let plan = identity::handle(
-            ctx,
-            IdentityRequest::EntityCreate,
-            &mounts,
-            forget,
-            "",
-            body.as_object().unwrap(),
-        )
-        .unwrap();
+        let plan =
+            identity::entity::write(ctx, Selector::Any, Payload::new(body.as_object().unwrap())).unwrap();
         harness.view.apply(&plan.txn).unwrap();
         let entity: Value = serde_json::from_slice(&plan.reply.data.unwrap()).unwrap();
         let body = wanted.map_or(json!({}), |name| json!({"valid_principals": name}));

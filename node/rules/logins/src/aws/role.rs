@@ -7,7 +7,7 @@ use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::Halt;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply, Request};
-use conclave_schema::{Choice, Invalid, OneOf, Payload, Request, Response, lenient};
+use conclave_schema::{AnyFields, Choice, Invalid, OneOf, Payload, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -206,15 +206,15 @@ pub fn import(
     ctx: &mut Context<'_>,
     table: &MountTable,
     path: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, AnyFields>,
 ) -> Result<Plan, Error> {
     let (mount, name) = crate::import::resolve(table, path, Method::Aws, "role/")?;
-    let given = RoleRequest::parse(body)?;
-    refuse_ec2(&given, body)?;
+    let given = RoleRequest::parse(payload.json())?;
+    refuse_ec2(&given, payload.json())?;
 
     // An imported role ID replaces the present one. No other role of the mount may have it.
     let found = named::load::<Role>(ctx, mount.uuid(), &name)?;
-    let ids = ImportedIds::parse(body)?;
+    let ids = ImportedIds::parse(payload.json())?;
     let present_id = found.as_ref().map(|found| found.value.role_id.clone());
     let role_id = ids.role_id.or(present_id).unwrap_or_else(|| new_uuid(ctx));
     named::each(ctx, mount, |other, role: Role| {
@@ -227,7 +227,7 @@ pub fn import(
 
     let mut params = TokenParams::default();
     let mut old_names = OldNames::default();
-    old_names.apply(&mut params, body, &OLD_NAMES)?;
+    old_names.apply(&mut params, payload.json(), &OLD_NAMES)?;
     let bound = Bound::from_import(given.bound, ids.bound_iam_principal_id)?;
     let role = Role { version: Role::VERSION, role_id, bound, params, old_names };
     let txn = named::put(ctx, mount, &name, found.map_or(0, |found| found.revision), &role)?;

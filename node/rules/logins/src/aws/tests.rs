@@ -4,6 +4,7 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::external_call::{ExternalResult, Task};
 use conclave_kernel::{Error, Operation, PlanOutcome};
+use conclave_schema::Payload;
 use conclave_system::testing::logins::Answer;
 use serde_json::{Value, json};
 
@@ -533,8 +534,9 @@ fn an_imported_token_is_renewed_by_the_ids_and_paths_of_an_imported_role() {
     let bind = |world: &mut World, arn: &str, id: &str| {
         let (table, body) =
             (world.table(), json!({ "bound_iam_principal_arn": arn, "bound_iam_principal_id": id }));
-        let plan = world
-            .plan(|ctx| crate::import_aws_role(ctx, &table, "auth/aws/role/web", body.as_object().unwrap()));
+        let plan = world.plan(|ctx| {
+            crate::import_aws_role(ctx, &table, "auth/aws/role/web", Payload::new(body.as_object().unwrap()))
+        });
         world.state.apply(&plan.unwrap().txn).unwrap();
     };
     let [services, batch] = ["services", "batch"].map(|path| format!("arn:aws:iam::{ACCOUNT}:role/{path}/*"));

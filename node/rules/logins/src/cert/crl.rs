@@ -190,11 +190,11 @@ pub fn import(
     ctx: &mut Context<'_>,
     table: &MountTable,
     path: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, CrlImport>,
 ) -> Result<Plan, Error> {
     let (mount, name) = crate::import::resolve(table, path, Method::Cert, "crls/")?;
     let is_decimal = |text: &String| text.bytes().all(|byte| byte.is_ascii_digit() || byte == b' ');
-    let serials = CrlImport::parse(body)?.serials.filter(is_decimal);
+    let serials = payload.parse()?.serials.filter(is_decimal);
     let serials =
         serials.ok_or_else(|| Error::invalid("serials must be decimal numbers with spaces between them"))?;
     put(ctx, mount, &name, &Crl { version: VERSION, issuer: String::new(), serials: format!(" {serials} ") })

@@ -2,6 +2,7 @@ use bytes::Bytes;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::{Error, Operation};
+use conclave_schema::Payload;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, CustomExtension,
     DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType,
@@ -492,8 +493,9 @@ fn an_imported_token_renews_with_its_certificate_until_an_imported_crl_has_that(
     assert!(renews(&mut world, &own) && !renews(&mut world, &other));
 
     let (table, body) = (world.table(), json!({ "serials": "5 7" }));
-    let plan =
-        world.plan(|ctx| crate::import_crl(ctx, &table, "auth/cert/crls/old", body.as_object().unwrap()));
+    let plan = world.plan(|ctx| {
+        crate::import_crl(ctx, &table, "auth/cert/crls/old", Payload::new(body.as_object().unwrap()))
+    });
     world.state.apply(&plan.unwrap().txn).unwrap();
     assert!(!renews(&mut world, &own) && world.show(&own).is_err() && world.show(&other).is_ok());
 }

@@ -1,4 +1,5 @@
-use conclave_access::identity::{self, AuthMounts, IdentityRequest};
+use conclave_access::identity::AuthMounts;
+use conclave_access::identity::test_requests::{self, IdentityRequest};
 use conclave_kernel::Error;
 use conclave_kernel::external_call::Task;
 use conclave_keys::jose::testing::Signer;
@@ -175,7 +176,7 @@ fn a_login_follows_the_groups_that_it_is_told_of() {
             let table = world.table();
             let body = body.as_object().unwrap();
             let handle = |ctx: &mut conclave_kernel::context::Context<'_>| {
-                identity::handle(
+                test_requests::handle(
                     ctx,
                     request,
                     &AuthMounts::of(ctx.barrier, &table),

@@ -39,7 +39,11 @@ pub struct LockedAtMount {
 ///
 /// # Errors
 /// [`Error::TooLarge`]: there are more than one response can list.
-pub fn locked_users(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, Error> {
+pub fn locked_users(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    query: &Query,
+) -> Result<Plan<LockedUsers>, Error> {
     let given = LockedUsersQuery::parse(&query.first_fields())?;
     let only_accessor = given.mount_accessor.as_deref();
 
@@ -74,7 +78,7 @@ pub fn locked_users(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Res
         counts: total,
         mount_accessors: mounts,
     };
-    Ok(Reply::legacy(&LockedUsers { by_namespace: vec![root_namespace], total }).into())
+    Ok(Reply::of(&LockedUsers { by_namespace: vec![root_namespace], total }).into())
 }
 
 /// Unlocks a user: `path` is `ACCESSOR/unlock/NAME`. It is no error if the user is not locked out.

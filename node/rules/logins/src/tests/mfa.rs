@@ -1,12 +1,13 @@
 //! Logins with a second factor.
 
-use conclave_access::identity::{self, AuthMounts, IdentityRequest};
-use conclave_access::mfa::api::{MfaCall, MfaRequest as R, handle};
-use conclave_access::mfa::{clear, validate};
+use conclave_access::identity::AuthMounts;
+use conclave_access::identity::test_requests::{self, IdentityRequest};
+use conclave_access::mfa::{clear, enforcement, method, secret, validate};
 use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::testing::START_MS as NOW_MS;
-use conclave_kernel::{Error, Operation, PlanOutcome};
+use conclave_kernel::{Error, Operation, Plan, PlanOutcome};
+use conclave_schema::Payload;
 use conclave_system::testing::logins::Answer;
 use serde_json::{Value, json};
 
@@ -14,6 +15,23 @@ use crate::testing::World;
 
 const PERIOD_MS: u64 = 30_000;
 const PASSWORD: &str = "hunter2";
+
+/// The requests below `identity/mfa/` that these tests make.
+#[derive(Clone, Copy)]
+enum R {
+    Generate,
+    AdminGenerate,
+    AdminDestroy,
+    MethodList,
+    TotpRead,
+    MethodRead,
+    TotpCreate,
+    TotpWrite,
+    TotpDelete,
+    EnforcementList,
+    EnforcementWrite,
+    EnforcementDelete,
+}
 
 impl World {
     fn accessor(&self, mount: &str) -> String {
@@ -33,8 +51,23 @@ impl World {
     ) -> Result<(Value, Vec<String>), Error> {
         let mounts = AuthMounts::of(&self.barrier, &self.table());
         let body = body.as_object().cloned().unwrap_or_default();
-        let asked = MfaCall { mounts: &mounts, entity_id, captured, body: &body };
-        let reply = self.commit(|ctx| handle(ctx, request, &asked))?;
+        let (mounts, body) = (&mounts, &body);
+        let reply = self.commit(|ctx| match request {
+            R::Generate => secret::generate_own(ctx, entity_id, Payload::new(body)).map(Plan::erase_type),
+            R::AdminGenerate => secret::admin_generate(ctx, Payload::new(body)).map(Plan::erase_type),
+            R::AdminDestroy => secret::destroy(ctx, Payload::new(body)).map(Plan::erase_type),
+            R::MethodList => Ok(method::list(ctx)?.erase_type().into()),
+            R::TotpRead => Ok(method::read(ctx, captured)?.erase_type().into()),
+            R::MethodRead => Ok(method::read(ctx, captured)?.erase_type().into()),
+            R::TotpCreate => method::create(ctx, Payload::new(body)).map(Plan::erase_type),
+            R::TotpWrite => method::update(ctx, captured, Payload::new(body)).map(Plan::erase_type),
+            R::TotpDelete => method::delete(ctx, captured).map(Plan::erase_type),
+            R::EnforcementList => Ok(enforcement::list(ctx)?.erase_type().into()),
+            R::EnforcementWrite => {
+                enforcement::write(ctx, mounts, entity_id, captured, Payload::new(body)).map(Plan::erase_type)
+            }
+            R::EnforcementDelete => enforcement::delete(ctx, captured).map(Plan::erase_type),
+        })?;
         let data = reply.data.map_or(Value::Null, |data| serde_json::from_slice(&data).unwrap());
         Ok((data, reply.warnings))
     }
@@ -44,7 +77,14 @@ impl World {
         let body = body.as_object().cloned().unwrap_or_default();
         let reply = self
             .commit(|ctx| {
-                identity::handle(ctx, request, &mounts, conclave_access::mfa::forget_entity, captured, &body)
+                test_requests::handle(
+                    ctx,
+                    request,
+                    &mounts,
+                    conclave_access::mfa::forget_entity,
+                    captured,
+                    &body,
+                )
             })
             .unwrap();
         reply.data.map_or(Value::Null, |data| serde_json::from_slice(&data).unwrap())
@@ -105,7 +145,7 @@ impl World {
 
     fn plan_validate(&mut self, body: &Value) -> Result<PlanOutcome, Error> {
         let (table, from, body) = (self.table(), self.from, body.as_object().unwrap().clone());
-        self.plan(|ctx| validate(ctx, &table, &body, from))
+        self.plan(|ctx| validate(ctx, &table, Payload::new(&body), from))
     }
 }
 

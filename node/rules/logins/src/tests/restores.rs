@@ -1,14 +1,16 @@
 //! A restore turns settings back, and lets nobody in again.
 
-use conclave_access::identity::{self, AuthMounts, IdentityRequest};
+use conclave_access::identity::AuthMounts;
+use conclave_access::identity::test_requests::{self, IdentityRequest};
 use conclave_access::mfa;
 use conclave_access::policy::Acl;
 use conclave_access::review::offboard::Person;
 use conclave_access::review::{Review, tokens};
 use conclave_kernel::backend::{Engines, RecordTypes};
 use conclave_kernel::view::testing::MemoryView;
-use conclave_kernel::{Error, View};
+use conclave_kernel::{Error, Plan, View};
 use conclave_proto::log::Txn;
+use conclave_schema::Payload;
 use conclave_system::credentials::Credentials;
 use conclave_system::restore::Mode;
 use conclave_system::testing::restore::merge;
@@ -58,7 +60,7 @@ fn change_entity(world: &mut World, request: IdentityRequest, auth: &Value, body
     let (mounts, id) = (AuthMounts::of(&world.barrier, &world.table()), auth["entity_id"].as_str().unwrap());
     world
         .commit(|ctx| {
-            identity::handle(ctx, request, &mounts, mfa::forget_entity, id, body.as_object().unwrap())
+            test_requests::handle(ctx, request, &mounts, mfa::forget_entity, id, body.as_object().unwrap())
         })
         .unwrap();
 }
@@ -211,7 +213,8 @@ fn revoking_a_users_tokens_reaches_those_that_a_restore_has_removed() {
     restore(&mut world, older);
     let (table, acl, request) = (world.table(), Acl::root(), json!({ "user": "fay" }));
     let review = Review { acl: &acl, mounts: &table, methods: METHODS };
-    world.commit(|ctx| tokens::plan_revoke(ctx, review, request.as_object().unwrap())).unwrap();
+    let payload = Payload::new(request.as_object().unwrap());
+    world.commit(|ctx| tokens::plan_revoke(ctx, review, payload).map(Plan::erase_type)).unwrap();
     restore(&mut world, newer);
     assert_eq!(logins.map(|auth| world.holds(auth["client_token"].as_str().unwrap())), [true, false]);
 }

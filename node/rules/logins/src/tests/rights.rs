@@ -4,10 +4,11 @@
 use conclave_access::policy::terms::Terms;
 use conclave_access::policy::testing::access;
 use conclave_access::policy::{Scope, store as policies};
-use conclave_access::rights::{PathProperties, Paths, RightsRequest, handle};
+use conclave_access::rights::{self, PathProperties, Paths};
 use conclave_access::token::Identified;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome};
+use conclave_schema::Payload;
 use serde_json::{Map, Value, json};
 
 use crate::testing::World;
@@ -45,7 +46,7 @@ fn explained(
         equivalent: &|_, _, _| Err(Error::Unsupported),
         scope: &|_, path, _, _| Ok(Scope::from_path(path)),
     };
-    handle(ctx, RightsRequest::Explain, caller.identity.plain_caller(), body, paths)
+    Ok(rights::explain(ctx, caller.identity.plain_caller(), Payload::new(body), paths)?.erase_type().into())
 }
 
 fn explain(world: &mut World, token: &str, body: Value) -> Result<Value, Error> {

@@ -8,6 +8,7 @@ use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::testing::MemoryView;
 use conclave_kernel::{Barrier, MountTable, Query};
+use conclave_schema::Payload;
 use serde_json::{Value, json};
 
 use super::*;
@@ -53,7 +54,7 @@ impl World {
 
     fn token(&mut self, body: Value) -> String {
         let root = self.identify("root");
-        let creation = Creation::of(body.as_object().unwrap()).unwrap();
+        let creation = Creation::parse(Payload::new(body.as_object().unwrap())).unwrap();
         let table = MountTable::load(&self.state, &self.barrier).unwrap();
         let (path, mount) = ("auth/token/create", table.token_mount());
         let maker = Creator { caller: &root, may_sudo: true, path, role: None, mount };

@@ -3,6 +3,7 @@
 use conclave_access::token::{self, plan_root_token, plan_wrapping_token, store, tidy};
 use conclave_kernel::lease::record;
 use conclave_kernel::{Error, Operation, Plan, PlanOutcome, Query, Reply, Request};
+use conclave_schema::Payload;
 use serde_json::{Map, Value, json};
 
 use super::*;
@@ -370,7 +371,7 @@ fn a_token_that_is_renewed_all_the_time_keeps_none_from_being_revoked() {
 /// Creates a token with another one that has `sudo`.
 fn create(world: &mut World, with: &str, body: &Value) -> String {
     let caller = world.identify(with).unwrap();
-    let creation = token::Creation::of(body.as_object().unwrap()).unwrap();
+    let creation = token::Creation::parse(Payload::new(body.as_object().unwrap())).unwrap();
     let path = "auth/token/create";
     let table = world.table();
     let maker =

@@ -1,7 +1,7 @@
 //! Plans the entity and the memberships of an invited person. The maker chooses the name and could use the
 //! link themselves, so the name alone must not give any rights.
 
-use conclave_access::identity::{IdentityRequest, ResolvedEntity, former, oidc};
+use conclave_access::identity::{ResolvedEntity, entity, former, oidc};
 use conclave_access::mfa::enrolment::Enrolment;
 use conclave_access::policy::{self, Rule};
 use conclave_access::{mfa, person, principals};
@@ -43,7 +43,7 @@ pub fn plan(
     if invitation.projects.is_empty() {
         let settings =
             EntitySettings { policies: Some(vec![ADMINISTRATOR.to_owned()]), ..EntitySettings::default() };
-        draft.identity(ctx, IdentityRequest::EntityWriteById, &id, &settings.to_body())?;
+        draft.identity(ctx, &settings.to_body(), |ctx, _, payload| entity::update(ctx, &id, payload))?;
     }
     for project in invitation.projects.keys() {
         let project = draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require(ctx, txn, project))?;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use conclave_access::identity::{self, AuthMounts, IdentityRequest};
-use conclave_access::mfa;
+use conclave_access::identity::{self, Selector};
 use conclave_access::policy::store;
 use conclave_access::policy::terms::Terms;
 use conclave_api::teams::Role;
 use conclave_kernel::{Context, Error, MountTable, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::Choice as _;
+use conclave_schema::Payload;
 use serde_json::{Map, json};
 
 use super::policies::{self, has_rule};
@@ -164,7 +164,10 @@ pub fn plan_write(
         };
         if !attached.contains(&name) {
             attached.push(name.clone());
-            plan_group(ctx, mounts, txn, IdentityRequest::GroupWriteByName, &name, &attached)?;
+            let body = Map::from_iter([("policies".to_owned(), json!(attached))]);
+            append_planned(ctx, txn, |ctx| {
+                Ok(identity::group::write(ctx, Selector::Name(&name), Payload::new(&body))?.txn)
+            })?;
         }
     }
     Ok(())
@@ -181,24 +184,10 @@ pub fn plan_delete(
     index::plan(ctx, txn, Some(project), None)?;
     moved::plan_folders(ctx, txn, Some(project), None)?;
     for &role in Role::ALL {
-        plan_group(ctx, mounts, txn, IdentityRequest::GroupDeleteByName, &project.role_name(role), &[])?;
+        let name = project.role_name(role);
+        append_planned(ctx, txn, |ctx| Ok(identity::group::delete(ctx, Selector::Name(&name))?.txn))?;
     }
     delete_policies(ctx, txn, policies::of(project).keys())
-}
-
-fn plan_group(
-    ctx: &mut Context<'_>,
-    mounts: &MountTable,
-    txn: &mut Txn,
-    request: IdentityRequest,
-    name: &str,
-    attached: &[String],
-) -> Result<(), Error> {
-    let (mounts, body) =
-        (AuthMounts::of(ctx.barrier, mounts), Map::from_iter([("policies".to_owned(), json!(attached))]));
-    append_planned(ctx, txn, |ctx| {
-        Ok(identity::handle(ctx, request, &mounts, mfa::forget_entity, name, &body)?.txn)
-    })
 }
 
 /// Refuses to remove an environment that still has services, which would lose their secrets. Also refuses to

@@ -2,7 +2,7 @@
 //! not changed otherwise. So it can serve several projects, and none of its policies reaches the project's
 //! other members.
 
-use conclave_access::identity::{self, Entity, Group, IdentityRequest, ResolvedEntity};
+use conclave_access::identity::{self, Entity, Group, ResolvedEntity, Selector};
 use conclave_access::token::Method;
 use conclave_api::identity::{GroupKind, GroupSettings};
 use conclave_api::teams::{GroupRole, ProjectGroup, ProjectTeam, Role};
@@ -146,11 +146,13 @@ fn find_or_create(
     }
 
     let settings = GroupSettings { kind: GroupKind::External.into(), ..GroupSettings::default() };
-    draft.identity(ctx, IdentityRequest::GroupWriteByName, &own, &settings.to_body())?;
+    draft.write_group(ctx, Selector::Name(&own), &settings.to_body())?;
     let load = |ctx: &mut Context<'_>| Ok(identity::group_by_name(ctx, &own)?.ok_or(Error::NotFound)?.value);
     let id = draft.read(ctx, load)?.id;
     let alias = json!({ "name": name, "mount_accessor": accessor, "canonical_id": id });
-    draft.identity(ctx, IdentityRequest::GroupAliasCreate, "", &alias)?;
+    draft.identity(ctx, &alias, |ctx, mounts, payload| {
+        identity::group_alias::write(ctx, mounts, None, payload)
+    })?;
     draft.read(ctx, load)
 }
 

@@ -1,4 +1,4 @@
-use conclave_access::identity::IdentityRequest;
+use conclave_access::identity::Selector;
 use conclave_access::policy::store;
 use conclave_access::policy::terms::Terms;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
@@ -28,7 +28,7 @@ fn write_policy(team: &mut Team, name: &str, text: &str) {
 fn write_group(team: &mut Team, name: &str, body: Value) {
     let written = team.act(&team.root.clone(), |ctx, actor| {
         let mut draft = Draft::of(actor);
-        draft.identity(ctx, IdentityRequest::GroupWriteByName, name, &body)?;
+        draft.write_group(ctx, Selector::Name(name), &body)?;
         Ok(draft.finish(Reply::no_content()))
     });
     written.unwrap();

@@ -1,6 +1,6 @@
 //! The rules of requests. `node/tests/wire/team_requests.py` has what needs a server: reads, caches, the webhook and failover.
 
-use conclave_access::identity::IdentityRequest;
+use conclave_access::identity::merge::merge;
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Error, Operation, Plan, Reply};
 use conclave_kv::proposal::Proposal;
@@ -185,7 +185,9 @@ fn nobody_approves_themselves_by_another_login_a_service_or_a_merge() {
     let body = json!({ "from_entity_ids": [from], "to_entity_id": to });
     team.act(&root, |ctx, actor| {
         let mut draft = Draft::of(actor);
-        draft.identity(ctx, IdentityRequest::EntityMerge, "", &body)?;
+        draft.identity(ctx, &body, |ctx, _, payload| {
+            merge(ctx, conclave_access::mfa::forget_entity, payload)
+        })?;
         Ok(draft.finish(Reply::no_content()))
     })
     .unwrap();

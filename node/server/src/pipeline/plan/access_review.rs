@@ -4,7 +4,7 @@ use conclave_access::policy::{Acl, Caller};
 use conclave_access::review::who::Probe;
 use conclave_access::review::{reach, who};
 use conclave_access::token;
-use conclave_api::review::{ReachReport, ReachRequest, ReadableSecrets};
+use conclave_api::review::{PathAccess, ReachReport, ReachRequest, ReadableSecrets};
 use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_kv::Location;
 use conclave_kv::references::{self, Rights};
@@ -19,7 +19,7 @@ use crate::pipeline::route::Table;
 use crate::registry::credentials;
 
 /// Handles `sys/access/who`: lists who can read or change a path, also through replicas and references.
-pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply, Error> {
+pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply<PathAccess>, Error> {
     let rights = request.rights(ctx)?;
     let &Permitted { mounts, captured, fields, .. } = request;
     let routes = request.decision.routes;
@@ -156,7 +156,7 @@ fn no_secret_warning(
 
 /// Handles `sys/access/of`: lists what a principal or credential can reach and, if asked, the secrets that it
 /// can read.
-pub fn access_of(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Reply, Error> {
+pub fn access_of(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Reply<ReachReport>, Error> {
     let review = review(permitted);
     let caller = permitted.rights(ctx)?;
     let request = permitted.fields;
@@ -177,5 +177,5 @@ pub fn access_of(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Rep
         report.readable = Some(ReadableSecrets { secrets: paths, page, other_secrets });
         warnings.extend((!review.acl.is_root()).then(|| ONLY_LISTED.to_owned()));
     }
-    Ok(Reply { warnings, ..Reply::legacy(&report) })
+    Ok(Reply { warnings, ..Reply::of(&report) })
 }

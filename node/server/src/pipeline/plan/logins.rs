@@ -3,11 +3,13 @@
 use conclave_access::mfa;
 use conclave_access::policy::Permit;
 use conclave_access::token::Identified;
+use conclave_api::identity::MfaValidateRequest;
 use conclave_kernel::{Context, MountTable, PlanOutcome, Request};
 use serde_json::{Map, Value};
 
 use super::{Decision, mounts, not_wrappable};
 use crate::failure::Failure;
+use crate::pipeline::LazyPayload;
 use crate::pipeline::access::requester;
 use crate::pipeline::decided::Decided;
 use crate::pipeline::envelope::Shape;
@@ -49,13 +51,17 @@ impl Decision<'_> {
     }
 
     /// Completes a login that waits for a second factor.
-    pub fn validate(&self, ctx: &mut Context<'_>) -> Result<Decided, Failure> {
+    pub fn validate(
+        &self,
+        ctx: &mut Context<'_>,
+        body: LazyPayload<'_, MfaValidateRequest<'static>>,
+    ) -> Result<Decided, Failure> {
         let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
         self.trace_open(&table);
-        let body = self.call.json()?;
+        let payload = body.read()?;
         let from = self.call.client.map(|client| client.ip());
         self.once(ctx, |ctx| {
-            let outcome = mfa::validate(ctx, &table, body, from)?;
+            let outcome = mfa::validate(ctx, &table, payload, from)?;
             self.logged_in(ctx, outcome)
         })
     }

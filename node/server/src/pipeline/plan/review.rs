@@ -4,11 +4,15 @@ use conclave_access::policy::api::{self, Form};
 use conclave_access::policy::{Acl, Caller, Right};
 use conclave_access::review::offboard::{Person, Standing};
 use conclave_access::review::{Review, dry_run, tokens};
-use conclave_api::review::{OffboardReport, OffboardRequest, PagePosition, SharedSecret};
-use conclave_kernel::sorted_page::{Rows, SortedPage};
+use conclave_api::review::{
+    MatchingTokens, OffboardReport, OffboardRequest, PagePosition, PolicyDryRun, PolicyDryRunRequest,
+    RevokeMatchingRequest, RevokedTokens, SharedSecret,
+};
+use conclave_kernel::sorted_page::{PageRequest, Rows, SortedPage};
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, restore};
 use conclave_kv::search::Scope;
 use conclave_proto::log::Txn;
+use conclave_schema::Payload;
 use conclave_system::credentials::Credentials;
 use conclave_system::offboard;
 use serde_json::{Map, Value};
@@ -24,21 +28,29 @@ const BEFORE_RESTORE: &str =
 /// The maximum number of secrets outside KV that one answer names.
 const SHARED_MAX: usize = 10_000;
 
-pub fn try_policy(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply, Error> {
+pub fn try_policy(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, (PolicyDryRunRequest, PageRequest)>,
+) -> Result<Reply<PolicyDryRun>, Error> {
     let &Permitted { mounts, captured, fields, .. } = request;
     let mut reply =
-        dry_run::answer(ctx, review(request), captured, fields, &|rule| rule_warnings(mounts, rule))?;
+        dry_run::answer(ctx, review(request), captured, payload, &|rule| rule_warnings(mounts, rule))?;
     request.lint(ctx, api::written(Form::Policies, fields), &mut reply)?;
     Ok(reply)
 }
 
-pub fn search_tokens(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply, Error> {
+pub fn search_tokens(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply<MatchingTokens>, Error> {
     tokens::list(ctx, review(request), request.fields)
 }
 
-pub fn revoke_tokens(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+pub fn revoke_tokens(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, RevokeMatchingRequest>,
+) -> Result<Plan<RevokedTokens>, Error> {
     refuse_unknown_fields(request)?;
-    tokens::plan_revoke(ctx, review(request), request.fields)
+    tokens::plan_revoke(ctx, review(request), payload)
 }
 
 pub(super) fn review<'a>(request: &Permitted<'a>) -> Review<'a> {
@@ -95,13 +107,18 @@ fn with_trashed(table: &MountTable) -> MountTable {
 
 /// Plans one step of offboarding a person, or a dry run. The reply of the last step reports what they held
 /// and could read.
-pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan, Error> {
+pub fn offboard(
+    ctx: &mut Context<'_>,
+    permitted: &Permitted<'_>,
+    payload: Payload<'_, (OffboardRequest, PageRequest)>,
+) -> Result<Plan<OffboardReport>, Error> {
     refuse_unknown_fields(permitted)?;
     let &Permitted { caller, captured: name, fields: request, .. } = permitted;
     let rights = permitted.rights(ctx)?;
     let mounts = with_trashed(permitted.mounts);
     let review = Review { mounts: &mounts, ..review(permitted) };
-    let OffboardRequest { dry_run, revoke_created, mount, to_rotate } = OffboardRequest::parse(request)?;
+    let (options, _) = payload.split();
+    let OffboardRequest { dry_run, revoke_created, mount, to_rotate } = options.parse()?;
     if to_rotate && (!dry_run || permitted.call.headers.wrap_ttl_s.is_some()) {
         return Err(Error::invalid("to_rotate needs dry_run, and its response cannot be wrapped"));
     }
@@ -191,7 +208,7 @@ pub fn offboard(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Plan
         dry_run,
         revoke_created,
     };
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&report) } })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&report) } })
 }
 
 /// Returns the secrets outside KV that one of `readers` may read. Names only those that `own` may read or

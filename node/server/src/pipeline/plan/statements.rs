@@ -3,12 +3,11 @@
 
 use conclave_access::policy::{Caller, Policy};
 use conclave_access::principals;
-use conclave_access::rights::{self, Paths, RightsRequest};
+use conclave_access::rights::Paths;
 use conclave_access::token::Identified;
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Reply};
+use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Reply};
 use conclave_kv::{references, statements};
 use conclave_teams::project::names;
-use serde_json::{Map, Value};
 
 use super::{Decision, moved};
 use crate::pipeline::access::{caller_of, place_of};
@@ -48,14 +47,14 @@ impl Decision<'_> {
         }
     }
 
-    pub(super) fn rights(
+    /// Calls `report` with the caller, and with what the server knows about paths.
+    pub(super) fn rights<R>(
         &self,
         ctx: &Context<'_>,
-        request: RightsRequest,
         by: &Identified,
         table: &MountTable,
-        body: &Map<String, Value>,
-    ) -> Result<Plan, Error> {
+        report: impl FnOnce(&Caller, Paths<'_>) -> Result<R, Error>,
+    ) -> Result<R, Error> {
         let caller = self.caller(ctx, by, table)?;
         let paths = Paths {
             mounts: table,
@@ -69,7 +68,7 @@ impl Decision<'_> {
                 Ok(references::targets(ctx, table, &typed)?.unwrap_or_default())
             },
         };
-        rights::handle(ctx, request, caller, body, paths)
+        report(caller, paths)
     }
 
     /// Notes the names that a change releases or takes, and warns of the statements that it leaves without a match.
@@ -102,12 +101,12 @@ impl Decision<'_> {
     }
 
     /// Adds the warnings about a policy in IAM's language, which depend on regions and secrets.
-    pub(super) fn lint(
+    pub(super) fn lint<T>(
         &self,
         ctx: &Context<'_>,
         (by, table): (&Identified, &MountTable),
         policy: Option<Policy>,
-        reply: &mut Reply,
+        reply: &mut Reply<T>,
     ) -> Result<(), Error> {
         if let Some(document) = policy.and_then(|policy| policy.document) {
             reply.warnings.extend(statements::lint(ctx, table, self.caller(ctx, by, table)?, &document)?);

@@ -1,7 +1,8 @@
 //! What the handlers of the server's own routes get: those below `sys/`, `identity/` and `auth/token/`.
 
+use conclave_access::identity::AuthMounts;
 use conclave_access::policy::{Caller, Permit, Policy};
-use conclave_access::rights::RightsRequest;
+use conclave_access::rights::Paths;
 use conclave_access::token::Identified;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply, Request};
@@ -55,15 +56,29 @@ impl Permitted<'_> {
         requester(self.caller, "")
     }
 
+    pub fn auth_mounts(&self, ctx: &Context<'_>) -> AuthMounts {
+        AuthMounts::of(ctx.barrier, self.mounts)
+    }
+
     pub fn token(&self) -> Result<&str, Error> {
         self.call.token().map_err(|_| Error::Denied)
     }
 
-    pub fn report_rights(&self, ctx: &Context<'_>, kind: RightsRequest) -> Result<Plan, Error> {
-        self.decision.rights(ctx, kind, self.caller, self.mounts, self.fields)
+    /// Calls `report` with the caller's rights, and with what the server knows about paths.
+    pub fn report_rights<R>(
+        &self,
+        ctx: &Context<'_>,
+        report: impl FnOnce(&Caller, Paths<'_>) -> Result<R, Error>,
+    ) -> Result<R, Error> {
+        self.decision.rights(ctx, self.caller, self.mounts, report)
     }
 
-    pub fn lint(&self, ctx: &Context<'_>, policy: Option<Policy>, reply: &mut Reply) -> Result<(), Error> {
+    pub fn lint<T>(
+        &self,
+        ctx: &Context<'_>,
+        policy: Option<Policy>,
+        reply: &mut Reply<T>,
+    ) -> Result<(), Error> {
         self.decision.lint(ctx, (self.caller, self.mounts), policy, reply)
     }
 }

@@ -529,10 +529,6 @@ impl Route {
         Self { body: Body::Empty, ..self }
     }
 
-    pub(crate) const fn any_fields(self) -> Self {
-        Self { body: Body::Any, ..self }
-    }
-
     pub(crate) const fn upload(self) -> Self {
         Self { body: Body::Raw("application/octet-stream"), ..self }
     }

@@ -3,6 +3,7 @@
 use conclave_kernel::Operation::Write;
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::{Context, Error, Plan};
+use conclave_schema::payload::Payload;
 use conclave_system::import::{BatchRequest, BatchResponse};
 
 use crate::pipeline::plan::Permitted;
@@ -17,17 +18,19 @@ pub(super) const ROUTES: &[Route] = &[route(
     "sys/import/engines/{path}",
     "Import a batch of keys, certificates or connections into a mount. Each has `path` and `fields`.",
 )
-.plan(Since(HISTORY), import)
-.fields(&[BatchRequest::FIELDS])
-.returns::<BatchResponse>()
+.with_payload(Since(HISTORY), &import)
 .sudo()
 .scanning()];
 
-fn import(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+fn import(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, BatchRequest<'static>>,
+) -> Result<Plan<BatchResponse>, Error> {
     let mount = format!("{}/", request.captured);
     // Policies name the mount through this path, so the path must have only one spelling.
     let (undo, "") = find_undo(ctx, request, &mount)? else {
         return Err(Error::invalid("the path must end with that of a mount"));
     };
-    conclave_system::import::batch(ctx, request.fields, &mut |ctx, txn, item| undo.import(ctx, txn, item))
+    conclave_system::import::batch(ctx, payload, &mut |ctx, txn, item| undo.import(ctx, txn, item))
 }

@@ -1,174 +1,137 @@
 //! Entities, aliases and groups.
 
-use conclave_access::identity::{
-    self, AliasIds, AliasImportRequest, AliasResponse, AuthMounts, BatchDeleteRequest, GroupAliasRequest,
-    IdAndName, IdentityRequest as I, ImportRequest, ListedAlias, ListedEntity, ListedGroup, LockedOutAlias,
-    MergeRequest,
-};
-use conclave_access::{mfa, person};
-use conclave_api::identity::{
-    CreatedEntity, EntityAliasRequest, EntityRequest, EntityResponse, EntitySettings, GroupRequest,
-    GroupResponse, GroupSettings, IdentityLookupRequest, PersonEntity, PersonRequest,
-};
+use conclave_access::identity::{Selector, alias, entity, group, group_alias, import, lookup, merge};
+use conclave_access::mfa::forget_entity;
+use conclave_access::person;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::backend::schema::{Field, ignored};
-use conclave_kernel::{Context, Error, Plan};
-use conclave_schema::Either;
-use conclave_schema::list::KeysWithInfo;
 
-use crate::pipeline::plan::Permitted;
 use crate::pipeline::route::Label::Identity;
 use crate::pipeline::route::row::Format::Any;
 use crate::pipeline::route::row::{Route, route};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Identity, &[Write], "identity/entity", "Create or update an entity.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityCreate))
-        .returns::<CreatedEntity>()
-        .fields(&[EntityRequest::FIELDS, ENTITY_IGNORED]),
+        .with_payload(Any, &|ctx, _, payload| entity::write(ctx, Selector::Any, payload)),
     route(Identity, &[Write], "identity/entity/merge", "Merge entities into one.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityMerge))
-        .fields(&[MergeRequest::FIELDS]),
+        .with_payload(Any, &|ctx, _, payload| merge::merge(ctx, forget_entity, payload)),
     route(Identity, &[Write], "identity/entity/batch-delete", "Delete entities.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityDeleteAll))
-        .unchecked_fields(&[BatchDeleteRequest::FIELDS]),
+        .with_payload(Any, &|ctx, _, payload| entity::delete_all(ctx, forget_entity, payload))
+        .allow_unknown_fields(),
     route(Identity, &[List], "identity/entity/id", "List all entities by ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityListById))
-        .returns::<KeysWithInfo<ListedEntity>>(),
+        .on(Any, &|ctx, request| entity::list(ctx, &request.auth_mounts(ctx))),
     route(Identity, &[List], "identity/entity/name", "List all entities by name.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityListByName)),
-    route(Identity, &[Read], "identity/entity/id/{id}", "Read an entity by ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityReadById))
-        .returns::<EntityResponse>(),
+        .on(Any, &|ctx, _| entity::list_names(ctx)),
+    route(Identity, &[Read], "identity/entity/id/{id}", "Read an entity by ID.").on(Any, &|ctx, request| {
+        entity::read(ctx, &request.auth_mounts(ctx), Selector::Id(request.captured))
+    }),
     route(Identity, &[Write], "identity/entity/id/{id}", "Update an entity by ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityWriteById))
-        .fields(&[EntityRequest::FIELDS, ENTITY_IGNORED]),
+        .with_payload(Any, &|ctx, request, payload| entity::update(ctx, request.captured, payload)),
     route(Identity, &[Delete], "identity/entity/id/{id}", "Delete an entity by ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityDeleteById)),
+        .on(Any, &|ctx, request| entity::delete(ctx, forget_entity, Selector::Id(request.captured))),
     route(Identity, &[Read], "identity/entity/name/{path}", "Read an entity by name.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityReadByName))
-        .returns::<EntityResponse>()
+        .on(Any, &|ctx, request| {
+            entity::read(ctx, &request.auth_mounts(ctx), Selector::Name(request.captured))
+        })
         .in_lower_case(),
     route(Identity, &[Write], "identity/entity/name/{path}", "Create or update an entity by name.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityWriteByName))
-        .returns::<CreatedEntity>()
-        .fields(&[EntityRequest::FIELDS, ENTITY_IGNORED])
+        .with_payload(Any, &|ctx, request, payload| {
+            entity::write(ctx, Selector::Name(request.captured), payload)
+        })
         .in_lower_case(),
     route(Identity, &[Delete], "identity/entity/name/{path}", "Delete an entity by name.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityDeleteByName))
+        .on(Any, &|ctx, request| entity::delete(ctx, forget_entity, Selector::Name(request.captured)))
         .in_lower_case(),
     route(Identity, &[Write], "identity/person", "Find a person's entity by any of their names.")
-        .plan(Any, |ctx, request| person::handle(ctx, request.mounts, request.fields))
-        .returns::<PersonEntity>()
-        .fields(&[PersonRequest::FIELDS]),
+        .with_payload(Any, &|ctx, request, payload| person::handle(ctx, request.mounts, payload)),
     route(Identity, &[Write], "identity/lookup/entity", "Look up an entity by its ID, its name or an alias.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityLookup))
-        .returns::<EntityResponse>()
-        .unchecked_fields(&[IdentityLookupRequest::FIELDS]),
+        .with_payload(Any, &|ctx, request, payload| {
+            lookup::find_entity(ctx, &request.auth_mounts(ctx), payload)
+        })
+        .allow_unknown_fields(),
     route(
         Identity,
         &[Write],
         "identity/entity-alias",
         "Create an entity alias: the name of an entity at an auth mount.",
     )
-    .plan(Any, |ctx, request| identity(ctx, request, I::EntityAliasCreate))
-    .returns::<AliasIds>()
-    .fields(&[EntityAliasRequest::FIELDS, ALIAS_IGNORED]),
+    .with_payload(Any, &|ctx, request, payload| alias::write(ctx, &request.auth_mounts(ctx), None, payload)),
     route(Identity, &[List], "identity/entity-alias/id", "List all entity aliases by ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityAliasList))
-        .returns::<KeysWithInfo<ListedAlias>>(),
+        .on(Any, &|ctx, request| alias::list(ctx, &request.auth_mounts(ctx))),
     route(Identity, &[Read], "identity/entity-alias/id/{id}", "Read an entity alias.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityAliasRead))
-        .returns::<AliasResponse>(),
-    route(Identity, &[Write], "identity/entity-alias/id/{id}", "Update an entity alias.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityAliasWrite))
-        .returns::<AliasIds>()
-        .fields(&[EntityAliasRequest::FIELDS, ALIAS_IGNORED]),
+        .on(Any, &|ctx, request| alias::read(ctx, &request.auth_mounts(ctx), request.captured)),
+    route(Identity, &[Write], "identity/entity-alias/id/{id}", "Update an entity alias.").with_payload(
+        Any,
+        &|ctx, request, payload| {
+            alias::write(ctx, &request.auth_mounts(ctx), Some(request.captured), payload)
+        },
+    ),
     route(Identity, &[Delete], "identity/entity-alias/id/{id}", "Delete an entity alias.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityAliasDelete)),
+        .on(Any, &|ctx, request| alias::delete(ctx, request.captured)),
     route(Identity, &[Write], "identity/group", "Create or update a group.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupCreate))
-        .returns::<IdAndName>()
-        .fields(&[GroupRequest::FIELDS, GROUP_IGNORED]),
+        .with_payload(Any, &|ctx, _, payload| group::write(ctx, Selector::Any, payload)),
     route(Identity, &[List], "identity/group/id", "List all groups by ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupListById))
-        .returns::<KeysWithInfo<ListedGroup>>(),
+        .on(Any, &|ctx, request| group::list(ctx, &request.auth_mounts(ctx))),
     route(Identity, &[List], "identity/group/name", "List all groups by name.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupListByName)),
+        .on(Any, &|ctx, _| group::list_names(ctx)),
     route(Identity, &[Read], "identity/group/id/{id}", "Read a group by ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupReadById))
-        .returns::<GroupResponse>(),
+        .on(Any, &|ctx, request| group::read(ctx, &request.auth_mounts(ctx), Selector::Id(request.captured))),
     route(Identity, &[Write], "identity/group/id/{id}", "Update a group by ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupWriteById))
-        .fields(&[GroupRequest::FIELDS, GROUP_IGNORED]),
+        .with_payload(Any, &|ctx, request, payload| group::update(ctx, request.captured, payload)),
     route(Identity, &[Delete], "identity/group/id/{id}", "Delete a group by ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupDeleteById)),
+        .on(Any, &|ctx, request| group::delete(ctx, Selector::Id(request.captured))),
     route(Identity, &[Read], "identity/group/name/{path}", "Read a group by name.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupReadByName))
-        .returns::<GroupResponse>()
+        .on(Any, &|ctx, request| {
+            group::read(ctx, &request.auth_mounts(ctx), Selector::Name(request.captured))
+        })
         .in_lower_case(),
     route(Identity, &[Write], "identity/group/name/{path}", "Create or update a group by name.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupWriteByName))
-        .returns::<IdAndName>()
-        .fields(&[GroupRequest::FIELDS, GROUP_IGNORED])
+        .with_payload(Any, &|ctx, request, payload| {
+            group::write(ctx, Selector::Name(request.captured), payload)
+        })
         .in_lower_case(),
     route(Identity, &[Delete], "identity/group/name/{path}", "Delete a group by name.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupDeleteByName))
+        .on(Any, &|ctx, request| group::delete(ctx, Selector::Name(request.captured)))
         .in_lower_case(),
     route(Identity, &[Write], "identity/lookup/group", "Look up a group by its ID, its name or its alias.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupLookup))
-        .returns::<GroupResponse>()
-        .unchecked_fields(&[IdentityLookupRequest::FIELDS]),
+        .with_payload(Any, &|ctx, request, payload| {
+            lookup::find_group(ctx, &request.auth_mounts(ctx), payload)
+        })
+        .allow_unknown_fields(),
     route(
         Identity,
         &[Write],
         "identity/group-alias",
         "Create a group alias: the name of an external group at an auth mount.",
     )
-    .plan(Any, |ctx, request| identity(ctx, request, I::GroupAliasCreate))
-    .returns::<AliasIds>()
-    .fields(&[GroupAliasRequest::FIELDS]),
+    .with_payload(Any, &|ctx, request, payload| {
+        group_alias::write(ctx, &request.auth_mounts(ctx), None, payload)
+    }),
     route(Identity, &[List], "identity/group-alias/id", "List all group aliases by ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupAliasList))
-        .returns::<KeysWithInfo<ListedAlias>>(),
+        .on(Any, &|ctx, request| group_alias::list(ctx, &request.auth_mounts(ctx))),
     route(Identity, &[Read], "identity/group-alias/id/{id}", "Read a group alias.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupAliasRead))
-        .returns::<AliasResponse>(),
-    route(Identity, &[Write], "identity/group-alias/id/{id}", "Update a group alias.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupAliasWrite))
-        .returns::<AliasIds>()
-        .fields(&[GroupAliasRequest::FIELDS]),
+        .on(Any, &|ctx, request| group_alias::read(ctx, &request.auth_mounts(ctx), request.captured)),
+    route(Identity, &[Write], "identity/group-alias/id/{id}", "Update a group alias.").with_payload(
+        Any,
+        &|ctx, request, payload| {
+            group_alias::write(ctx, &request.auth_mounts(ctx), Some(request.captured), payload)
+        },
+    ),
     route(Identity, &[Delete], "identity/group-alias/id/{id}", "Delete a group alias.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupAliasDelete)),
+        .on(Any, &|ctx, request| group_alias::delete(ctx, request.captured)),
     route(Identity, &[Write], "identity/import/entity", "Create an entity with a given ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityImport))
-        .returns::<IdAndName>()
-        .unchecked_fields(&[ImportRequest::FIELDS, EntitySettings::FIELDS, ENTITY_IGNORED])
+        .with_payload(Any, &|ctx, _, payload| import::entity(ctx, payload))
+        .allow_unknown_fields()
         .sudo(),
     route(Identity, &[Write], "identity/import/entity-alias", "Create an entity alias with a given ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::EntityAliasImport))
-        .returns::<Either<AliasIds, LockedOutAlias>>()
-        .unchecked_fields(&[ImportRequest::FIELDS, AliasImportRequest::FIELDS])
+        .with_payload(Any, &|ctx, _, payload| import::entity_alias(ctx, payload))
+        .allow_unknown_fields()
         .sudo(),
     route(Identity, &[Write], "identity/import/group", "Create a group with a given ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupImport))
-        .returns::<IdAndName>()
-        .unchecked_fields(&[ImportRequest::FIELDS, GroupSettings::FIELDS, GROUP_IGNORED])
+        .with_payload(Any, &|ctx, _, payload| import::group(ctx, payload))
+        .allow_unknown_fields()
         .sudo(),
     route(Identity, &[Write], "identity/import/group-alias", "Create a group alias with a given ID.")
-        .plan(Any, |ctx, request| identity(ctx, request, I::GroupAliasImport))
-        .returns::<AliasIds>()
-        .unchecked_fields(&[ImportRequest::FIELDS, AliasImportRequest::FIELDS])
+        .with_payload(Any, &|ctx, _, payload| import::group_alias(ctx, payload))
+        .allow_unknown_fields()
         .sudo(),
 ];
-
-// These fields are not part of the requests' declarations, since the handlers warn of them in an answer with
-// data.
-const ENTITY_IGNORED: &[Field] = &[ignored("external_id scim_client_id")];
-const ALIAS_IGNORED: &[Field] = &[ignored("external_id issuer")];
-const GROUP_IGNORED: &[Field] = &[ignored("scim_client_id")];
-
-fn identity(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: I) -> Result<Plan, Error> {
-    let mounts = AuthMounts::of(ctx.barrier, request.mounts);
-    identity::handle(ctx, kind, &mounts, mfa::forget_entity, request.captured, request.fields)
-}

@@ -3,6 +3,7 @@
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::{Context, Error, Plan};
+use conclave_schema::payload::Payload;
 use conclave_system::import::{
     self, AdvanceRequest, BatchRequest, BatchResponse, EntriesRequest, GroupRequest, IdsRequest, Journal,
     JournalDeletion, JournalHead, JournalPage,
@@ -59,17 +60,19 @@ pub(super) const ROUTES: &[Route] = &[
     .sudo()
     .scanning(),
     route(Sys, &[Write], "sys/import/secrets", "Import a batch of secrets with their versions.")
-        .plan(Since(HISTORY), secrets)
-        .fields(&[BatchRequest::FIELDS])
-        .returns::<BatchResponse>()
+        .with_payload(Since(HISTORY), &secrets)
         .sudo()
         .scanning(),
 ];
 
-fn secrets(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+fn secrets(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, BatchRequest<'static>>,
+) -> Result<Plan<BatchResponse>, Error> {
     let caller = (request.rights(ctx)?, request.author());
     let mut warnings = Vec::new();
-    let mut plan = import::batch(ctx, request.fields, &mut |ctx, txn, item| {
+    let mut plan = import::batch(ctx, payload, &mut |ctx, txn, item| {
         conclave_kv::import::secret(ctx, txn, caller, request.mounts, item, &mut warnings)
     })?;
     plan.reply.warnings = warnings;

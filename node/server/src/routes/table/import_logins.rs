@@ -1,22 +1,18 @@
 //! Logins and identities from another server's storage. Besides `sudo`, the caller needs the right to the ordinary route that does
 //! the same.
 
-use conclave_access::identity::import_batch::{self, MembershipRequest};
-use conclave_access::identity::{Offboarded, OffboardedList};
+use conclave_access::identity::{Offboarded, OffboardedList, import_batch};
 use conclave_access::mfa;
 use conclave_access::policy::Right;
-use conclave_api::identity::LoginEnforcementRequest;
 use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::import::{Item, Outcome};
 use conclave_kernel::{Context, Error, Plan, Reply};
-use conclave_logins::CrlImport;
 use conclave_proto::log::Txn;
-use conclave_schema::lenient;
+use conclave_schema::{Payload, lenient};
 use conclave_system::import::{BatchRequest, BatchResponse};
 use serde_json::{Map, Value};
 
-use super::mfa::METHOD_FIELDS;
 use crate::pipeline::plan::Permitted;
 use crate::pipeline::route::Label::{Identity, Sys};
 use crate::pipeline::route::row::Format::Since;
@@ -29,16 +25,13 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/import/offboarded",
         "List the entities and logins that no import brings back.",
     )
-    .plan(Since(HISTORY), |ctx, _| Ok(Reply::legacy(&Offboarded::list(ctx)?).into()))
-    .returns::<OffboardedList>()
+    .on(Since(HISTORY), &list_offboarded)
     .sudo()
     .scanning(),
     route(Identity, &[Write], "identity/import/entities", "Create or update entities with given IDs.")
-        .plan(Since(HISTORY), |ctx, request| {
-            batch(ctx, request, "identity/entity/id/{id}", &import_batch::entity)
+        .with_payload(Since(HISTORY), &|ctx, request, payload| {
+            batch(ctx, request, payload, "identity/entity/id/{id}", &import_batch::entity)
         })
-        .fields(&[BatchRequest::FIELDS])
-        .returns::<BatchResponse>()
         .sudo()
         .scanning(),
     route(
@@ -47,36 +40,30 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/import/entity-aliases",
         "Create or update entity aliases with given IDs.",
     )
-    .plan(Since(HISTORY), |ctx, request| {
+    .with_payload(Since(HISTORY), &|ctx, request, payload| {
         let offboarded = Offboarded::load(ctx)?;
-        batch(ctx, request, "identity/entity-alias/id/{id}", &|ctx, txn, item| {
+        batch(ctx, request, payload, "identity/entity-alias/id/{id}", &|ctx, txn, item| {
             import_batch::entity_alias(ctx, txn, item, &offboarded)
         })
     })
-    .fields(&[BatchRequest::FIELDS])
-    .returns::<BatchResponse>()
     .sudo()
     .scanning(),
     route(Identity, &[Write], "identity/import/groups", "Create or update groups with given IDs.")
-        .plan(Since(HISTORY), |ctx, request| {
-            batch(ctx, request, "identity/group/id/{id}", &import_batch::group)
+        .with_payload(Since(HISTORY), &|ctx, request, payload| {
+            batch(ctx, request, payload, "identity/group/id/{id}", &import_batch::group)
         })
-        .fields(&[BatchRequest::FIELDS])
-        .returns::<BatchResponse>()
         .sudo()
         .scanning(),
     route(Identity, &[Write], "identity/import/group-aliases", "Create group aliases with given IDs.")
-        .plan(Since(HISTORY), |ctx, request| {
-            batch(ctx, request, "identity/group-alias/id/{id}", &import_batch::group_alias)
+        .with_payload(Since(HISTORY), &|ctx, request, payload| {
+            batch(ctx, request, payload, "identity/group-alias/id/{id}", &import_batch::group_alias)
         })
-        .fields(&[BatchRequest::FIELDS])
-        .returns::<BatchResponse>()
         .sudo()
         .scanning(),
     route(Identity, &[Write], "identity/import/members", "Add members to groups, also to external ones.")
-        .plan(Since(HISTORY), |ctx, request| batch(ctx, request, GROUP, &import_batch::membership))
-        .fields(&[BatchRequest::FIELDS])
-        .returns::<BatchResponse>()
+        .with_payload(Since(HISTORY), &|ctx, request, payload| {
+            batch(ctx, request, payload, GROUP, &import_batch::membership)
+        })
         .sudo()
         .scanning(),
     route(
@@ -85,11 +72,10 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/import/remove-member",
         "Remove a member from a group, also from an external one.",
     )
-    .plan(Since(HISTORY), |ctx, request| {
+    .with_payload(Since(HISTORY), &|ctx, request, payload| {
         require_write(ctx, request, fill(GROUP, request.fields)?)?;
-        import_batch::remove_member(ctx, request.fields)
+        import_batch::remove_member(ctx, payload)
     })
-    .fields(&[MembershipRequest::FIELDS])
     .sudo(),
     route(
         Identity,
@@ -97,11 +83,11 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/import/mfa-method/{id}",
         "Create or update a TOTP method with a given ID.",
     )
-    .plan(Since(HISTORY), |ctx, request| {
+    .with_payload(Since(HISTORY), &|ctx, request, payload| {
         require_write(ctx, request, format!("identity/mfa/method/totp/{}", request.captured))?;
-        mfa::import_method(ctx, request.captured, request.fields)
+        mfa::method::import(ctx, request.captured, payload)
     })
-    .unchecked_fields(METHOD_FIELDS)
+    .allow_unknown_fields()
     .sudo(),
     route(
         Identity,
@@ -109,11 +95,11 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/import/mfa-enforcement/{id}",
         "Write a login enforcement that may name what is not here yet.",
     )
-    .plan(Since(HISTORY), |ctx, request| {
+    .with_payload(Since(HISTORY), &|ctx, request, payload| {
         require_write(ctx, request, format!("identity/mfa/login-enforcement/{}", request.captured))?;
-        mfa::import_enforcement(ctx, request.captured, request.fields)
+        mfa::enforcement::import(ctx, request.captured, payload)
     })
-    .unchecked_fields(&[LoginEnforcementRequest::FIELDS])
+    .allow_unknown_fields()
     .sudo(),
     route(
         Identity,
@@ -121,18 +107,14 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/import/mfa-secrets",
         "Set the TOTP secrets that the devices of entities have.",
     )
-    .plan(Since(HISTORY), |ctx, request| {
+    .with_payload(Since(HISTORY), &|ctx, request, payload| {
         require_write(ctx, request, "identity/mfa/method/totp/admin-destroy".to_owned())?;
-        batch(ctx, request, "identity/mfa/method/totp/admin-generate", &mfa::import_secret)
+        batch(ctx, request, payload, "identity/mfa/method/totp/admin-generate", &mfa::secret::import)
     })
-    .fields(&[BatchRequest::FIELDS])
-    .returns::<BatchResponse>()
     .sudo()
     .scanning(),
     route(Sys, &[Write], "sys/import/secret-ids", "Register secret IDs of AppRole by their HMACs.")
-        .plan(Since(HISTORY), secret_ids)
-        .fields(&[BatchRequest::FIELDS])
-        .returns::<BatchResponse>()
+        .with_payload(Since(HISTORY), &secret_ids)
         .sudo()
         .scanning(),
     route(
@@ -141,19 +123,17 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/import/aws-role/{path}",
         "Write a role of an aws mount with its role_id and bound_iam_principal_id.",
     )
-    .plan(Since(HISTORY), |ctx, request| {
+    .with_payload(Since(HISTORY), &|ctx, request, payload| {
         require_write(ctx, request, request.captured.to_owned())?;
         request.rights(ctx)?.acl().require(&Right::create(request.captured))?;
-        conclave_logins::import_aws_role(ctx, request.mounts, request.captured, request.fields)
+        conclave_logins::import_aws_role(ctx, request.mounts, request.captured, payload)
     })
-    .any_fields()
     .sudo(),
     route(Sys, &[Write], "sys/import/login-crl/{path}", "Write a CRL of a cert mount by its serial numbers.")
-        .plan(Since(HISTORY), |ctx, request| {
+        .with_payload(Since(HISTORY), &|ctx, request, payload| {
             require_write(ctx, request, request.captured.to_owned())?;
-            conclave_logins::import_crl(ctx, request.mounts, request.captured, request.fields)
+            conclave_logins::import_crl(ctx, request.mounts, request.captured, payload)
         })
-        .fields(&[CrlImport::FIELDS])
         .sudo(),
 ];
 
@@ -163,6 +143,10 @@ type Handler<'a> = &'a dyn Fn(&mut Context<'_>, &mut Txn, &Item<'_>) -> Result<O
 
 pub(super) fn require_write(ctx: &Context<'_>, request: &Permitted<'_>, path: String) -> Result<(), Error> {
     request.rights(ctx)?.acl().require(&Right::new(Write, path))
+}
+
+fn list_offboarded(ctx: &mut Context<'_>, _: &Permitted<'_>) -> Result<Reply<OffboardedList>, Error> {
+    Ok(Reply::of(&Offboarded::list(ctx)?))
 }
 
 /// Replaces the `{field}` in a path by its value.
@@ -177,20 +161,25 @@ fn fill(pattern: &str, body: &Map<String, Value>) -> Result<String, Error> {
 fn batch(
     ctx: &mut Context<'_>,
     request: &Permitted<'_>,
+    payload: Payload<'_, BatchRequest<'static>>,
     ordinary: &str,
     handler: Handler<'_>,
-) -> Result<Plan, Error> {
+) -> Result<Plan<BatchResponse>, Error> {
     let acl = request.rights(ctx)?.acl();
-    conclave_system::import::batch(ctx, request.fields, &mut |ctx, txn, item| {
+    conclave_system::import::batch(ctx, payload, &mut |ctx, txn, item| {
         acl.require(&Right::new(Write, fill(ordinary, item.fields)?))?;
         handler(ctx, txn, item)
     })
 }
 
-fn secret_ids(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+fn secret_ids(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, BatchRequest<'static>>,
+) -> Result<Plan<BatchResponse>, Error> {
     let acl = request.rights(ctx)?.acl();
     let maker = request.author().maker();
-    batch(ctx, request, "{role}/custom-secret-id", &|ctx, txn, item| {
+    batch(ctx, request, payload, "{role}/custom-secret-id", &|ctx, txn, item| {
         // Also require the right to write the role, because the secret ID's uses and lifetime may exceed what
         // the role allows today.
         acl.require(&Right::new(Write, fill("{role}", item.fields)?))?;

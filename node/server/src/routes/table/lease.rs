@@ -6,7 +6,7 @@ use conclave_api::system::{
 };
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::{Context, PlanOutcome, Request};
-use conclave_system::import::{BatchRequest, BatchResponse, batch};
+use conclave_system::import::batch;
 use conclave_system::lease::import::LeaseImport;
 use conclave_system::lease::{
     self, CountQuery, FailingQuery, IrrevocableLeases, IrrevocableQuery, LeaseCounts, LeaseInPathRequest,
@@ -69,20 +69,16 @@ pub(super) const ROUTES: &[Route] = &[
         .decide(Any, |ctx, request| lease(ctx, request, L::Tidy))
         .no_fields(),
     route(Sys, &[Write], "sys/import/tokens", "Take over live tokens of Vault or OpenBao.")
-        .plan(Since(8), |ctx, request| {
+        .with_payload(Since(8), &|ctx, request, payload| {
             let tokens = TokenImport { caller: request.caller, mounts: request.mounts, methods: METHODS };
-            batch(ctx, request.fields, &mut |ctx, txn, item| tokens.plan(ctx, txn, item))
+            batch(ctx, payload, &mut |ctx, txn, item| tokens.plan(ctx, txn, item))
         })
-        .fields(&[BatchRequest::FIELDS])
-        .returns::<BatchResponse>()
         .sudo()
         .scanning(),
     route(Sys, &[Write], "sys/import/leases", "Take over leases of Vault or OpenBao.")
-        .plan(Since(8), |ctx, request| {
-            batch(ctx, request.fields, &mut |ctx, txn, item| import(request).plan(ctx, txn, item))
+        .with_payload(Since(8), &|ctx, request, payload| {
+            batch(ctx, payload, &mut |ctx, txn, item| import(request).plan(ctx, txn, item))
         })
-        .fields(&[BatchRequest::FIELDS])
-        .returns::<BatchResponse>()
         .sudo()
         .scanning(),
     route(

@@ -2,20 +2,16 @@
 
 use std::sync::Arc;
 
-use conclave_access::policy::api::{
-    self, Form, LegacyPolicy, LegacyPolicyList, LegacyPolicyRequest, PolicyRequest as P,
-};
-use conclave_access::policy::password_api::{self, GeneratedPassword, PasswordPolicyText, PasswordRequest};
+use conclave_access::policy::api::{self, Form, LegacyPolicy, LegacyPolicyRequest};
+use conclave_access::policy::password_api;
 use conclave_access::policy::store::PolicyDetails;
 use conclave_access::policy::terms::TermsRequest;
-use conclave_access::rights::RightsRequest as R;
-use conclave_api::policy::{
-    AccessorCapabilitiesRequest, AclPolicy, AclPolicyRequest, CapabilitiesByPath, CapabilitiesRequest,
-    ExplainRequest, Explanation, PolicyVersionQuery, ResultantAcl, TokenCapabilitiesRequest,
-};
+use conclave_access::rights;
+use conclave_api::policy::{AclPolicy, AclPolicyRequest, PolicyVersionQuery, ResultantAcl};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::trash::DELETION;
-use conclave_kernel::{Context, Error, Plan};
+use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_schema::Payload;
 
 use crate::cluster::Cluster;
 use crate::pipeline::envelope::Shape;
@@ -28,74 +24,63 @@ use crate::pipeline::{Call, Consistency, Service};
 use crate::routes::objects::find_undo;
 
 pub(super) const ROUTES: &[Route] = &[
-    route(Policy, &[List], "sys/policies/acl", "List all policies.")
-        .plan(Any, |ctx, request| policy(ctx, request, P::List, Form::Policies)),
+    route(Policy, &[List], "sys/policies/acl", "List all policies.").on(Any, &|ctx, _| api::list(ctx)),
     route(Policy, &[Read], "sys/policies/acl/{path}", "Read a policy.")
-        .plan(Any, |ctx, request| read(ctx, request, Form::Policies))
-        .returns::<AclPolicy>()
+        .on(Any, &read)
         .parameters(&[PolicyVersionQuery::FIELDS])
         .in_lower_case(),
     route(Policy, &[Write], "sys/policies/acl/{path}", "Create or update a policy.")
-        .plan(ByRequest(|_, call| Ok(api::since_format(Form::Policies, call.json()?))), |ctx, request| {
-            policy(ctx, request, P::Write, Form::Policies)
-        })
+        .with_payload(ByRequest(|_, call| Ok(api::since_format(Form::Policies, call.json()?))), &write)
         .special(Special::WritesPolicy)
-        .fields(&[AclPolicyRequest::FIELDS, TermsRequest::FIELDS])
         .in_lower_case(),
     route(Policy, &[Delete], "sys/policies/acl/{path}", "Delete a policy.")
-        .plan(Any, |ctx, request| policy(ctx, request, P::Delete, Form::Policies))
+        .on(Any, &|ctx, request| api::delete(ctx, request.captured))
         .parameters(&[DELETION])
         .in_lower_case(),
     route(Policy, &[Read, List], "sys/policy", "List all policies.")
-        .plan(Any, |ctx, request| policy(ctx, request, P::List, Form::Policy))
-        .returns::<LegacyPolicyList>()
+        .on(Any, &|ctx, _| api::list_legacy(ctx))
         .shape(Shape::Doubled),
     route(Policy, &[Read], "sys/policy/{path}", "Read a policy.")
-        .plan(Any, |ctx, request| read(ctx, request, Form::Policy))
-        .returns::<LegacyPolicy>()
+        .on(Any, &read_legacy)
         .parameters(&[PolicyVersionQuery::FIELDS])
         .shape(Shape::Doubled)
         .in_lower_case(),
     route(Policy, &[Write], "sys/policy/{path}", "Create or update a policy.")
-        .plan(ByRequest(|_, call| Ok(api::since_format(Form::Policy, call.json()?))), |ctx, request| {
-            policy(ctx, request, P::Write, Form::Policy)
-        })
+        .with_payload(ByRequest(|_, call| Ok(api::since_format(Form::Policy, call.json()?))), &write_legacy)
         .special(Special::WritesPolicy)
-        .fields(&[LegacyPolicyRequest::FIELDS, TermsRequest::FIELDS])
         .shape(Shape::Doubled)
         .in_lower_case(),
     route(Policy, &[Delete], "sys/policy/{path}", "Delete a policy.")
-        .plan(Any, |ctx, request| policy(ctx, request, P::Delete, Form::Policy))
+        .on(Any, &|ctx, request| api::delete(ctx, request.captured))
         .shape(Shape::Doubled)
         .in_lower_case(),
     route(Policy, &[List], "sys/policies/password", "List all password policies.")
-        .plan(Any, |ctx, request| password(ctx, request, PasswordRequest::List)),
+        .on(Any, &|ctx, _| password_api::list(ctx)),
     route(
         Policy,
         &[Read],
         "sys/policies/password/{path}/generate",
         "Generate a password with a password policy.",
     )
-    .plan(Any, |ctx, request| password(ctx, request, PasswordRequest::Generate))
-    .returns::<GeneratedPassword>(),
+    .on(Any, &|ctx, request| password_api::new_password(ctx, request.captured)),
     route(Policy, &[Read], "sys/policies/password/{path}", "Read a password policy.")
-        .plan(Any, |ctx, request| password(ctx, request, PasswordRequest::Read))
-        .returns::<PasswordPolicyText>(),
+        .on(Any, &|ctx, request| password_api::read(ctx, request.captured)),
     route(Policy, &[Write], "sys/policies/password/{path}", "Create or update a password policy.")
-        .plan(Any, |ctx, request| password(ctx, request, PasswordRequest::Write))
-        .fields(&[PasswordPolicyText::FIELDS]),
+        .with_payload(Any, &|ctx, request, payload| password_api::write(ctx, request.captured, payload)),
     route(Policy, &[Delete], "sys/policies/password/{path}", "Delete a password policy.")
-        .plan(Any, |ctx, request| password(ctx, request, PasswordRequest::Delete)),
+        .on(Any, &|ctx, request| password_api::delete(ctx, request.captured)),
     route(Policy, &[Write], "sys/capabilities", "List a token's capabilities on paths.")
-        .plan(Any, |ctx, request| request.report_rights(ctx, R::Capabilities))
-        .returns::<CapabilitiesByPath>()
-        .unchecked_fields(&[TokenCapabilitiesRequest::FIELDS])
+        .with_payload(Any, &|ctx, request, payload| {
+            request.report_rights(ctx, |_, paths| rights::token_capabilities(ctx, payload, paths))
+        })
+        .allow_unknown_fields()
         .shape(Shape::Doubled),
     route(Policy, &[Write], "sys/capabilities-self", "List the caller's capabilities on paths.")
-        .plan(Any, |ctx, request| request.report_rights(ctx, R::CapabilitiesSelf))
-        .returns::<CapabilitiesByPath>()
+        .with_payload(Any, &|ctx, request, payload| {
+            request.report_rights(ctx, |caller, paths| rights::own_capabilities(ctx, caller, payload, paths))
+        })
         .middleware(allow_stale)
-        .unchecked_fields(&[CapabilitiesRequest::FIELDS])
+        .allow_unknown_fields()
         .shape(Shape::Doubled),
     route(
         Policy,
@@ -103,9 +88,10 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/capabilities-accessor",
         "List the capabilities on paths of the token with this accessor.",
     )
-    .plan(Any, |ctx, request| request.report_rights(ctx, R::CapabilitiesAccessor))
-    .returns::<CapabilitiesByPath>()
-    .unchecked_fields(&[AccessorCapabilitiesRequest::FIELDS])
+    .with_payload(Any, &|ctx, request, payload| {
+        request.report_rights(ctx, |_, paths| rights::accessor_capabilities(ctx, payload, paths))
+    })
+    .allow_unknown_fields()
     .shape(Shape::Doubled),
     route(
         Policy,
@@ -113,27 +99,50 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/policies/explain",
         "Explain which policy rule decides a request, and what would allow it.",
     )
-    .plan(Any, |ctx, request| request.report_rights(ctx, R::Explain))
-    .returns::<Explanation>()
-    .unchecked_fields(&[ExplainRequest::FIELDS]),
+    .with_payload(Any, &|ctx, request, payload| {
+        request.report_rights(ctx, |caller, paths| rights::explain(ctx, caller, payload, paths))
+    })
+    .allow_unknown_fields(),
     route(Policy, &[Read], "sys/internal/ui/resultant-acl", "Return all rules of the caller's policies.")
-        .plan(Any, |ctx, request| request.report_rights(ctx, R::ResultantAcl))
-        .returns::<ResultantAcl>()
+        .on(Any, &resultant_acl)
         .without_recorded_data(),
 ];
 
-fn policy(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: P, form: Form) -> Result<Plan, Error> {
+fn write(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    _: Payload<'_, (AclPolicyRequest, TermsRequest)>,
+) -> Result<Plan, Error> {
+    write_in_form(ctx, request, Form::Policies)
+}
+
+fn write_legacy(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    _: Payload<'_, (LegacyPolicyRequest, TermsRequest)>,
+) -> Result<Plan, Error> {
+    write_in_form(ctx, request, Form::Policy)
+}
+
+fn write_in_form(ctx: &mut Context<'_>, request: &Permitted<'_>, form: Form) -> Result<Plan, Error> {
     let &Permitted { mounts, captured, fields, .. } = request;
-    let mut plan = api::handle(ctx, kind, form, captured, fields, &|rule| rule_warnings(mounts, rule))?;
-    if kind == P::Write {
-        request.lint(ctx, api::written(form, fields), &mut plan.reply)?;
-    }
+    let mut plan = api::write(ctx, form, captured, fields, &|rule| rule_warnings(mounts, rule))?;
+    request.lint(ctx, api::written(form, fields), &mut plan.reply)?;
     Ok(plan)
 }
 
-fn read(ctx: &mut Context<'_>, request: &Permitted<'_>, form: Form) -> Result<Plan, Error> {
+fn read(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply<AclPolicy>, Error> {
+    Ok(Reply::of(&requested_version(ctx, request)?))
+}
+
+fn read_legacy(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply<LegacyPolicy>, Error> {
+    Ok(Reply::of(&requested_version(ctx, request)?.into()))
+}
+
+/// Returns the version of a policy that the query names, or else the current one.
+fn requested_version(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<AclPolicy, Error> {
     let version = match PolicyVersionQuery::parse(request.fields)?.version {
-        None | Some(0) => return policy(ctx, request, P::Read, form),
+        None | Some(0) => return Ok(api::show(request.captured, api::current(ctx, request.captured)?)),
         Some(version) => version,
     };
 
@@ -148,11 +157,11 @@ fn read(ctx: &mut Context<'_>, request: &Permitted<'_>, form: Form) -> Result<Pl
         expiration: text(&kept["data"]["expiration"]),
         cas_required: kept["data"]["cas_required"] == true,
     };
-    Ok(api::show(form, &request.captured.to_ascii_lowercase(), details).into())
+    Ok(api::show(request.captured, details))
 }
 
-fn password(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: PasswordRequest) -> Result<Plan, Error> {
-    password_api::handle(ctx, kind, request.captured, request.fields)
+fn resultant_acl(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply<ResultantAcl>, Error> {
+    Ok(Reply::of(&request.rights(ctx)?.acl().resultant()))
 }
 
 /// Serves a POST that only reads as a read, if its caller accepts a stale answer or this node falls back to

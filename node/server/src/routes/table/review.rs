@@ -1,10 +1,7 @@
 //! Access reviews, the tokens of a user or role, and offboarding.
 
-use conclave_access::review::counters::{self, Counters, EntityCounters, TokenCounters};
-use conclave_api::review::{
-    MatchingTokens, OffboardReport, OffboardRequest, PathAccess, PolicyDryRun, PolicyDryRunRequest,
-    ReachReport, ReachRequest, RevokeMatchingRequest, RevokedTokens, TokenFilter,
-};
+use conclave_access::review::counters;
+use conclave_api::review::{ReachRequest, TokenFilter};
 use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::sorted_page::PageRequest;
@@ -22,12 +19,12 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/access/who/{path}",
         "List the users, roles, groups, entities and tokens that may reach a path, and by which rules.",
     )
-    .reply(access_review::who_reaches)
-    .parameters(&[WHO, PageRequest::FIELDS]).returns::<PathAccess>()
+    .on(Any, &access_review::who_reaches)
+    .parameters(&[WHO, PageRequest::FIELDS])
     .scanning(),
     route(Policy, &[Read], "sys/access/of/{path}", "List all that a user, role, group or entity may reach.")
-        .reply(access_review::access_of)
-        .parameters(&[ReachRequest::FIELDS, PageRequest::FIELDS]).returns::<ReachReport>()
+        .on(Any, &access_review::access_of)
+        .parameters(&[ReachRequest::FIELDS, PageRequest::FIELDS])
         .in_lower_case()
         .scanning(),
     route(
@@ -36,13 +33,12 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/policies/dry-run/{path}",
         "List who would gain and who would lose what, if a policy had this text. Nothing is written.",
     )
-    .reply(review::try_policy)
-    .fields(&[PolicyDryRunRequest::FIELDS, PageRequest::FIELDS]).returns::<PolicyDryRun>()
+    .with_payload(Any, &review::try_policy)
     .in_lower_case()
     .scanning(),
     route(TokenLookup, &[Read], "auth/token/search", "List all tokens, or those of a user, role or entity.")
-        .reply(review::search_tokens)
-        .parameters(&[TokenFilter::FIELDS, PageRequest::FIELDS]).returns::<MatchingTokens>()
+        .on(Any, &review::search_tokens)
+        .parameters(&[TokenFilter::FIELDS, PageRequest::FIELDS])
         .sudo()
         .scanning(),
     route(
@@ -51,8 +47,7 @@ pub(super) const ROUTES: &[Route] = &[
         "auth/token/revoke-matching",
         "Revoke a batch of the tokens of a user, role or entity, with their child tokens.",
     )
-    .plan(Any, review::revoke_tokens)
-    .fields(&[RevokeMatchingRequest::FIELDS]).returns::<RevokedTokens>()
+    .with_payload(Any, &review::revoke_tokens)
     .sudo()
     .scanning(),
     route(
@@ -62,20 +57,17 @@ pub(super) const ROUTES: &[Route] = &[
         "Revoke a person's logins, credentials and entity, and list what they have made for others and the secrets that they \
          could read.",
     )
-    .plan(Any, review::offboard)
-    .fields(&[OffboardRequest::FIELDS, PageRequest::FIELDS]).returns::<OffboardReport>()
+    .with_payload(Any, &review::offboard)
     .middleware(|service, cluster, route, call| Box::pin(offboard::answer(service, cluster, route, call)))
     .special(Special::Offboards)
     .sudo()
     .in_lower_case()
     .scanning(),
     route(Sys, &[Read], "sys/internal/counters/entities", "Count the entities.")
-        .reply(|ctx, _| counters::entities(ctx))
-        .returns::<Counters<EntityCounters>>()
+        .on(Any, &|ctx, _| counters::entities(ctx))
         .scanning(),
     route(Sys, &[Read], "sys/internal/counters/tokens", "Count the valid service tokens.")
-        .reply(|ctx, _| counters::tokens(ctx))
-        .returns::<Counters<TokenCounters>>()
+        .on(Any, &|ctx, _| counters::tokens(ctx))
         .scanning(),
 ];
 

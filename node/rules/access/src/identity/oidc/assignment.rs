@@ -1,7 +1,8 @@
 //! Assignments: the entities and groups that may log in to a client.
 
 use conclave_kernel::{Context, Error, Plan, Reply};
-use conclave_schema::{Request, Response};
+use conclave_schema::list::Keys;
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 
 use super::client::Client;
@@ -40,17 +41,21 @@ pub fn is_assigned(table: &Table, assignments: &[String], who: &ResolvedEntity) 
         })
 }
 
-pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
     names(Loaded::load(ctx)?.table.assignments.keys())
 }
 
-pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Reply<Assignment>, Error> {
     let loaded = Loaded::load(ctx)?;
     let found = loaded.table.assignments.get(asked.captured).ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(found).into())
+    Ok(Reply::of(found))
 }
 
-pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    payload: Payload<'_, Assignment>,
+) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     if asked.captured == ALLOW_ALL {
         return Err(Error::invalid(format!("modification of assignment {ALLOW_ALL:?} not allowed")));
@@ -58,7 +63,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
 
     let loaded = Loaded::load(ctx)?;
     let mut table = loaded.table.clone();
-    let mut assignment = table.assignments.remove(asked.captured).unwrap_or_default().updated(asked.body)?;
+    let mut assignment = payload.update(table.assignments.remove(asked.captured).unwrap_or_default())?;
     for ids in [&mut assignment.entity_ids, &mut assignment.group_ids] {
         *ids = unique(ids.iter().map(|id| id.to_lowercase()));
     }

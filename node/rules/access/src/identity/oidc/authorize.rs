@@ -8,8 +8,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use conclave_kernel::crypto::Carried;
 use conclave_kernel::{Barrier, Context, Error, Plan, Reply};
 use conclave_schema::input::bounded;
-use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::OidcCall;
@@ -132,8 +133,12 @@ pub fn open<T: for<'de> Deserialize<'de>>(barrier: &Barrier, what: Carried, text
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]. Errors in the request are returned as OAuth error responses instead.
-pub fn authorize(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    let given = AuthorizationRequest::parse(asked.body)?;
+pub fn authorize(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    payload: Payload<'_, AuthorizationRequest>,
+) -> Result<Plan<Authorization>, Error> {
+    let given = payload.parse()?;
     let state = given.state.get()?;
     let loaded = Loaded::load(ctx)?;
     let who = match asked.entity_id {
@@ -141,11 +146,11 @@ pub fn authorize(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
         id => ResolvedEntity::load(ctx.view, ctx.barrier, id)?,
     };
 
-    match grant(ctx, asked, &given, &loaded.table, who.as_ref())? {
+    match grant(ctx, asked, payload.json(), &given, &loaded.table, who.as_ref())? {
         Err(refusal) => Ok(refusal.answer_with(&state)),
         Ok(grant) => {
             let code = seal(ctx, Carried::AuthorizationCode, &grant);
-            Ok(Reply::legacy(&Authorization { code, state }).into())
+            Ok(Reply::of(&Authorization { code, state }).into())
         }
     }
 }
@@ -156,16 +161,20 @@ pub fn authorize(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
 /// With status 400 the client or its redirect URI is not known, and the user must not be sent there
 /// (RFC 6749, 4.1.2.1). With status 200 the URI is the client's, and `refusal` is the error to send there
 /// at once, if any.
-pub fn check(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    let given = AuthorizationRequest::parse(asked.body)?;
-    let Prompt { prompt } = Prompt::parse(asked.body)?;
+pub fn check(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    query: &Map<String, Value>,
+) -> Result<Plan<AuthorizationCheck>, Error> {
+    let given = AuthorizationRequest::parse(query)?;
+    let Prompt { prompt } = Prompt::parse(query)?;
     let loaded = Loaded::load(ctx)?;
     let table = &loaded.table;
     let is_verified = table.providers.contains_key(asked.captured)
         && table.client(&given.client_id).is_some_and(|client| client.may_redirect(&given.redirect_uri));
     let prompts: Vec<&str> = prompt.split_whitespace().collect();
 
-    let refusal = match grant(ctx, asked, &given, table, None)? {
+    let refusal = match grant(ctx, asked, query, &given, table, None)? {
         Err(refusal) if !is_verified => return Ok(refusal.answer_with(&given.state.get()?)),
         Err(refusal) if !refusal.is_about_user() => Some(refusal),
         // The page keeps no session, so no login is ever silent.
@@ -177,7 +186,7 @@ pub fn check(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     };
 
     let refusal = refusal.as_ref().map(Refusal::members);
-    Ok(Reply::legacy(&AuthorizationCheck { redirect_uri: given.redirect_uri, refusal }).into())
+    Ok(Reply::of(&AuthorizationCheck { redirect_uri: given.redirect_uri, refusal }).into())
 }
 
 /// Validates an authorization request, and returns the content of its code. `who` is the user's entity, if it
@@ -185,6 +194,7 @@ pub fn check(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
 fn grant(
     ctx: &mut Context<'_>,
     asked: &OidcCall<'_>,
+    fields: &Map<String, Value>,
     given: &AuthorizationRequest,
     table: &Table,
     who: Option<&ResolvedEntity>,
@@ -219,10 +229,10 @@ fn grant(
         return refuse(Code::UnauthorizedClient, "client is not authorized to use the provider");
     }
 
-    if asked.body.contains_key("request") {
+    if fields.contains_key("request") {
         return refuse(Code::RequestNotSupported, "request parameter is not supported");
     }
-    if asked.body.contains_key("request_uri") {
+    if fields.contains_key("request_uri") {
         return refuse(Code::RequestUriNotSupported, "request_uri parameter is not supported");
     }
     let Some(scopes) = provider.scopes(&given.scope.get()?) else {

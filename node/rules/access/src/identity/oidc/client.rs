@@ -2,7 +2,7 @@
 
 use conclave_kernel::{Context, Error, Plan, Reply, base62};
 use conclave_schema::list::KeysWithInfo;
-use conclave_schema::{Choice, OneOf, Request, Response, lenient};
+use conclave_schema::{Choice, OneOf, Payload, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 use url::Url;
@@ -153,30 +153,34 @@ fn on_loopback(text: &str) -> Option<Url> {
     Some(url)
 }
 
-pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>) -> Result<Reply<KeysWithInfo<ClientResponse>>, Error> {
     let loaded = Loaded::load(ctx)?;
-    listed(&loaded.table.clients.iter().map(|(name, client)| (name.clone(), client.show())).collect())
+    list_reply(&loaded.table.clients.iter().map(|(name, client)| (name.clone(), client.show())).collect())
 }
 
 /// Builds the response to a list request that has details.
-pub fn listed<T: Response>(list: &KeysWithInfo<T>) -> Result<Plan, Error> {
+pub(super) fn list_reply<T: Response>(list: &KeysWithInfo<T>) -> Result<Reply<KeysWithInfo<T>>, Error> {
     if list.keys.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::legacy(list).into())
+    Ok(Reply::of(list))
 }
 
 /// Reads a client, including its secret.
-pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Reply<ClientResponse>, Error> {
     let loaded = Loaded::load(ctx)?;
     let client = loaded.table.clients.get(asked.captured).ok_or(Error::NotFound)?;
     let client_secret = (!client.is_public).then(|| client.secret.clone());
-    Ok(Reply::legacy(&ClientResponse { client_secret, ..client.show() }).into())
+    Ok(Reply::of(&ClientResponse { client_secret, ..client.show() }))
 }
 
-pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    payload: Payload<'_, ClientRequest>,
+) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
-    store(ctx, asked.captured, &loaded, ClientRequest::parse(asked.body)?, None)
+    store(ctx, asked.captured, &loaded, payload.parse()?, None)
 }
 
 /// Creates a client with the ID and the secret that it had on another server. Services accept the ID tokens
@@ -184,9 +188,14 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
 ///
 /// # Errors
 /// [`Error::Invalid`]: the name or the ID is in use; and as [`write()`].
-pub fn import(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn import(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    payload: Payload<'_, (ImportedCredentials, ClientRequest)>,
+) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
-    let credentials = ImportedCredentials::parse(asked.body)?;
+    let (credentials, settings) = payload.split();
+    let credentials = credentials.parse()?;
     if loaded.table.clients.contains_key(asked.captured) {
         return Err(Error::invalid("client name is already in use"));
     }
@@ -194,7 +203,7 @@ pub fn import(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
         return Err(Error::invalid("client_id is already in use"));
     }
 
-    let given = ClientRequest::parse(asked.body)?;
+    let given = settings.parse()?;
     let secret = &credentials.client_secret;
     let is_public = given.client_type == Some(ClientType::Public.into());
     if is_public && !secret.is_empty() {

@@ -7,7 +7,7 @@ use conclave_kernel::crypto::{Carried, Kind};
 use conclave_kernel::{Context, Error, Plan, Reply, stored};
 use conclave_keys::jose::Algorithm;
 use conclave_proto::log::Txn;
-use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
+use conclave_schema::{Choice, Deferred, OneOf, Payload, Request, Response};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
@@ -81,9 +81,13 @@ type Outcome = Result<Result<(TokenResponse, Txn), Refusal>, Error>;
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]. Errors in the request are returned as OAuth error responses instead.
-pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn exchange(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    payload: Payload<'_, TokenRequest>,
+) -> Result<Plan<TokenResponse>, Error> {
     let loaded = Loaded::load(ctx)?;
-    let given = TokenRequest::parse(asked.body)?;
+    let given = payload.parse()?;
     let authenticated = match authenticate_client(&loaded, asked, &given)? {
         Ok(authenticated) => authenticated,
         Err(refusal) => return Ok(refusal.answer()),
@@ -107,7 +111,7 @@ pub fn exchange(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Err
         GrantType::AuthorizationCode => grant_by_code(ctx, asked, &given, &authenticated)?,
     };
     Ok(match outcome {
-        Ok((tokens, txn)) => Plan { txn, reply: Reply::legacy(&tokens) },
+        Ok((tokens, txn)) => Plan { txn, reply: Reply::of(&tokens) },
         Err(refusal) => refusal.answer(),
     })
 }

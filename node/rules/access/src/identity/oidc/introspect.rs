@@ -1,8 +1,8 @@
 //! Token introspection: whether an identity token was issued by this cluster and is still valid.
 
-use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_kernel::{Context, Error, Reply};
 use conclave_keys::jose::Compact;
-use conclave_schema::{Request, Response, lenient};
+use conclave_schema::{Payload, Request, Response, lenient};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
@@ -30,10 +30,14 @@ pub struct Introspection {
 }
 
 /// Handles `introspect`.
-pub fn introspect(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    let IntrospectionRequest { token, client_id } = IntrospectionRequest::parse(asked.body)?;
+pub fn introspect(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    payload: Payload<'_, IntrospectionRequest>,
+) -> Result<Reply<Introspection>, Error> {
+    let IntrospectionRequest { token, client_id } = payload.parse()?;
     let error = verdict(ctx, asked, &token.unwrap_or_default(), &client_id)?.err().map(str::to_owned);
-    Ok(Reply::legacy(&Introspection { active: error.is_none(), error }).into())
+    Ok(Reply::of(&Introspection { active: error.is_none(), error }))
 }
 
 /// Checks an identity token. The inner error says why the token is not active.

@@ -9,7 +9,8 @@ use conclave_kernel::{Context, Error, Plan, Reply, stored};
 use conclave_keys::jose::Algorithm;
 use conclave_keys::material::Material;
 use conclave_proto::log::Txn;
-use conclave_schema::{OneOf, Request, Response};
+use conclave_schema::list::Keys;
+use conclave_schema::{OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -205,27 +206,36 @@ impl NamedKey {
     }
 }
 
-pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
     names(Loaded::load(ctx)?.table.keys.keys())
 }
 
-pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Reply<KeyResponse>, Error> {
     let loaded = Loaded::load(ctx)?;
-    Ok(Reply::legacy(&loaded.table.keys.get(asked.captured).ok_or(Error::NotFound)?.show()).into())
+    Ok(Reply::of(&loaded.table.keys.get(asked.captured).ok_or(Error::NotFound)?.show()))
 }
 
 /// Creates a key, or updates the fields that are in the body.
-pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    write_with(ctx, asked, |_, _, _| Ok(()))
+pub fn write(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    payload: Payload<'_, KeyRequest>,
+) -> Result<Plan, Error> {
+    write_with(ctx, asked, payload, |_, _, _| Ok(()))
 }
 
 /// Gives a key its pairs, before any is generated.
 type SetPairs = fn(&mut Context<'_>, &mut NamedKey, &Map<String, Value>) -> Result<(), Error>;
 
-pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPairs) -> Result<Plan, Error> {
+pub(super) fn write_with(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    payload: Payload<'_, KeyRequest>,
+    set_pairs: SetPairs,
+) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     let loaded = Loaded::load(ctx)?;
-    let given = KeyRequest::parse(asked.body)?;
+    let given = payload.parse()?;
     let mut table = loaded.table.clone();
     let present = table.keys.get(asked.captured).cloned();
     let mut key = present
@@ -272,7 +282,7 @@ pub fn write_with(ctx: &mut Context<'_>, asked: &OidcCall<'_>, set_pairs: SetPai
         key.algorithm = algorithm;
     }
 
-    set_pairs(ctx, &mut key, asked.body)?;
+    set_pairs(ctx, &mut key, payload.json())?;
     key.prepare(ctx)?;
     let by_new_period = ctx.now_ms.saturating_add(key.rotation_period_s * MS_PER_S);
     key.next_rotation_ms = key.next_rotation_ms.min(by_new_period);
@@ -305,12 +315,16 @@ pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
     loaded.delete(ctx, |table| table.keys.remove(name).is_some())
 }
 
-pub fn rotate(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn rotate(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    payload: Payload<'_, RotationRequest>,
+) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let mut table = loaded.table.clone();
     let missing = || Error::invalid("no named key found at this path");
     let key = table.keys.get_mut(asked.captured).ok_or_else(missing)?;
-    let given = RotationRequest::parse(asked.body)?;
+    let given = payload.parse()?;
     let verification_ttl_s = given.verification_ttl.unwrap_or(key.verification_ttl_s);
     key.rotate(ctx, verification_ttl_s)?;
     loaded.plan_write(ctx, &table, Vec::new())

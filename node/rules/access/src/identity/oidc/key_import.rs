@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 
 use conclave_kernel::{Context, Error, Plan};
 use conclave_keys::jose::{Algorithm, Key};
-use conclave_schema::{Deferred, Request, lenient};
+use conclave_schema::{Deferred, Payload, Request, lenient};
 use serde_json::{Map, Value};
 
-use super::key::{self, NamedKey, Retired, SigningKey};
+use super::key::{self, KeyRequest, NamedKey, Retired, SigningKey};
 use super::public_key::PublicKey;
 use super::{OidcCall, algorithm};
 
@@ -31,8 +31,13 @@ pub struct ImportedPairs<'a> {
     next_rotation: Deferred<Option<u64>>,
 }
 
-pub fn import(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    key::write_with(ctx, asked, merge_imported_pairs)
+pub fn import(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    payload: Payload<'_, (ImportedPairs<'static>, KeyRequest)>,
+) -> Result<Plan, Error> {
+    let (_, settings) = payload.split();
+    key::write_with(ctx, asked, settings, merge_imported_pairs)
 }
 
 /// Merges the imported key pairs and retired keys in `body` into `key`.

@@ -13,98 +13,44 @@
 //! All settings and keys are one record (`table.rs`), so that no reference can be dangling.
 
 mod algorithm;
-mod assignment;
-mod authorize;
+pub mod assignment;
+pub mod authorize;
 mod claims;
-mod client;
-mod exchange;
-mod introspect;
-mod key;
-mod key_import;
+pub mod client;
+pub mod exchange;
+pub mod introspect;
+pub mod key;
+pub mod key_import;
 mod merge;
-mod provider;
+pub mod provider;
 mod public_key;
 mod records;
 mod refusal;
-mod role;
-mod scope;
-mod settings;
+pub mod role;
+pub mod scope;
+pub mod settings;
 mod table;
 #[cfg(test)]
 mod tests;
-mod user_info;
+pub mod user_info;
 
-use conclave_kernel::{Context, Error, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Reply, fields};
 use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
 use conclave_schema::{Invalid, lenient};
 use serde_json::{Map, Value};
 
-pub use self::assignment::Assignment;
-pub use self::authorize::{Authorization, AuthorizationCheck, AuthorizationRequest, Prompt};
-pub use self::client::{ClientRequest, ClientResponse, ImportedCredentials};
-pub use self::exchange::{TokenRequest, TokenResponse};
-pub use self::introspect::{Introspection, IntrospectionRequest};
-pub use self::key::{KeyRequest, KeyResponse, RotationRequest};
-pub use self::key_import::ImportedPairs;
-pub use self::provider::{Provider, ProviderDiscovery, ProviderFilter, ProviderRequest};
-pub use self::public_key::KeySet;
 pub use self::records::{CREDENTIAL_TYPES, RECORD_TYPES};
-pub use self::role::{IdentityToken, Role, RoleRequest};
-pub use self::scope::{Scope, ScopeRequest, scope_with_name};
-pub use self::settings::{Config, Discovery, IssuerRequest};
-pub use self::user_info::UserInfo;
+pub use self::scope::scope_with_name;
 
 /// The storage format of releases that know these records.
 pub const SINCE_FORMAT: u32 = 5;
-
-/// The requests below `identity/oidc`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum OidcRequest {
-    /// An operation on one of the kinds of objects that have names.
-    Named(Named, Verb),
-    ConfigRead,
-    ConfigWrite,
-    KeyRotate,
-    KeyImport,
-    ClientImport,
-    Token,
-    Introspect,
-    Discovery,
-    Keys,
-    ProviderDiscovery,
-    ProviderKeys,
-    Authorize,
-    /// Checks an authorization request before the user logs in.
-    AuthorizeCheck,
-    Exchange,
-    UserInfo,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Named {
-    Key,
-    Role,
-    Assignment,
-    Scope,
-    Client,
-    Provider,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Verb {
-    List,
-    Read,
-    Write,
-    Delete,
-}
 
 /// A request and its caller.
 #[derive(Clone, Copy)]
 pub struct OidcCall<'a> {
     /// The name in the path.
     pub captured: &'a str,
-    pub body: &'a Map<String, Value>,
     /// The API address of this node, which issues tokens where no other address is set.
     pub address: &'a str,
     /// The entity of the caller; empty: it is not known.
@@ -117,67 +63,15 @@ pub struct OidcCall<'a> {
     pub bearer: Option<&'a str>,
 }
 
-/// Plans a request that policies have allowed, or that needs no token.
-pub fn handle(ctx: &mut Context<'_>, request: OidcRequest, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    use OidcRequest as R;
-    match request {
-        R::Named(of, verb) => named(ctx, of, verb, asked),
-        R::ConfigRead => settings::read(ctx),
-        R::ConfigWrite => settings::write(ctx, asked),
-        R::KeyRotate => key::rotate(ctx, asked),
-        R::KeyImport => key_import::import(ctx, asked),
-        R::ClientImport => client::import(ctx, asked),
-        R::Token => role::token(ctx, asked),
-        R::Introspect => introspect::introspect(ctx, asked),
-        R::Discovery => settings::discovery(ctx, asked),
-        R::Keys => settings::keys(ctx),
-        R::ProviderDiscovery => provider::discovery(ctx, asked),
-        R::ProviderKeys => provider::keys(ctx, asked),
-        R::Authorize => authorize::authorize(ctx, asked),
-        R::AuthorizeCheck => authorize::check(ctx, asked),
-        R::Exchange => exchange::exchange(ctx, asked),
-        R::UserInfo => user_info::user_info(ctx, asked),
-    }
-}
-
-fn named(ctx: &mut Context<'_>, of: Named, verb: Verb, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    match (of, verb) {
-        (Named::Key, Verb::List) => key::list(ctx),
-        (Named::Key, Verb::Read) => key::read(ctx, asked),
-        (Named::Key, Verb::Write) => key::write(ctx, asked),
-        (Named::Key, Verb::Delete) => key::delete(ctx, asked),
-        (Named::Role, Verb::List) => role::list(ctx),
-        (Named::Role, Verb::Read) => role::read(ctx, asked),
-        (Named::Role, Verb::Write) => role::write(ctx, asked),
-        (Named::Role, Verb::Delete) => role::delete(ctx, asked),
-        (Named::Assignment, Verb::List) => assignment::list(ctx),
-        (Named::Assignment, Verb::Read) => assignment::read(ctx, asked),
-        (Named::Assignment, Verb::Write) => assignment::write(ctx, asked),
-        (Named::Assignment, Verb::Delete) => assignment::delete(ctx, asked),
-        (Named::Scope, Verb::List) => scope::list(ctx),
-        (Named::Scope, Verb::Read) => scope::read(ctx, asked),
-        (Named::Scope, Verb::Write) => scope::write(ctx, asked),
-        (Named::Scope, Verb::Delete) => scope::delete(ctx, asked),
-        (Named::Client, Verb::List) => client::list(ctx),
-        (Named::Client, Verb::Read) => client::read(ctx, asked),
-        (Named::Client, Verb::Write) => client::write(ctx, asked),
-        (Named::Client, Verb::Delete) => client::delete(ctx, asked),
-        (Named::Provider, Verb::List) => provider::list(ctx, asked),
-        (Named::Provider, Verb::Read) => provider::read(ctx, asked),
-        (Named::Provider, Verb::Write) => provider::write(ctx, asked),
-        (Named::Provider, Verb::Delete) => provider::delete(ctx, asked),
-    }
-}
-
 /// Rotates a key that is due, or deletes an expired public key. `None`: there is nothing to do now.
 pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     key::next_batch(ctx)
 }
 
 /// Builds the response to a list request.
-fn names<'n>(names: impl Iterator<Item = &'n String>) -> Result<Plan, Error> {
+fn names<'n>(names: impl Iterator<Item = &'n String>) -> Result<Reply<Keys>, Error> {
     let keys: Vec<String> = names.cloned().collect();
-    if keys.is_empty() { Err(Error::NotFound) } else { Ok(Reply::legacy(&Keys { keys }).into()) }
+    if keys.is_empty() { Err(Error::NotFound) } else { Ok(Reply::of(&Keys { keys })) }
 }
 
 /// Like [`lenient::seconds`], with another error message.

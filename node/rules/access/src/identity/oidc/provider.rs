@@ -1,12 +1,13 @@
 //! OpenID providers: each is an issuer with its own clients and scopes.
 
 use conclave_kernel::{Context, Error, Plan, Reply};
-use conclave_schema::{Request, Response};
+use conclave_schema::list::KeysWithInfo;
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::assignment::unique;
-use super::client::listed;
+use super::client::list_reply;
 use super::key::{ANY, allows};
 use super::public_key::KeySet;
 use super::scope::OPENID;
@@ -71,32 +72,41 @@ impl Provider {
 }
 
 /// Lists all providers, or with `allowed_client_id` those that the client may use.
-pub fn list(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    let client_id = ProviderFilter::parse(asked.body)?.allowed_client_id;
+pub fn list(
+    ctx: &Context<'_>,
+    asked: &OidcCall<'_>,
+    query: &Map<String, Value>,
+) -> Result<Reply<KeysWithInfo<Provider>>, Error> {
+    let client_id = ProviderFilter::parse(query)?.allowed_client_id;
     let loaded = Loaded::load(ctx)?;
     let usable = loaded
         .table
         .providers
         .iter()
         .filter(|(_, provider)| client_id.is_empty() || provider.allows(&client_id));
-    listed(&usable.map(|(name, provider)| (name.clone(), provider.show(name, asked.address))).collect())
+    list_reply(&usable.map(|(name, provider)| (name.clone(), provider.show(name, asked.address))).collect())
 }
 
-pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Reply<Provider>, Error> {
     let loaded = Loaded::load(ctx)?;
     let provider = loaded.table.providers.get(asked.captured).ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(&provider.show(asked.captured, asked.address)).into())
+    Ok(Reply::of(&provider.show(asked.captured, asked.address)))
 }
 
-pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    payload: Payload<'_, (IssuerRequest, ProviderRequest)>,
+) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     let loaded = Loaded::load(ctx)?;
-    let given = ProviderRequest::parse(asked.body)?;
+    let (issuer_request, settings) = payload.split();
+    let given = settings.parse()?;
     let mut table = loaded.table.clone();
     let mut provider = table.providers.get(asked.captured).cloned().unwrap_or_default();
 
     let mut warnings = Vec::new();
-    if let Some(address) = IssuerRequest::parse(asked.body)?.issuer {
+    if let Some(address) = issuer_request.parse()?.issuer {
         provider.issuer = checked_issuer(&address)?;
         warnings = set_warnings(&provider.issuer);
     }
@@ -155,7 +165,7 @@ pub struct ProviderDiscovery {
 }
 
 /// `provider/NAME/.well-known/openid-configuration`.
-pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Reply<ProviderDiscovery>, Error> {
     let loaded = Loaded::load(ctx)?;
     let provider = loaded.table.providers.get(asked.captured).ok_or(Error::NotFound)?;
     let issuer = provider.issuer(asked.captured, asked.address);
@@ -173,12 +183,12 @@ pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
         token_endpoint_auth_methods_supported: texts(&["none", "client_secret_basic", "client_secret_post"]),
         code_challenge_methods_supported: texts(&["S256", "plain"]),
     };
-    Ok(Reply::legacy(&discovery).into())
+    Ok(Reply::of(&discovery))
 }
 
 /// Handles `provider/NAME/.well-known/keys`: publishes the public halves of all keys that the provider's
 /// clients use.
-pub fn keys(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn keys(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Reply<KeySet>, Error> {
     let loaded = Loaded::load(ctx)?;
     let table = &loaded.table;
     let provider = table.providers.get(asked.captured).ok_or(Error::NotFound)?;
@@ -188,5 +198,5 @@ pub fn keys(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
             keys.extend(key.jwks(ctx.now_ms)?);
         }
     }
-    Ok(Reply::legacy(&KeySet { keys }).into())
+    Ok(Reply::of(&KeySet { keys }))
 }

@@ -79,7 +79,7 @@ impl Refusal {
     }
 
     /// Builds the error response of the token endpoint and of the UserInfo endpoint.
-    pub fn answer(&self) -> Plan {
+    pub fn answer<T>(&self) -> Plan<T> {
         let status = match self.code {
             Code::InvalidClient | Code::InvalidToken => 401,
             Code::AccessDenied => 403,
@@ -102,12 +102,13 @@ impl Refusal {
     }
 
     /// Builds the error response of the authorization endpoint, which repeats the client's `state`.
-    pub fn answer_with(&self, state: &str) -> Plan {
+    pub fn answer_with<T>(&self, state: &str) -> Plan<T> {
         self.reply(400, Some(state))
     }
 
-    fn reply(&self, status: u16, state: Option<&str>) -> Plan {
+    /// Builds an error response. `T` is the handler's successful response, which this one takes the place of.
+    fn reply<T>(&self, status: u16, state: Option<&str>) -> Plan<T> {
         let data = ErrorResponse { state: state.map(str::to_owned), ..self.members() };
-        Reply { status, ..Reply::legacy(&data) }.into()
+        Reply { data: Reply::of(&data).data, ..Reply::empty(status) }.into()
     }
 }

@@ -1,7 +1,8 @@
 //! Roles, and the identity tokens that they issue.
 
 use conclave_kernel::{Context, Error, Plan, Reply, base62};
-use conclave_schema::{Request, Response};
+use conclave_schema::list::Keys;
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -53,21 +54,25 @@ pub struct IdentityToken {
     ttl: u64,
 }
 
-pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
     names(Loaded::load(ctx)?.table.roles.keys())
 }
 
-pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Reply<Role>, Error> {
     let loaded = Loaded::load(ctx)?;
     let role = loaded.table.roles.get(asked.captured).ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(role).into())
+    Ok(Reply::of(role))
 }
 
 /// Creates a role, or updates the fields that are in the body.
-pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    payload: Payload<'_, RoleRequest>,
+) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     let loaded = Loaded::load(ctx)?;
-    let given = RoleRequest::parse(asked.body)?;
+    let given = payload.parse()?;
     let mut table = loaded.table.clone();
     let mut role = table.roles.get(asked.captured).cloned().unwrap_or_else(|| Role {
         key: String::new(),
@@ -114,7 +119,7 @@ pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
 ///
 /// # Errors
 /// [`Error::Invalid`]: there is no such role, the role may not use its key, or the caller has no entity.
-pub fn token(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn token(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Reply<IdentityToken>, Error> {
     let loaded = Loaded::load(ctx)?;
     let role = loaded.table.roles.get(asked.captured);
     let role = role.ok_or_else(|| Error::invalid(format!("role {:?} not found", asked.captured)))?;
@@ -151,5 +156,5 @@ pub fn token(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
 
     let token = key.sign(ctx, &loaded, &payload)?;
     let issued = IdentityToken { token, client_id: role.client_id.clone(), ttl: role.ttl_s };
-    Ok(Reply { warnings: issuer_warnings(&loaded.table.issuer), ..Reply::legacy(&issued) }.into())
+    Ok(Reply { warnings: issuer_warnings(&loaded.table.issuer), ..Reply::of(&issued) })
 }

@@ -1,7 +1,8 @@
 //! Scopes: the claims about a user that a client can request.
 
 use conclave_kernel::{Context, Error, Plan, Reply};
-use conclave_schema::{Request, Response};
+use conclave_schema::list::Keys;
+use conclave_schema::{Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -86,17 +87,21 @@ pub fn scope_with_name(ctx: &Context<'_>, subject: &Subject) -> Result<Option<St
     Ok(found.map(|(name, _)| name.clone()))
 }
 
-pub fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
     names(Loaded::load(ctx)?.table.scopes.keys())
 }
 
-pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Reply<Scope>, Error> {
     let loaded = Loaded::load(ctx)?;
     let scope = loaded.table.scopes.get(asked.captured).ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(scope).into())
+    Ok(Reply::of(scope))
 }
 
-pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn write(
+    ctx: &mut Context<'_>,
+    asked: &OidcCall<'_>,
+    payload: Payload<'_, ScopeRequest>,
+) -> Result<Plan, Error> {
     check_name(asked.captured)?;
     if asked.captured == OPENID {
         return Err(Error::invalid(format!("the {OPENID:?} scope name is reserved")));
@@ -105,7 +110,7 @@ pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error>
     let loaded = Loaded::load(ctx)?;
     let mut table = loaded.table.clone();
     let scope = table.scopes.entry(asked.captured.to_owned()).or_default();
-    let given = ScopeRequest::parse(asked.body)?;
+    let given = payload.parse()?;
     if let Some(description) = given.description {
         scope.description = description;
     }

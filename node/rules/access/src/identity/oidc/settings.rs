@@ -1,7 +1,7 @@
 //! `config`, and the discovery documents for the tokens of roles: the issuer and the public keys.
 
 use conclave_kernel::{Context, Error, Plan, Reply};
-use conclave_schema::{Request, Response};
+use conclave_schema::{Payload, Request, Response};
 use url::Url;
 
 use super::OidcCall;
@@ -85,17 +85,17 @@ pub fn checked_issuer(given: &str) -> Result<String, Error> {
     ))
 }
 
-pub fn read(ctx: &Context<'_>) -> Result<Plan, Error> {
+pub fn read(ctx: &Context<'_>) -> Result<Reply<Config>, Error> {
     let set = &Loaded::load(ctx)?.table.issuer;
-    Ok(Reply { warnings: issuer_warnings(set), ..Reply::legacy(&Config { issuer: set.clone() }) }.into())
+    Ok(Reply { warnings: issuer_warnings(set), ..Reply::of(&Config { issuer: set.clone() }) })
 }
 
 /// Sets the issuer.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the issuer is not valid.
-pub fn write(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
-    let Some(given) = IssuerRequest::parse(asked.body)?.issuer else { return Ok(Reply::no_content().into()) };
+pub fn write(ctx: &mut Context<'_>, payload: Payload<'_, IssuerRequest>) -> Result<Plan, Error> {
+    let Some(given) = payload.parse()?.issuer else { return Ok(Reply::no_content().into()) };
     let loaded = Loaded::load(ctx)?;
     let mut table = loaded.table.clone();
     table.issuer = checked_issuer(&given)?;
@@ -110,13 +110,13 @@ pub fn set_warnings(set: &str) -> Vec<String> {
 }
 
 /// `.well-known/openid-configuration`.
-pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn discovery(ctx: &Context<'_>, asked: &OidcCall<'_>) -> Result<Reply<Discovery>, Error> {
     let issuer = issuer(&Loaded::load(ctx)?.table.issuer, asked.address);
-    Ok(Reply::legacy(&Discovery::new(&issuer, "id_token")).into())
+    Ok(Reply::of(&Discovery::new(&issuer, "id_token")))
 }
 
 /// Handles `.well-known/keys`: publishes the public halves of all keys that roles use.
-pub fn keys(ctx: &Context<'_>) -> Result<Plan, Error> {
+pub fn keys(ctx: &Context<'_>) -> Result<Reply<KeySet>, Error> {
     let loaded = Loaded::load(ctx)?;
     let table = &loaded.table;
     let mut keys = Vec::new();
@@ -125,5 +125,5 @@ pub fn keys(ctx: &Context<'_>) -> Result<Plan, Error> {
             keys.extend(key.jwks(ctx.now_ms)?);
         }
     }
-    Ok(Reply::legacy(&KeySet { keys }).into())
+    Ok(Reply::of(&KeySet { keys }))
 }

@@ -3,19 +3,105 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use conclave_kernel::time::DAY_MS;
+use conclave_kernel::{Context, Error, Plan};
 use conclave_keys::jose::KeySet;
 use conclave_keys::key_type::KeyType;
 use conclave_keys::material::Material;
+use conclave_schema::Payload;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::table::Loaded;
-use super::{Named, OidcCall, OidcRequest as R, Verb, handle, next_batch};
+use super::{
+    OidcCall, assignment, authorize, client, exchange, introspect, key, key_import, next_batch, provider,
+    role, scope, settings, user_info,
+};
 use crate::identity::testing::{UP, World};
 
 const ADDRESS: &str = "https://node:8200";
 const CALLBACK: &str = "https://app.example/callback";
 const VERIFIER: &str = "a-verifier-that-has-as-many-signs-as-the-standard-wants";
+
+/// The requests below `identity/oidc/` that these tests make.
+#[derive(Debug, Clone, Copy)]
+enum R {
+    Named(Named, Verb),
+    KeyRotate,
+    KeyImport,
+    ClientImport,
+    Token,
+    Introspect,
+    Keys,
+    Authorize,
+    AuthorizeCheck,
+    Exchange,
+    UserInfo,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Named {
+    Key,
+    Role,
+    Assignment,
+    Scope,
+    Client,
+    Provider,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Verb {
+    Read,
+    Write,
+    Delete,
+}
+
+fn handle(
+    ctx: &mut Context<'_>,
+    request: R,
+    call: &OidcCall<'_>,
+    body: &Map<String, Value>,
+) -> Result<Plan, Error> {
+    match request {
+        R::KeyRotate => key::rotate(ctx, call, Payload::new(body)).map(Plan::erase_type),
+        R::KeyImport => key_import::import(ctx, call, Payload::new(body)).map(Plan::erase_type),
+        R::ClientImport => client::import(ctx, call, Payload::new(body)).map(Plan::erase_type),
+        R::Token => Ok(role::token(ctx, call)?.erase_type().into()),
+        R::Introspect => Ok(introspect::introspect(ctx, call, Payload::new(body))?.erase_type().into()),
+        R::Keys => Ok(settings::keys(ctx)?.erase_type().into()),
+        R::Authorize => authorize::authorize(ctx, call, Payload::new(body)).map(Plan::erase_type),
+        R::AuthorizeCheck => authorize::check(ctx, call, body).map(Plan::erase_type),
+        R::Exchange => exchange::exchange(ctx, call, Payload::new(body)).map(Plan::erase_type),
+        R::UserInfo => user_info::user_info(ctx, call).map(Plan::erase_type),
+        R::Named(Named::Key, Verb::Read) => Ok(key::read(ctx, call)?.erase_type().into()),
+        R::Named(Named::Key, Verb::Write) => key::write(ctx, call, Payload::new(body)).map(Plan::erase_type),
+        R::Named(Named::Key, Verb::Delete) => key::delete(ctx, call).map(Plan::erase_type),
+        R::Named(Named::Role, Verb::Read) => Ok(role::read(ctx, call)?.erase_type().into()),
+        R::Named(Named::Role, Verb::Write) => {
+            role::write(ctx, call, Payload::new(body)).map(Plan::erase_type)
+        }
+        R::Named(Named::Role, Verb::Delete) => role::delete(ctx, call).map(Plan::erase_type),
+        R::Named(Named::Assignment, Verb::Read) => Ok(assignment::read(ctx, call)?.erase_type().into()),
+        R::Named(Named::Assignment, Verb::Write) => {
+            assignment::write(ctx, call, Payload::new(body)).map(Plan::erase_type)
+        }
+        R::Named(Named::Assignment, Verb::Delete) => assignment::delete(ctx, call).map(Plan::erase_type),
+        R::Named(Named::Scope, Verb::Read) => Ok(scope::read(ctx, call)?.erase_type().into()),
+        R::Named(Named::Scope, Verb::Write) => {
+            scope::write(ctx, call, Payload::new(body)).map(Plan::erase_type)
+        }
+        R::Named(Named::Scope, Verb::Delete) => scope::delete(ctx, call).map(Plan::erase_type),
+        R::Named(Named::Client, Verb::Read) => Ok(client::read(ctx, call)?.erase_type().into()),
+        R::Named(Named::Client, Verb::Write) => {
+            client::write(ctx, call, Payload::new(body)).map(Plan::erase_type)
+        }
+        R::Named(Named::Client, Verb::Delete) => client::delete(ctx, call).map(Plan::erase_type),
+        R::Named(Named::Provider, Verb::Read) => Ok(provider::read(ctx, call)?.erase_type().into()),
+        R::Named(Named::Provider, Verb::Write) => {
+            provider::write(ctx, call, Payload::new(body)).map(Plan::erase_type)
+        }
+        R::Named(Named::Provider, Verb::Delete) => provider::delete(ctx, call).map(Plan::erase_type),
+    }
+}
 
 struct Test {
     world: World,
@@ -41,14 +127,13 @@ impl Test {
             let logged_in_ms = ctx.now_ms - 10_000;
             let asked = OidcCall {
                 captured,
-                body: &body,
                 address: ADDRESS,
                 entity_id: &entity_id,
                 logged_in_ms,
                 client,
                 bearer: bearer.as_deref(),
             };
-            handle(ctx, request, &asked)
+            handle(ctx, request, &asked, &body)
         });
         match planned {
             Err(error) => (400, error.to_string().into()),

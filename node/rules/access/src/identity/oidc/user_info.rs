@@ -40,7 +40,7 @@ pub struct UserInfo {
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]. Errors in the request are returned as OAuth error responses instead.
-pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error> {
+pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan<UserInfo>, Error> {
     let refuse = |code, message: &str| Ok(Refusal::new(code, message).answer());
     let loaded = Loaded::load(ctx)?;
     let table = &loaded.table;
@@ -81,5 +81,5 @@ pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Er
         Ok(found) => claims::merge(&mut data.claims, found),
         Err(refusal) => return Ok(refusal.answer()),
     }
-    Ok(Reply::legacy(&data).into())
+    Ok(Reply::of(&data).into())
 }

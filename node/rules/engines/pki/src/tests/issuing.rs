@@ -1,10 +1,11 @@
 //! Roles, and the certificates that they give.
 
-use conclave_access::identity::{self, AuthMounts, IdentityRequest};
+use conclave_access::identity::{self, Selector};
 use conclave_kernel::PlanOutcome;
 use conclave_kernel::backend::Engine as _;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::{Operation, Query, Request};
+use conclave_schema::Payload;
 
 use super::*;
 use crate::x509::extension::{self, KeyUsage};
@@ -93,17 +94,9 @@ fn a_value_of_an_identity_is_never_a_pattern_or_a_list() {
         ("", "b.", false),
     ] {
         let body = json!({"metadata": {"host": host}});
-        let (ctx, forget) = (&mut world.0.context(), conclave_access::mfa::forget_entity);
-        let mounts = AuthMounts::new(ctx.barrier, []);
-        let plan = identity::handle(
-            ctx,
-            IdentityRequest::EntityCreate,
-            &mounts,
-            forget,
-            "",
-            body.as_object().unwrap(),
-        )
-        .unwrap();
+        let ctx = &mut world.0.context();
+        let plan =
+            identity::entity::write(ctx, Selector::Any, Payload::new(body.as_object().unwrap())).unwrap();
         world.0.view.apply(&plan.txn).unwrap();
         let entity: Value = serde_json::from_slice(&plan.reply.data.unwrap()).unwrap();
         let requester = Requester { entity_id: entity["id"].as_str().unwrap(), ..Requester::default() };

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use conclave_access::identity::IdentityRequest;
+use conclave_access::identity::test_requests::IdentityRequest;
 
 fn batch(world: &mut World, with: &str) -> String {
     let made = world.create(with, json!({ "type": "batch", "policies": "app" })).unwrap();

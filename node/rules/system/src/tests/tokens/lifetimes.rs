@@ -99,7 +99,9 @@ fn no_token_lasts_by_settings_that_were_changed_meanwhile() {
     let mut world = World::new();
     let token = world.create("root", json!({ "policies": "p", "ttl": "1h" })).unwrap();
     let (table, caller) = (world.table(), world.identify("root").unwrap());
-    let creation = Creation::of(json!({ "policies": "p", "ttl": "700h" }).as_object().unwrap()).unwrap();
+    let creation =
+        Creation::parse(Payload::new(json!({ "policies": "p", "ttl": "700h" }).as_object().unwrap()))
+            .unwrap();
     let made = world.plan(|ctx| plan_create(ctx, creation, by(&caller, true, table.token_mount()))).unwrap();
     let found = world.found(token.token.expose());
     let renewed = world.plan(|ctx| renew(ctx, &found, 700 * HOUR_MS)).unwrap();

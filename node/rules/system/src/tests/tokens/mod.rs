@@ -9,14 +9,15 @@ use std::net::IpAddr;
 use conclave_access::policy::terms::Terms;
 use conclave_access::policy::{Access, store as policies};
 use conclave_access::token::*;
-use conclave_access::token_api::TokenRequest;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::crypto::testing::seeded;
 use conclave_kernel::testing::{START_MS as NOW_MS, barrier};
 use conclave_kernel::view::testing::MemoryView;
 use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, View as _};
+use conclave_schema::Payload;
 use serde_json::json;
 
+use self::roles::TokenRequest;
 use crate::testing::logins::renew;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -85,7 +86,7 @@ impl World {
     fn create(&mut self, with: &str, body: serde_json::Value) -> Result<Created, Error> {
         let caller = self.identify(with)?;
         let may_sudo = caller.entry.is_root();
-        let creation = Creation::of(body.as_object().unwrap())?;
+        let creation = Creation::parse(Payload::new(body.as_object().unwrap()))?;
         let table = self.table();
         let created =
             self.plan(|ctx| plan_create(ctx, creation, by(&caller, may_sudo, table.token_mount())))?;
@@ -356,7 +357,7 @@ fn a_token_of_the_callers_own_choice_is_taken_once() {
     assert_eq!(made.token.expose(), "my-own-token");
     let again = |world: &mut World, id: &str| {
         let caller = world.identify("root").unwrap();
-        let creation = Creation::of(json!({ "id": id }).as_object().unwrap()).unwrap();
+        let creation = Creation::parse(Payload::new(json!({ "id": id }).as_object().unwrap())).unwrap();
         let table = world.table();
         world.plan(|ctx| plan_create(ctx, creation, by(&caller, true, table.token_mount())))
     };

@@ -1,15 +1,48 @@
 //! Token roles: the limits within which callers can create tokens.
 
-use conclave_access::token_api::{Caller, handle};
+use conclave_access::token::{role, role_api};
+use conclave_access::token_api::{self, Caller};
+use conclave_kernel::Plan;
 use conclave_kernel::external_call::ExternalResponses;
-use conclave_kernel::external_call::Halt;
 use serde_json::{Value, json};
 
 use super::*;
 use conclave_access::identity::mounts::AuthMounts;
-use conclave_access::identity::{IdentityRequest, handle as ask_identity};
+use conclave_access::identity::test_requests::{IdentityRequest, handle as ask_identity};
 use conclave_access::policy::testing::SPELLINGS_OF_ROOT;
-use conclave_access::token::role;
+
+/// The requests below `auth/token/` that these tests make.
+#[derive(Clone, Copy)]
+pub(crate) enum TokenRequest {
+    Create,
+    CreateByRole,
+    Tidy,
+    RoleList,
+    RoleRead,
+    RoleWrite,
+    RoleDelete,
+}
+
+impl TokenRequest {
+    fn plan(
+        self,
+        ctx: &mut Context<'_>,
+        caller: &Caller<'_>,
+        body: &serde_json::Map<String, Value>,
+    ) -> Result<Plan, Error> {
+        match self {
+            Self::Create => token_api::create(ctx, caller, Payload::new(body)),
+            Self::CreateByRole => token_api::create_by_role(ctx, caller, Payload::new(body)),
+            Self::Tidy => tidy::plan_start(ctx),
+            Self::RoleList => Ok(role_api::list(ctx)?.erase_type().into()),
+            Self::RoleRead => Ok(role_api::read(ctx, caller.captured)?.erase_type().into()),
+            Self::RoleWrite => {
+                role_api::write(ctx, caller.mounts.token_mount(), caller.captured, Payload::new(body))
+            }
+            Self::RoleDelete => role_api::delete(ctx, caller.captured),
+        }
+    }
+}
 
 impl World {
     fn ask(&mut self, request: TokenRequest, captured: &str, body: Value) -> Result<Value, Error> {
@@ -41,10 +74,7 @@ impl World {
                 certificates: None,
                 responses: &ExternalResponses::default(),
             };
-            handle(ctx, request, &caller, &body).map_err(|halt| match halt {
-                Halt::Refused(error) => error,
-                Halt::Blocked(_) => panic!("nobody needs to be asked"),
-            })
+            request.plan(ctx, &caller, &body)
         })?;
         self.state.apply(&plan.txn).expect("nothing came in between");
         let part = |part: Option<zeroize::Zeroizing<Vec<u8>>>| {

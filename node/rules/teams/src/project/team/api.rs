@@ -1,7 +1,6 @@
 //! `sys/teams` and `sys/memberships`: who is in which team, and which roles that gives them.
 
-use conclave_access::identity::{self, AuthMounts, IdentityRequest, ResolvedEntity};
-use conclave_access::mfa;
+use conclave_access::identity::{self, ResolvedEntity, Selector};
 use conclave_access::person::{self, Match, display_name};
 use conclave_access::policy::Right;
 use conclave_api::identity::GroupRequest;
@@ -106,7 +105,7 @@ pub fn write(
     let leavers =
         remove.iter().map(|typed| leaver(ctx, actor, name, typed)).collect::<Result<Vec<_>, _>>()?;
     change.remove_member_entity_ids = leavers.iter().map(|person| person.entity.id.clone()).collect();
-    draft.identity(ctx, IdentityRequest::GroupWriteByName, &group, &change.to_body())?;
+    draft.write_group(ctx, Selector::Name(&group), &change.to_body())?;
 
     let policies = Vec::from_iter(roles.iter().map(|(project, role)| project.role_name(*role)));
     let policies = Vec::from_iter(policies.iter().map(String::as_str));
@@ -172,8 +171,7 @@ fn after_leaving(
 pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Plan, Error> {
     require_rights(actor, Operation::Delete, name)?;
     let id = Team::named(ctx, name)?.group.id;
-    let mounts = AuthMounts::of(ctx.barrier, actor.mounts);
-    identity::handle(ctx, IdentityRequest::GroupDeleteById, &mounts, mfa::forget_entity, &id, &Map::new())
+    identity::group::delete(ctx, Selector::Id(&id))
 }
 
 /// Responds with a person's teams, and their roles in the projects that the caller may read.
