@@ -4,7 +4,8 @@
 //! job that deletes its descendants, and the remaining records are invalid. Only tidying finds:
 //!
 //! - tokens that are invalid because their parent has expired before them;
-//! - the records that replace tokens whose children live on, after the last child is gone;
+//! - the records that replace tokens whose children live on, after the last child is gone and all
+//!   batch tokens among them have expired;
 //! - tokens without a lease, because they were created before there was an index of leases.
 //!
 //! One record has the progress, from which the leader continues in batches, also after a change of
@@ -12,7 +13,7 @@
 
 use bytes::Bytes;
 use conclave_kernel::crypto::{Kind, after_prefix, plain_key};
-use conclave_kernel::{Context, Error, Plan, Reply, stored};
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,7 @@ use super::{clear, store};
 
 /// Tokens that one batch checks.
 const BATCH: usize = 256;
+const MS_PER_S: u64 = 1_000;
 
 #[derive(Serialize, Deserialize)]
 struct Progress {
@@ -81,7 +83,7 @@ fn tidy_token(ctx: &mut Context<'_>, txn: &mut Txn, key: Bytes, hash: &str) -> R
     let is_needed = if entry.is_mount_root {
         true
     } else if entry.released {
-        clear::has_children(ctx.view, ctx.barrier, hash)?
+        clear::has_children(ctx.view, ctx.barrier, hash)? || may_have_batch_children(ctx, entry)?
     } else {
         store::find(ctx.view, ctx.barrier, hash, ctx.now_ms)?.is_some()
     };
@@ -94,4 +96,12 @@ fn tidy_token(ctx: &mut Context<'_>, txn: &mut Txn, key: Bytes, hash: &str) -> R
         super::lease::put(ctx, txn, hash, entry, expires_at_ms)?;
     }
     Ok(())
+}
+
+/// Whether a batch token that the released token has created may still be valid. No index lists batch tokens,
+/// but each was created before the release, and lasts no longer than `auth/token/` allows.
+fn may_have_batch_children(ctx: &Context<'_>, released: &TokenEntry) -> Result<bool, Error> {
+    let mounts = MountTable::load_shared(ctx.view, ctx.barrier)?;
+    let longest_ms = mounts.token_mount().effective_max_lease_s().saturating_mul(MS_PER_S);
+    Ok(ctx.now_ms < released.created_ms.saturating_add(longest_ms))
 }

@@ -135,6 +135,23 @@ fn a_token_is_refused_with_its_entity_and_has_what_that_has() {
 }
 
 #[test]
+fn tidying_keeps_a_batch_token_whose_parent_was_revoked_alone() {
+    let mut world = World::new();
+    let parent = world.create("root", json!({ "policies": "app" })).unwrap();
+    let parent = parent.token.expose().to_owned();
+    let token = batch(&mut world, &parent);
+    let found = world.found(&parent);
+    world.apply(|ctx| plan_revoke_orphan(ctx, &found)).unwrap();
+    assert!(world.holds(&token));
+
+    world.ask_as("root", TokenRequest::Tidy, "", json!({})).unwrap();
+    while let Some(txn) = world.plan(tidy::next_batch).unwrap() {
+        world.state.apply(&txn).unwrap();
+    }
+    assert!(world.holds(&token) && !world.holds(&parent));
+}
+
+#[test]
 fn tidying_takes_away_what_holds_no_more_and_nothing_else() {
     let mut world = World::new();
     let parent = world.create("root", json!({ "ttl": "1h", "policies": "p" })).unwrap();
@@ -161,6 +178,7 @@ fn tidying_takes_away_what_holds_no_more_and_nothing_else() {
     assert_eq!(world.state.len(), before - 3, "the child, its lease, and that it was one");
     assert!(kept.iter().all(|token| world.holds(token)) && world.holds(&grandchild));
     world.revoke(&grandchild);
+    world.now_ms += world.table().token_mount().effective_max_lease_s() * 1_000;
     let before = world.state.len();
     tidy(&mut world);
     assert_eq!(world.state.len(), before - 1, "what stood in the place of one that let its children go");
