@@ -3,9 +3,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_kernel::{Context, Error, Reply};
 use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
-use serde_json::{Map, Value};
 
 use crate::hash::HashAlgorithm;
 
@@ -14,13 +13,6 @@ const RANDOM_BYTES_END: i64 = 128 * 1024;
 const RANDOM_BYTES_DEFAULT: i64 = 32;
 const SOURCES: [&str; 3] = ["platform", "seal", "all"];
 const NO_SEAL_ENTROPY: &str = "no seal/entropy augmentation available, using platform entropy source";
-
-/// The requests to `sys/tools`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum ToolRequest {
-    Random,
-    Hash,
-}
 
 #[derive(Request)]
 #[api(ignored = "source drbg urlbytes")]
@@ -86,21 +78,6 @@ impl From<OfferedHash> for HashAlgorithm {
 #[derive(Response)]
 pub struct HashResponse {
     sum: String,
-}
-
-/// Plans a request to `sys/tools`. `captured` is the path after the tool's name, and takes precedence over
-/// the body.
-pub fn handle(
-    ctx: &mut Context<'_>,
-    request: ToolRequest,
-    captured: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let reply = match request {
-        ToolRequest::Random => random(ctx, captured, &RandomRequest::parse(body)?)?.erase_type(),
-        ToolRequest::Hash => hash(captured, &HashRequest::parse(body)?)?.erase_type(),
-    };
-    Ok(reply.into())
 }
 
 /// Handles `random`, `random/BYTES`, `random/SOURCE` and `random/SOURCE/BYTES`.
@@ -198,13 +175,24 @@ impl Format {
 #[cfg(test)]
 mod tests {
     use conclave_kernel::testing::Fixture;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
+    enum ToolRequest {
+        Random,
+        Hash,
+    }
+
     fn ask(request: ToolRequest, captured: &str, body: Value) -> Result<(Value, usize), Error> {
         let mut fixture = Fixture::default();
-        let reply = handle(&mut fixture.context(), request, captured, body.as_object().unwrap())?.reply;
+        let body = body.as_object().unwrap();
+        let reply = match request {
+            ToolRequest::Random => {
+                random(&mut fixture.context(), captured, &RandomRequest::parse(body)?)?.erase_type()
+            }
+            ToolRequest::Hash => hash(captured, &HashRequest::parse(body)?)?.erase_type(),
+        };
         Ok((serde_json::from_slice(&reply.data.unwrap()).unwrap(), reply.warnings.len()))
     }
 

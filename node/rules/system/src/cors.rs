@@ -3,6 +3,7 @@
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Barrier, Context, Error, Plan, Reply, View, stored};
 use conclave_proto::log::Txn;
+use conclave_schema::payload::Payload;
 use conclave_schema::{Invalid, Request, Response, lenient};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -28,14 +29,6 @@ const ENTRIES_MAX: usize = 100;
 const ENTRY_BYTES_MAX: usize = 256;
 /// The path that the record is sealed with.
 const PATH: &str = "cors";
-
-/// The requests about the settings.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum CorsRequest {
-    Read,
-    Write,
-    Delete,
-}
 
 #[derive(Debug, Clone, Serialize, Deserialize, Request, Response)]
 #[api(ignored = "enable enabled")]
@@ -71,9 +64,9 @@ impl Cors {
         self.allowed_origins.iter().any(|allowed| allowed == ANY_ORIGIN || matches(allowed))
     }
 
-    fn from_request(body: &Map<String, Value>) -> Result<Self, Error> {
+    fn from_request(payload: Payload<'_, Self>) -> Result<Self, Error> {
         let Self { allowed_origins, allowed_headers: further_headers, allow_credentials } =
-            Self::parse(body)?;
+            payload.parse()?;
         if allowed_origins.is_empty() {
             return Err(Error::invalid("allowed_origins must name at least one origin, or be \"*\""));
         }
@@ -115,20 +108,24 @@ fn entries(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Invalid
     Ok(entries)
 }
 
+pub fn read(ctx: &Context<'_>) -> Result<Reply<CorsResponse>, Error> {
+    let cors = Cors::load(ctx.view, ctx.barrier)?;
+    Ok(Reply::of(&CorsResponse { enabled: cors.is_some(), cors }))
+}
+
 /// # Errors
-/// [`Error::Invalid`]: the settings are not usable. [`Error::Corrupt`], [`Error::View`].
-pub fn handle(ctx: &mut Context<'_>, request: CorsRequest, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let key = plain_key(Kind::Cors);
+/// [`Error::Invalid`]: the settings are not usable.
+pub fn write(ctx: &mut Context<'_>, payload: Payload<'_, Cors>) -> Result<Plan, Error> {
+    let cors = Cors::from_request(payload)?;
     let mut txn = Txn::default();
-    match request {
-        CorsRequest::Read => {
-            let cors = Cors::load(ctx.view, ctx.barrier)?;
-            return Ok(Reply::legacy(&CorsResponse { enabled: cors.is_some(), cors }).into());
-        }
-        CorsRequest::Write => stored::put(ctx, &mut txn, &key, PATH, &Cors::from_request(body)?, 0)?,
-        CorsRequest::Delete => txn.delete(key),
-    }
+    stored::put(ctx, &mut txn, &plain_key(Kind::Cors), PATH, &cors, 0)?;
     Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+pub fn delete() -> Plan {
+    let mut txn = Txn::default();
+    txn.delete(plain_key(Kind::Cors));
+    Plan { txn, reply: Reply::no_content() }
 }
 
 #[cfg(test)]
@@ -138,7 +135,7 @@ mod tests {
     use super::*;
 
     fn parse(body: &Value) -> Result<Cors, Error> {
-        Cors::from_request(body.as_object().unwrap())
+        Cors::from_request(Payload::new(body.as_object().unwrap()))
     }
 
     #[test]

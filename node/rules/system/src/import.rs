@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::import::{Item, Outcome};
@@ -22,7 +23,7 @@ use conclave_kernel::view::Record;
 use conclave_kernel::{Context, Error, Plan, Reply, Stored, fields, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
-use conclave_schema::payload::Payload;
+use conclave_schema::payload::{FieldGroup, Payload};
 use conclave_schema::{Deferred, Invalid, Request, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -119,6 +120,14 @@ pub struct GroupRequest {
     /// Without `ids`: all entries of this group, in pages.
     #[api(bytes_max = NAME_BYTES_MAX)]
     group: String,
+}
+
+/// The field by which a client asks for the next page. [`fields::cursor`] parses it.
+pub struct NextBatch;
+
+impl FieldGroup for NextBatch {
+    const FIELDS: &'static [Field] =
+        &[text("after", "For the next batch: the value of `next` in the previous answer.")];
 }
 
 #[derive(Response)]
@@ -231,32 +240,40 @@ impl<'a> Journal<'a> {
         }
     }
 
-    pub fn read(self, ctx: &Context<'_>) -> Result<Plan, Error> {
-        Ok(Reply::legacy(&self.head(ctx)?.ok_or(Error::NotFound)?.value).into())
+    pub fn read(self, ctx: &Context<'_>) -> Result<Reply<JournalHead>, Error> {
+        Ok(Reply::of(&self.head(ctx)?.ok_or(Error::NotFound)?.value))
     }
 
     /// Ends the newest run, and begins the next.
-    pub fn advance(self, ctx: &mut Context<'_>, body: &Fields) -> Result<Plan, Error> {
-        let request = AdvanceRequest::parse(body)?;
+    pub fn advance(
+        self,
+        ctx: &mut Context<'_>,
+        payload: Payload<'_, AdvanceRequest<'static>>,
+    ) -> Result<Plan<JournalHead>, Error> {
+        let request = payload.parse()?;
         let (mut txn, run) = self.fence(ctx, request.run)?;
         let head = JournalHead { run: run + 1, state: request.state.cloned().unwrap_or_default() };
         let key = self.head_key(ctx);
         stored::put(ctx, &mut txn, &key, self.0, &head, 0)?;
-        Ok(Plan { txn, reply: Reply::legacy(&head) })
+        Ok(Plan { txn, reply: Reply::of(&head) })
     }
 
     /// Deletes a part of the journal. The source is listed until the last part is gone.
-    pub fn delete(self, ctx: &Context<'_>) -> Result<Plan, Error> {
+    pub fn delete(self, ctx: &Context<'_>) -> Result<Plan<JournalDeletion>, Error> {
         let mut txn = Txn::default();
         let prefix = ctx.barrier.key(Kind::ImportJournal, [self.0]);
         let removals = ctx.barrier.key(Kind::ImportJournal, [REMOVED, self.0]);
         let is_done = delete_below(ctx.view, &mut txn, [prefix, removals, self.head_key(ctx)], DELETES_MAX)?;
-        Ok(Plan { txn, reply: Reply::legacy(&JournalDeletion { done: is_done }) })
+        Ok(Plan { txn, reply: Reply::of(&JournalDeletion { done: is_done }) })
     }
 
     /// Writes the entries of `items`, and deletes those that have no note.
-    pub fn write(self, ctx: &mut Context<'_>, body: &Fields) -> Result<Plan, Error> {
-        let request = EntriesRequest::parse(body)?;
+    pub fn write(
+        self,
+        ctx: &mut Context<'_>,
+        payload: Payload<'_, EntriesRequest<'static>>,
+    ) -> Result<Plan, Error> {
+        let request = payload.parse()?;
         let mut txn = self.fence_begun(ctx, request.run)?;
         for item in request.items {
             let JournalItem { id, fingerprint, note, .. } = JournalItem::parse(item)?;
@@ -275,7 +292,12 @@ impl<'a> Journal<'a> {
     }
 
     /// Returns the entries of `ids` that a batch would go by, or a page of all entries of a `group`.
-    pub fn lookup(self, ctx: &Context<'_>, body: &Fields) -> Result<Plan, Error> {
+    pub fn lookup(
+        self,
+        ctx: &Context<'_>,
+        payload: Payload<'_, (IdsRequest, GroupRequest, NextBatch)>,
+    ) -> Result<Reply<JournalPage>, Error> {
+        let (by_ids, by_group, _) = payload.split();
         let mut found = Vec::new();
         let mut next = None;
         let shown = |key: &[u8]| {
@@ -289,7 +311,7 @@ impl<'a> Journal<'a> {
             }))
         };
 
-        if let Some(ids) = IdsRequest::parse(body)?.ids {
+        if let Some(ids) = by_ids.parse()?.ids {
             if ids.len() > ITEMS_MAX {
                 return Err(Error::invalid(format!("a request has at most {ITEMS_MAX} ids")));
             }
@@ -297,9 +319,9 @@ impl<'a> Journal<'a> {
                 found.extend(shown(&self.key(ctx, &id)?)?.filter(|item| !item.removed));
             }
         } else {
-            let group = GroupRequest::parse(body)?.group;
+            let group = by_group.parse()?.group;
             let prefix = ctx.barrier.key(Kind::ImportJournal, [self.0, group.as_str()]);
-            next = scan(ctx.view, &prefix, fields::cursor(body)?.as_deref(), |key, _| {
+            next = scan(ctx.view, &prefix, fields::cursor(payload.json())?.as_deref(), |key, _| {
                 if found.len() == ITEMS_MAX {
                     return Ok(ControlFlow::Break(()));
                 }
@@ -308,17 +330,17 @@ impl<'a> Journal<'a> {
             })?;
         }
 
-        Ok(Reply::legacy(&JournalPage { items: found, next: next.map(hex::encode) }).into())
+        Ok(Reply::of(&JournalPage { items: found, next: next.map(hex::encode) }))
     }
 }
 
-pub fn sources(ctx: &Context<'_>) -> Result<Plan, Error> {
+pub fn sources(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
     let names =
         stored::names_below(ctx.view, ctx.barrier, &ctx.barrier.key(Kind::ImportJournal, [SOURCES]), 0)?;
     if names.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::legacy(&Keys { keys: names }).into())
+    Ok(Reply::of(&Keys { keys: names }))
 }
 
 fn items<'a>(body: &'a Fields, name: &str) -> Result<Vec<&'a Fields>, Invalid> {
@@ -464,7 +486,9 @@ mod tests {
     }
 
     fn advance(state: &mut Fixture, run: u64) {
-        let plan = OLD.advance(&mut state.context(), json!({ "run": run }).as_object().unwrap()).unwrap();
+        let plan = OLD
+            .advance(&mut state.context(), Payload::new(json!({ "run": run }).as_object().unwrap()))
+            .unwrap();
         commit(state, plan);
     }
 
@@ -511,8 +535,9 @@ mod tests {
         assert!(state.view.apply(&txn).is_ok());
         assert_eq!(statuses(&mut state, "1", &["a", "ab", "c", "cd"]), "unchanged unchanged written written");
         assert_eq!(statuses(&mut state, "2", &["a", "ab"]), "written ended");
-        let plan = OLD.lookup(&state.context(), json!({ "group": "g" }).as_object().unwrap()).unwrap();
-        assert_eq!(commit(&mut state, plan)["items"].as_array().unwrap().len(), 4);
+        let page =
+            OLD.lookup(&state.context(), Payload::new(json!({ "group": "g" }).as_object().unwrap())).unwrap();
+        assert_eq!(commit(&mut state, page.into())["items"].as_array().unwrap().len(), 4);
         let plan = OLD.delete(&state.context()).unwrap();
         assert_eq!((commit(&mut state, plan)["done"].as_bool(), state.view.len()), (Some(true), 3));
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use conclave_access::policy::Caller;
+use conclave_api::kv::ProposedValues;
 use conclave_api::teams::{ChangeOutcome, ChangeRequest, ChangeResult};
 use conclave_kernel::backend::read_rights;
 use conclave_kernel::plan::Requester;
@@ -12,7 +13,7 @@ use conclave_kv::proposal::{Drafter, Proposal};
 use conclave_kv::reference_syntax::Reference;
 use conclave_kv::references::Rights;
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value};
+use conclave_schema::payload::Payload;
 
 use crate::actor::Actor;
 use crate::project::audience::Audiences;
@@ -25,13 +26,13 @@ pub fn handle(
     actor: &Actor<'_>,
     (caller, requester): (&Caller, Requester<'_>),
     project: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, ChangeRequest>,
+) -> Result<Plan<ChangeResult>, Error> {
     let mut txn = Txn::default();
     let table = actor.mounts;
     let project = Project::require(ctx, &mut txn, project)?;
     let rights = &Rights { caller, table };
-    let asked = ChangeRequest::parse(body)?;
+    let asked = payload.parse()?;
     let environment = &project.environment(&asked.environment)?.name;
     let place = (&project, environment.as_str());
 
@@ -93,7 +94,7 @@ pub fn handle(
         request: opened,
     };
 
-    let mut reply = Reply { warnings, ..Reply::legacy(&result) };
+    let mut reply = Reply { warnings, ..Reply::of(&result) };
     reply.warnings.extend(proposal.warnings().chain(effects.warnings));
     // The rows of a pending request already contain these warnings, for its approvers.
     if !asked.from.is_empty() && outcome != ChangeOutcome::Proposed {
@@ -157,7 +158,7 @@ pub fn values(
     caller: &Caller,
     project: &str,
     id: &str,
-) -> Result<Reply, Error> {
+) -> Result<Reply<ProposedValues>, Error> {
     let project = Project::require(ctx, &mut Txn::default(), project)?;
     let (proposal, is_author) = request::pending_proposal(ctx, actor, &project, id)?;
     proposal.values(ctx, actor.mounts, caller, is_author)

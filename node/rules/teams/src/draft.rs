@@ -219,7 +219,7 @@ impl<'a> Draft<'a> {
         found.ok_or_else(|| Error::invalid(format!("{path}/ is not of the type {kind}: name another mount")))
     }
 
-    pub fn finish(self, mut reply: Reply) -> Plan {
+    pub fn finish<T>(self, mut reply: Reply<T>) -> Plan<T> {
         reply.warnings.extend(self.warnings);
         reply.show_warnings();
         Plan { txn: self.txn, reply }
@@ -265,7 +265,7 @@ fn enable(
 
     let body = Map::from_iter([("type".to_owned(), kind.into())]);
     match login {
-        Some(name) => mount::enable_auth(ctx, &permit, table, name, &body),
-        None => mount::enable(ctx, actor.types.engines, &permit, table, name, &body),
+        Some(name) => mount::enable_auth(ctx, &permit, table, name, Payload::new(&body)),
+        None => mount::enable(ctx, actor.types.engines, &permit, table, name, Payload::new(&body)),
     }
 }

@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 
 use conclave_access::policy::Right;
-use conclave_api::teams::{PreviewName, PreviewRequest, Role};
+use conclave_api::teams::{PreviewName, PreviewRequest, ProjectEnvironment, Role};
 use conclave_kernel::credential::Maker;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, format};
 use conclave_kv::folder::Folder;
 use conclave_kv::inheritance;
 use conclave_proto::log::Txn;
+use conclave_schema::payload::Payload;
 use serde_json::{Map, Value};
 
 use crate::actor::Actor;
@@ -31,9 +32,13 @@ const TTL_S_MAX: u64 = 90 * DAY_S;
 
 /// Creates a preview. An existing preview gets a new expiry, and inherits the secrets that were added to its
 /// parent since.
-pub fn write(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let (mut draft, mut project) = begin(ctx, actor, body)?;
-    let asked = PreviewRequest::parse(body)?;
+pub fn write(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    payload: Payload<'_, PreviewRequest>,
+) -> Result<Plan<ProjectEnvironment>, Error> {
+    let (mut draft, mut project) = begin(ctx, actor, payload.json())?;
+    let asked = payload.parse()?;
     let name = checked_name("environment", &asked.preview.name)?;
     let ttl_s = asked.ttl.get()?.unwrap_or(TTL_S);
     if !(1..=TTL_S_MAX).contains(&ttl_s) {
@@ -74,11 +79,7 @@ pub fn write(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>
     }
     project::put(ctx, &mut draft, &project)?;
     inherit(ctx, actor, &mut draft, &project, name, &parent.name)?;
-    Ok(draft.finish(Reply::legacy(&api::show_environment(
-        actor.mounts,
-        &project,
-        project.environment(name)?,
-    ))))
+    Ok(draft.finish(Reply::of(&api::show_environment(actor.mounts, &project, project.environment(name)?))))
 }
 
 /// Loads the project and begins a draft, if the caller may manage the previews of any environment. The
@@ -204,9 +205,13 @@ fn inherit(
     })
 }
 
-pub fn remove(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let (_, project) = begin(ctx, actor, body)?;
-    let name = PreviewName::parse(body)?.name;
+pub fn remove(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    payload: Payload<'_, PreviewName>,
+) -> Result<Plan, Error> {
+    let (_, project) = begin(ctx, actor, payload.json())?;
+    let name = payload.parse()?.name;
     let preview = find(actor, &project, &name)?;
 
     let mut txn = Txn::default();

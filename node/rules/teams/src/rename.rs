@@ -10,7 +10,7 @@ use conclave_access::policy::{Acl, Right};
 use conclave_access::review::Review;
 use conclave_access::review::moved::{self as access, MovedRequest};
 use conclave_access::review::preview::Preview;
-use conclave_api::teams::{ReleaseNameRequest, RenameRequest};
+use conclave_api::teams::{ProjectSummary, ReleaseNameRequest, RenameRequest};
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Write};
 use conclave_kernel::mount::{SECRET_ROUTES, is_at_or_below};
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
@@ -18,8 +18,8 @@ use conclave_kv::folder::Folder;
 use conclave_kv::statements::Lookup;
 use conclave_logins::METHODS;
 use conclave_proto::log::Txn;
+use conclave_schema::payload::Payload;
 use conclave_system::undo::on_view;
-use serde_json::{Map, Value};
 
 use crate::actor::Actor;
 use crate::draft::Draft;
@@ -41,9 +41,9 @@ pub fn rename(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
     name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let asked = RenameRequest::parse(body)?;
+    payload: Payload<'_, RenameRequest>,
+) -> Result<Plan<ProjectSummary>, Error> {
+    let asked = payload.parse()?;
     let (mut draft, before) = project::begin(ctx, actor, name)?;
     let mount = before.require_mount(actor.mounts)?;
 
@@ -70,7 +70,7 @@ pub fn rename(
     move_contents(ctx, &mut draft, &mounts, &project, &new)?;
 
     let shown = api::summary(ctx, &Actor { mounts: &mounts, ..*actor }, &project)?;
-    let mut plan = draft.finish(Reply::legacy(&shown));
+    let mut plan = draft.finish(Reply::of(&shown));
     if old != new {
         let differences = compare_access(ctx, actor, &plan.txn, mount, [&old, &new])?;
         plan.reply.warnings.extend(admit(actor, &asked, &differences)?);
@@ -226,9 +226,9 @@ pub fn release_name(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
     name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let asked = ReleaseNameRequest::parse(body)?;
+    payload: Payload<'_, ReleaseNameRequest>,
+) -> Result<Plan<ProjectSummary>, Error> {
+    let asked = payload.parse()?;
     let (mut draft, mut project) = project::begin(ctx, actor, name)?;
     let mount = project.require_mount(actor.mounts)?;
     let former = &asked.name;
@@ -282,7 +282,7 @@ pub fn release_name(
     }
 
     project::put(ctx, &mut draft, &project)?;
-    Ok(draft.finish(Reply::legacy(&api::summary(ctx, actor, &project)?)))
+    Ok(draft.finish(Reply::of(&api::summary(ctx, actor, &project)?)))
 }
 
 /// Refuses to release a former folder that a secret still refers to.

@@ -4,11 +4,12 @@
 use conclave_api::teams::{ChangeOutcome, ProposedShare, ShareGrounds, ShareRequest, UnshareRequest};
 use conclave_kernel::{Context, Error, Plan, Reply, format};
 use conclave_proto::log::Txn;
-use serde_json::{Map, Value};
+use conclave_schema::payload::Payload;
+use conclave_schema::{Either, Encode};
 
 use crate::actor::Actor;
 use crate::project::Project;
-use crate::project::share::{self, ShareChange};
+use crate::project::share::{self, ShareChange, ShareResponse};
 use crate::request::{self, Asked, Grounds};
 
 pub fn write(
@@ -16,9 +17,9 @@ pub fn write(
     actor: &Actor<'_>,
     project: &str,
     environment: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    plan(ctx, actor, (project, environment), None, &ShareRequest::parse(body)?)
+    payload: Payload<'_, ShareRequest>,
+) -> Result<Plan<ShareResponse>, Error> {
+    plan(ctx, actor, (project, environment), None, &payload.parse()?, |reply| reply, Either::Right)
 }
 
 /// Removes a share on behalf of the maintainers of the project that owns the secret.
@@ -26,11 +27,11 @@ pub fn withdraw(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
     owner: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, UnshareRequest>,
+) -> Result<Plan<ProposedShare>, Error> {
     let mut txn = Txn::default();
     let owner = Project::require(ctx, &mut txn, owner)?;
-    let UnshareRequest { share: wanted, grounds } = UnshareRequest::parse(body)?;
+    let UnshareRequest { share: wanted, grounds } = payload.parse()?;
     let is_shared = share::outgoing(ctx, &owner)?.contains(&wanted);
     let place = wanted.environment.split_once('/').filter(|_| is_shared).ok_or_else(|| {
         Error::invalid(format!(
@@ -40,7 +41,10 @@ pub fn withdraw(
     })?;
 
     let removal = ShareRequest { path: wanted.path, remove: true, grounds };
-    let mut plan = plan(ctx, actor, place, Some(&owner), &removal)?;
+    // The response reveals nothing else about the project that loses the share.
+    let without_data =
+        |reply: Reply<ShareResponse>| Reply { warnings: reply.warnings, ..Reply::no_content() };
+    let mut plan = plan(ctx, actor, place, Some(&owner), &removal, without_data, |proposed| proposed)?;
     plan.txn.append(txn);
     plan.reply.show_warnings();
     Ok(plan)
@@ -48,15 +52,17 @@ pub fn withdraw(
 
 /// Adds or removes a share, or opens a request for that.
 ///
-/// `owner` is set if the caller withdraws the share for the project that owns the secret. The response then
-/// reveals nothing else about the project that loses the share.
-fn plan(
+/// `owner` is set if the caller withdraws the share for the project that owns the secret. `applied` makes the
+/// reply for a change that takes effect, and `proposed` makes the data for one that waits for approval.
+fn plan<T: Encode>(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
     (name, environment): (&str, &str),
     owner: Option<&Project>,
     asked: &ShareRequest,
-) -> Result<Plan, Error> {
+    applied: fn(Reply<ShareResponse>) -> Reply<T>,
+    proposed: fn(ProposedShare) -> T,
+) -> Result<Plan<T>, Error> {
     let mut txn = Txn::default();
     let project = Project::require(ctx, &mut txn, name)?;
     // The mount says whether changes need approval.
@@ -69,10 +75,8 @@ fn plan(
     let force = asked.grounds.force.unwrap_or(key.is_none());
     // After a leak, a share must be removed no matter what depends on it.
     change.is_forced = asked.remove && (force || asked.grounds.emergency.get()?);
-    let Plan { txn: written, mut reply } = change.plan(ctx, actor, (name, environment), actor.policies())?;
-    if owner.is_some() {
-        reply = Reply { warnings: reply.warnings, ..Reply::no_content() };
-    }
+    let Plan { txn: written, reply } = change.plan(ctx, actor, (name, environment), actor.policies())?;
+    let mut reply = applied(reply);
 
     // Write the change at once if it needs no approval, or while nodes of release 0.4, which cannot read a
     // request for a share, may still be in the cluster.
@@ -105,7 +109,7 @@ fn plan(
     } else {
         reply = Reply {
             warnings: opened.warnings,
-            ..Reply::legacy(&ProposedShare { outcome: ChangeOutcome::Proposed.into(), id })
+            ..Reply::of(&proposed(ProposedShare { outcome: ChangeOutcome::Proposed.into(), id }))
         };
     }
     Ok(Plan { txn, reply })

@@ -5,6 +5,7 @@ use conclave_access::token::plan_root_token;
 use conclave_kernel::backend::Engines;
 use conclave_kernel::{Context, Error, Operation, Plan, Reply};
 use conclave_logins::METHODS;
+use conclave_schema::payload::Payload;
 use conclave_system::testing::logins::World;
 use serde_json::{Value, json};
 
@@ -46,17 +47,17 @@ impl Team {
     }
 
     /// Commits a plan, and returns the data of its reply.
-    pub fn act(
+    pub fn act<T>(
         &mut self,
         token: &str,
-        plan: impl FnOnce(&mut Context<'_>, &Actor<'_>) -> Result<Plan, Error>,
+        plan: impl FnOnce(&mut Context<'_>, &Actor<'_>) -> Result<Plan<T>, Error>,
     ) -> Result<Value, Error> {
         let plan = self.plan(token, plan)?;
-        Ok(self.world.take(plan.into())?.data)
+        Ok(self.world.take(plan.erase_type().into())?.data)
     }
 
     pub fn write_project(&mut self, token: &str, name: &str, body: Value) -> Result<Value, Error> {
-        self.act(token, |ctx, actor| api::write(ctx, actor, name, body.as_object().unwrap()))
+        self.act(token, |ctx, actor| api::write(ctx, actor, name, Payload::new(body.as_object().unwrap())))
     }
 
     pub fn project(&mut self, name: &str) {
@@ -65,7 +66,9 @@ impl Team {
 
     pub fn give_role(&mut self, token: &str, project: &str, name: &str, role: &str) -> Result<Value, Error> {
         let body = json!({ "role": role });
-        self.act(token, |ctx, actor| member::write(ctx, actor, project, name, body.as_object().unwrap()))
+        self.act(token, |ctx, actor| {
+            member::write(ctx, actor, project, name, Payload::new(body.as_object().unwrap()))
+        })
     }
 
     /// A person whom root has added. Returns their token.

@@ -6,33 +6,39 @@ use conclave_access::policy::{Acl, Right};
 use conclave_api::kv::{FindValueRequest, ValueMatch, ValueMatches, ValueState};
 use conclave_kernel::object::{Object, Secrets, Source};
 use conclave_kernel::scan::scan;
-use conclave_kernel::sorted_page::{Rows, SortedPage};
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
+use conclave_kernel::sorted_page::{PageRequest, Rows, SortedPage};
+use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Reply};
 use conclave_kv::WipedValue;
 use conclave_kv::search::{Scope, has_text};
+use conclave_schema::payload::Payload;
 use conclave_system::credentials::Credentials;
 
 use crate::pipeline::plan::Permitted;
 use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
 
-pub fn find(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+pub fn find(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, (FindValueRequest, PageRequest)>,
+) -> Result<Reply<ValueMatches>, Error> {
     let caller = request.rights(ctx)?;
     let table = request.mounts;
-    let FindValueRequest { value, folder } = FindValueRequest::parse(request.fields)?;
+    let (value_fields, _) = payload.split();
+    let FindValueRequest { value, folder } = value_fields.parse()?;
     let wanted = value.trim();
-    let mut page = SortedPage::parse(request.fields)?;
+    let mut page = SortedPage::parse(payload.json())?;
     if wanted.is_empty() {
         return Err(Error::invalid("missing value"));
     }
 
-    Scope::of(caller, table, request.fields)?.find_value(ctx, wanted, &mut page)?;
+    Scope::of(caller, table, payload.json())?.find_value(ctx, wanted, &mut page)?;
     if folder.path.is_none_or(|path| path.is_empty()) {
         add_passwords(ctx, caller.acl(), table, wanted, &mut page)?;
         add_credentials(ctx, caller.acl(), table, wanted, &mut page)?;
     }
 
     let Rows { rows, total, next } = page.into_rows();
-    Ok(Reply::legacy(&ValueMatches { versions: rows, total, next }).into())
+    Ok(Reply::of(&ValueMatches { versions: rows, total, next }))
 }
 
 /// Adds the matches among the passwords of static roles, connections, clients and all other objects that

@@ -1,9 +1,10 @@
 //! `sys/internal/ui/mounts`: the mounts as callers see them before they ask for a secret.
 
 use conclave_access::policy::{Access, Caller, Identity, authorize};
-use conclave_api::system::{MountInfo, VisibleMounts};
+use conclave_api::system::{MountInfo, ServingMount, TuneRequest, VisibleMounts};
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, ResolvedPath};
 use conclave_kv::statements::reaches;
+use conclave_schema::payload::Payload;
 use conclave_system::mount;
 use serde_json::{Map, Value};
 
@@ -18,16 +19,20 @@ pub fn visible(table: &MountTable, caller: &Caller) -> VisibleMounts<MountInfo> 
 
 /// Returns the mount that serves `path`, if the caller's policies may reach something in it. Clients ask this
 /// before each secret, to learn the mount's version.
-pub fn serving(table: &MountTable, caller: &Caller, path: &str) -> Result<Reply, Failure> {
+pub fn serving(table: &MountTable, caller: &Caller, path: &str) -> Result<Reply<ServingMount>, Failure> {
     let reply = mount::ui_mount(table, path, |mount| reaches(caller, mount));
     reply.ok_or_else(|| Failure::NoMountToSee { path: path.to_owned(), advice: None })
 }
 
 /// Handles `sys/mounts/PATH/tune`. The rules of the mount table decide which requests fail.
-pub(crate) fn tune(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
-    let &Permitted { permit, caller, mounts, captured, fields, .. } = request;
-    let path = path_to_tune(mounts, &caller.identity, captured, fields)?;
-    mount::tune(ctx, permit, mounts, path, fields)
+pub(crate) fn tune(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, TuneRequest>,
+) -> Result<Plan, Error> {
+    let &Permitted { permit, caller, mounts, captured, .. } = request;
+    let path = path_to_tune(mounts, &caller.identity, captured, payload.json())?;
+    mount::tune(ctx, permit, mounts, path, payload)
 }
 
 /// Returns the path of the mount to tune. Terraform's provider tunes a `gcp` login mount at the path of its

@@ -1,6 +1,8 @@
 //! `sys/trash` and `sys/protected`: one set of routes for mounts, secrets and objects.
 
-use conclave_api::kv::{FolderRequest, TrashBatch, TrashList, TrashRestoreRequest, TrashSelection};
+use conclave_api::kv::{
+    FolderRequest, ProtectedPaths, TrashBatch, TrashList, TrashRestoreRequest, TrashSelection,
+};
 use conclave_kernel::mount::record::TrashedMount;
 use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::sorted_page::{Rows, SortedPage};
@@ -8,6 +10,7 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_kv::trash::{self as secrets, Selection};
 use conclave_kv::{Location, search};
 use conclave_proto::log::Txn;
+use conclave_schema::payload::Payload;
 use conclave_system::mount::{protection, trash as mounts};
 use conclave_system::undo::{self, Batch};
 use conclave_teams::project::audience;
@@ -15,7 +18,7 @@ use conclave_teams::project::audience;
 use crate::pipeline::plan::Permitted;
 use crate::routes::objects::find_undo;
 
-pub fn list(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply<TrashList>, Error> {
     let caller = request.rights(ctx)?;
     let table = request.mounts;
     let mut page = SortedPage::parse(request.fields)?;
@@ -30,11 +33,15 @@ pub fn list(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Erro
             .each_trashed(ctx, prefix, &mut |key, entry| page.add(key, || entry))?;
     }
     let Rows { rows, total, next } = page.into_rows();
-    Ok(Reply::legacy(&TrashList { entries: rows, retention: table.trash_retention_s, total, next }).into())
+    Ok(Reply::of(&TrashList { entries: rows, retention: table.trash_retention_s, total, next }))
 }
 
-pub fn purge(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
-    let selection = TrashSelection::parse(request.fields)?;
+pub fn purge(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, TrashSelection>,
+) -> Result<Plan<TrashBatch>, Error> {
+    let selection = payload.parse()?;
     let mut plan = plan_purge(ctx, request, &selection)?;
     if selection.batch.dry_run.get()? {
         plan.txn = Txn::default();
@@ -47,7 +54,7 @@ fn plan_purge(
     ctx: &mut Context<'_>,
     request: &Permitted<'_>,
     selection: &TrashSelection,
-) -> Result<Plan, Error> {
+) -> Result<Plan<TrashBatch>, Error> {
     let caller = request.rights(ctx)?;
     let table = request.mounts;
     let path = request.captured;
@@ -63,10 +70,13 @@ fn plan_purge(
 
     let txn = mounts::plan_purge(ctx, caller.acl(), table, &purged)?;
     let data = TrashBatch { mount: true, mounts: Some(purged.len() as u64), ..TrashBatch::default() };
-    Ok(Plan { txn, reply: Reply::legacy(&data) })
+    Ok(Plan { txn, reply: Reply::of(&data) })
 }
 
-pub fn list_protected(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+pub fn list_protected(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+) -> Result<Reply<ProtectedPaths>, Error> {
     let caller = request.rights(ctx)?;
     let table = request.mounts;
     let may_name = |mount: Option<&Mount>, below: &str| {
@@ -76,7 +86,7 @@ pub fn list_protected(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<
         let folder = if mount.is_versioned() { "data/" } else { "" };
         search::may_name(ctx, caller, table, &format!("{}{folder}{below}", mount.path()))
     };
-    Ok(protection::list(caller.acl(), table, may_name).into())
+    Ok(protection::list(caller.acl(), table, may_name))
 }
 
 pub fn set_protected(
@@ -97,17 +107,25 @@ pub fn set_protected(
     protection::plan_set(ctx, request.mounts, &path, is_protected, exists)
 }
 
-pub fn restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
-    let mut plan = plan_restore(ctx, request)?;
+pub fn restore(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, TrashRestoreRequest>,
+) -> Result<Plan<TrashBatch>, Error> {
+    let mut plan = plan_restore(ctx, request, payload)?;
     plan.reply.warnings.extend(audience::request_warnings(ctx, request.captured, request.fields)?);
     request.pass_gate(ctx, plan)
 }
 
-fn plan_restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+fn plan_restore(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, TrashRestoreRequest>,
+) -> Result<Plan<TrashBatch>, Error> {
     let caller = request.rights(ctx)?;
     let table = request.mounts;
     let path = request.captured;
-    let restore = TrashRestoreRequest::parse(request.fields)?;
+    let restore = payload.parse()?;
     let selection = &restore.selection;
     let to = restore.to.as_deref().filter(|to| !to.is_empty());
 
@@ -143,9 +161,9 @@ fn plan_restore(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, 
     if behind.written > 0 && !selection.batch.dry_run.get()? {
         // If the time runs out, a `next` with any value makes the client ask again.
         let data = TrashBatch { mounts: Some(0), next: Some("00".to_owned()), ..data };
-        return Ok(Plan { txn: behind.txn, reply: Reply { has_more_steps: true, ..Reply::legacy(&data) } });
+        return Ok(Plan { txn: behind.txn, reply: Reply { has_more_steps: true, ..Reply::of(&data) } });
     }
-    Ok(Plan { txn: mounts::plan_restore(ctx, table, &newest.record, to)?, reply: Reply::legacy(&data) })
+    Ok(Plan { txn: mounts::plan_restore(ctx, table, &newest.record, to)?, reply: Reply::of(&data) })
 }
 
 /// Returns the mounts in the trash that a request means. If the path is mounted again, `recursive` means that
@@ -173,7 +191,7 @@ fn means_objects(
     Ok(!undo.realm.mount.is_some_and(Mount::is_kv) || undo.has_entry(ctx, below, selection.id.as_deref())?)
 }
 
-fn answer_objects(batch: Batch) -> Plan {
+fn answer_objects(batch: Batch) -> Plan<TrashBatch> {
     let Batch { txn, paths, skipped, warnings, next } = batch;
     let data = TrashBatch {
         objects: Some(paths.len()),
@@ -182,5 +200,5 @@ fn answer_objects(batch: Batch) -> Plan {
         next,
         ..TrashBatch::default()
     };
-    Plan { txn, reply: Reply { warnings, ..Reply::legacy(&data) } }
+    Plan { txn, reply: Reply { warnings, ..Reply::of(&data) } }
 }

@@ -44,7 +44,7 @@ pub fn handle(
     table: &MountTable,
     path: &str,
     body: &Map<String, Value>,
-) -> Result<Reply, Error> {
+) -> Result<Reply<SecretDiff>, Error> {
     let left = Location::find(table, path)?;
     let request = SecretDiffRequest::parse(body)?;
     let right = request.with.as_ref().map(|path| Location::find(table, path)).transpose()?;
@@ -73,7 +73,7 @@ pub fn handle(
     let Rows { rows, total, next } = page.into_rows();
     Ok(Reply {
         warnings,
-        ..Reply::legacy(&SecretDiff { differences: rows, total, next, key: request.key, incomplete })
+        ..Reply::of(&SecretDiff { differences: rows, total, next, key: request.key, incomplete })
     })
 }
 

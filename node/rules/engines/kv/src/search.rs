@@ -98,7 +98,11 @@ impl<'a> Scope<'a> {
     }
 
     /// `sys/secrets/search`: searches the paths, field names and custom metadata of secrets, ignoring case.
-    pub fn search(&self, ctx: &Context<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
+    pub fn search(
+        &self,
+        ctx: &Context<'_>,
+        request: &Map<String, Value>,
+    ) -> Result<Reply<SecretMatches>, Error> {
         let search = SecretSearchRequest::parse(request)?;
         let text = search.text.to_lowercase();
         let words: Vec<&str> =
@@ -160,11 +164,15 @@ impl<'a> Scope<'a> {
         })?;
 
         let Rows { rows, total, next } = page.into_rows();
-        Ok(Reply::legacy(&SecretMatches { secrets: rows, total, next }))
+        Ok(Reply::of(&SecretMatches { secrets: rows, total, next }))
     }
 
     /// `sys/secrets/report`: reports when secrets were last written and read.
-    pub fn report(&self, ctx: &Context<'_>, request: &Map<String, Value>) -> Result<Reply, Error> {
+    pub fn report(
+        &self,
+        ctx: &Context<'_>,
+        request: &Map<String, Value>,
+    ) -> Result<Reply<SecretReport>, Error> {
         let filter = SecretReportRequest::parse(request)?;
         let before_ms = |age_s: u64| ctx.now_ms.saturating_sub(age_s.saturating_mul(1_000));
         let written_before_ms = filter.older_than.get()?.map(before_ms);
@@ -235,7 +243,7 @@ impl<'a> Scope<'a> {
 
         let Rows { rows, total, next } = page.into_rows();
         let report = SecretReport { secrets: rows, reads_noted_since: since, total, next };
-        Ok(Reply { warnings, ..Reply::legacy(&report) })
+        Ok(Reply { warnings, ..Reply::of(&report) })
     }
 
     /// Returns the secrets that at least one of `callers` could read. For other secrets, it lists the shared

@@ -15,7 +15,7 @@ use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, View, 
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use serde_json::{Map, Value};
+use conclave_schema::payload::Payload;
 
 use crate::references::Rights;
 use crate::rights::Place;
@@ -77,10 +77,10 @@ pub fn handle(
     (caller, requester): (&Caller, Requester<'_>),
     table: &MountTable,
     path: &str,
-    request: &Map<String, Value>,
+    payload: Payload<'_, TransferRequest>,
     moves: bool,
-) -> Result<Plan, Error> {
-    let TransferRequest { to, overwrite: overwrites, folder_only, batch } = TransferRequest::parse(request)?;
+) -> Result<Plan<TransferResponse>, Error> {
+    let TransferRequest { to, overwrite: overwrites, folder_only, batch } = payload.parse()?;
     if to.is_empty() {
         return Err(Error::invalid("missing to"));
     }
@@ -103,18 +103,18 @@ pub fn handle(
     }
 
     let transfer = Transfer { caller, requester, source, backup: None, target, selection, moves, overwrites };
-    let from = fields::cursor(request)?;
+    let from = fields::cursor(payload.json())?;
     let survey = if from.is_none() { Some(transfer.survey(ctx)?) } else { None };
     let mut warnings = Vec::from_iter(transfer.warning());
     warnings.extend(survey.iter().flat_map(|survey| survey.warnings.clone()));
     let mut response = TransferResponse { to: transfer.target.shown(), survey, batch: None };
     if batch.dry_run.get()? {
-        return Ok(Reply { warnings, ..Reply::legacy(&response) }.into());
+        return Ok(Reply { warnings, ..Reply::of(&response) }.into());
     }
 
     let Batch { txn, written, next } = transfer.next_batch(ctx, from.as_deref())?;
     response.batch = Some(TransferBatch { written, next: next.map(hex::encode) });
-    Ok(Plan { txn, reply: Reply { warnings, ..Reply::legacy(&response) } })
+    Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&response) } })
 }
 
 impl<'a> Transfer<'a> {

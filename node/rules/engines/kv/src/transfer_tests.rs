@@ -31,7 +31,7 @@ impl Cluster {
         let mut cluster = Self { harness: Harness::with_mounts(crate::ENGINES), acl: Acl::root().into() };
         cluster.send(r#"POST sys/mounts/other {"type":"kv","options":{"version":"2"}}"#);
         let config = object(json!({ "retention": "7d" }));
-        cluster.apply(|ctx, _, table| mount_trash::plan_config(ctx, table, &config)).unwrap();
+        cluster.apply(|ctx, _, table| mount_trash::plan_config(ctx, table, Payload::new(&config))).unwrap();
         cluster
     }
 
@@ -56,17 +56,17 @@ impl Cluster {
         self.harness.send(&format!("SCAN {folder}")).data["keys"].clone()
     }
 
-    fn plan(
+    fn plan<T>(
         &mut self,
-        step: impl FnOnce(&mut Context<'_>, &Caller, &MountTable) -> Result<Plan, Error>,
-    ) -> Result<Plan, String> {
+        step: impl FnOnce(&mut Context<'_>, &Caller, &MountTable) -> Result<Plan<T>, Error>,
+    ) -> Result<Plan<T>, String> {
         let table = self.harness.table();
         step(&mut self.harness.context(), &self.acl, &table).map_err(|error| error.to_string())
     }
 
-    fn apply(
+    fn apply<T>(
         &mut self,
-        step: impl FnOnce(&mut Context<'_>, &Caller, &MountTable) -> Result<Plan, Error>,
+        step: impl FnOnce(&mut Context<'_>, &Caller, &MountTable) -> Result<Plan<T>, Error>,
     ) -> Result<Value, String> {
         let Plan { txn, reply } = self.plan(step)?;
         assert!(txn.is_empty() || self.harness.view.apply(&txn).is_ok(), "conflict");
@@ -76,7 +76,14 @@ impl Cluster {
     /// One batch.
     fn transfer(&mut self, moves: bool, path: &str, request: Value) -> Result<Value, String> {
         self.apply(|ctx, acl, table| {
-            transfer::handle(ctx, (acl, Requester::default()), table, path, &object(request), moves)
+            transfer::handle(
+                ctx,
+                (acl, Requester::default()),
+                table,
+                path,
+                Payload::new(&object(request)),
+                moves,
+            )
         })
     }
 
@@ -112,8 +119,8 @@ impl Cluster {
         let answer = self.apply(|ctx, acl, table| {
             let scope = Scope::of(acl, table, &request)?;
             let reply = match question {
-                "search" => scope.search(ctx, &request),
-                "report" => scope.report(ctx, &request),
+                "search" => scope.search(ctx, &request).map(Reply::erase_type),
+                "report" => scope.report(ctx, &request).map(Reply::erase_type),
                 _ => {
                     let mut page = conclave_kernel::sorted_page::SortedPage::parse(&request)?;
                     scope.find_value(ctx, request["value"].as_str().unwrap().trim(), &mut page)?;
@@ -193,7 +200,7 @@ fn a_write_at_either_end_after_the_plan_is_a_conflict() {
         cluster.send(r#"POST v1/a {"value":"one"}"#);
         let request = object(json!({ "to": "v2/b" }));
         let plan = cluster.plan(|ctx, acl, table| {
-            transfer::handle(ctx, (acl, Requester::default()), table, source, &request, true)
+            transfer::handle(ctx, (acl, Requester::default()), table, source, Payload::new(&request), true)
         });
         cluster.send(&format!(r#"POST {written} {{"data":{{"value":"late"}}}}"#));
         assert!(cluster.harness.view.apply(&plan.unwrap().txn).is_err(), "{written}");
@@ -350,7 +357,7 @@ fn a_report_selects_by_age_and_by_last_read() {
                 path: path.to_owned(),
                 hour_ms,
             };
-            Ok(Plan { txn: last_read::plan_note(ctx, table, &[read])?, reply: Reply::no_content() })
+            Ok(Plan { txn: last_read::plan_note(ctx, table, &[read])?, reply: <Reply>::no_content() })
         });
         noted.unwrap();
     };

@@ -157,7 +157,7 @@ impl<'a> Selection<'a> {
         ctx: &mut Context<'_>,
         requester: Requester<'_>,
         target: Option<Location<'_>>,
-    ) -> Result<Plan, Error> {
+    ) -> Result<Plan<TrashBatch>, Error> {
         // A scheduled deletion can only be cancelled in place.
         let target = target.unwrap_or_else(|| self.source.clone());
         let is_in_place = target.mount.uuid() == self.source.mount.uuid() && target.path == self.source.path;
@@ -241,7 +241,7 @@ impl<'a> Selection<'a> {
 
     /// Purges all entries of each selected path. A scheduled deletion promises its owner time to recover, so
     /// such a secret is purged only if the request names it alone.
-    pub fn plan_purge(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
+    pub fn plan_purge(&self, ctx: &mut Context<'_>) -> Result<Plan<TrashBatch>, Error> {
         let (selected, next) = self.select(ctx, BATCH_PATHS, rights::require_delete)?;
         let mut txn = Txn::default();
         for (path, entries) in &selected {
@@ -334,10 +334,10 @@ impl<'a> Selection<'a> {
     }
 
     /// Returns the plan for one batch. A dry run gets the same response, but commits nothing.
-    fn finish_batch(&self, txn: Txn, mut batch: TrashBatch, next: Option<Vec<u8>>) -> Plan {
+    fn finish_batch(&self, txn: Txn, mut batch: TrashBatch, next: Option<Vec<u8>>) -> Plan<TrashBatch> {
         batch.next = next.map(hex::encode);
         let txn = if self.is_dry_run || txn.writes.is_empty() { Txn::default() } else { txn };
-        Plan { txn, reply: Reply::legacy(&batch) }
+        Plan { txn, reply: Reply::of(&batch) }
     }
 
     /// Returns up to `count_max` selected paths with their entries, and the key at which the rest begin.

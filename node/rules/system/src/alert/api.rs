@@ -1,16 +1,16 @@
 //! `sys/alerts`: recent alerts, and their rules, silences and webhook.
 
-use conclave_api::system::Alerts;
+use conclave_api::system::{Alerts, WebhookKey};
 use conclave_kernel::credential::Maker;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_schema::list::Keys;
+use conclave_schema::payload::Payload;
 use conclave_schema::{Request, Response};
-use serde_json::{Map, Value};
 
 use super::rule::{Measure, Rule, Tuning};
 use super::settings::{Settings, Silence, Webhook};
-use super::{load, outbox};
+use super::{WebhookRequest, load, outbox};
 
 const NAME_BYTES_MAX: usize = 128;
 const TEXT_BYTES_MAX: usize = 1_024;
@@ -25,23 +25,6 @@ const THRESHOLD_MAX: u64 = 1_000_000_000;
 /// The threshold of `many-secrets` has a smaller maximum, because the different secrets are remembered one by
 /// one.
 const SECRETS_THRESHOLD_MAX: u64 = 1_000;
-
-/// The requests about alerts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum AlertRequest {
-    Read,
-    RuleList,
-    RuleRead,
-    RuleWrite,
-    RuleDelete,
-    SilenceList,
-    SilenceRead,
-    SilenceWrite,
-    SilenceDelete,
-    WebhookRead,
-    WebhookWrite,
-    WebhookDelete,
-}
 
 /// A rule has only the numbers that it needs.
 #[derive(Request, Response)]
@@ -108,95 +91,102 @@ pub struct WebhookResponse {
     console_url: Option<String>,
 }
 
-/// Plans a request about the rule or silence `named`. `api_path` turns a path as people type it into the path
-/// at which the secret is read.
-pub fn handle(
+pub fn list_alerts(ctx: &Context<'_>) -> Result<Reply<Alerts>, Error> {
+    let alerts = load(ctx.view, ctx.barrier)?;
+    Ok(Reply::of(&Alerts { alerts: alerts.iter().map(|(alert, _)| alert.to_listed()).collect() }))
+}
+
+pub fn list_rules() -> Reply<Keys> {
+    Reply::of(&Keys { keys: Rule::ALL.map(|rule| rule.name().to_owned()).into() })
+}
+
+pub fn read_rule(ctx: &Context<'_>, name: &str) -> Result<Reply<RuleResponse>, Error> {
+    let settings = Settings::load(ctx.view, ctx.barrier)?;
+    let rule = Rule::named(name).ok_or(Error::NotFound)?;
+    Ok(Reply::of(&describe_rule(rule, &settings.tuning(rule))))
+}
+
+pub fn write_rule(
     ctx: &mut Context<'_>,
-    caller: &Maker,
-    request: AlertRequest,
-    named: &str,
-    body: &Map<String, Value>,
+    name: &str,
+    payload: Payload<'_, RuleRequest>,
+) -> Result<Plan, Error> {
+    let mut settings = Settings::load(ctx.view, ctx.barrier)?;
+    let rule = Rule::named(name).ok_or_else(|| no_rule(name))?;
+    let tuning = apply_tuning(rule, settings.tuning(rule), payload)?;
+    settings.rules.insert(rule, tuning);
+    plan_save(ctx, &settings)
+}
+
+/// Gives a rule its default settings again.
+pub fn reset_rule(ctx: &mut Context<'_>, name: &str) -> Result<Plan, Error> {
+    let mut settings = Settings::load(ctx.view, ctx.barrier)?;
+    settings.rules.remove(&Rule::named(name).ok_or(Error::NotFound)?);
+    plan_save(ctx, &settings)
+}
+
+pub fn list_silences(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
+    let names: Vec<_> = Settings::load(ctx.view, ctx.barrier)?.silences.into_keys().collect();
+    if names.is_empty() {
+        return Err(Error::NotFound);
+    }
+    Ok(Reply::of(&Keys { keys: names }))
+}
+
+pub fn read_silence(ctx: &Context<'_>, name: &str) -> Result<Reply<AlertSilence>, Error> {
+    let settings = Settings::load(ctx.view, ctx.barrier)?;
+    let silence = settings.silences.get(name).ok_or(Error::NotFound)?;
+    Ok(Reply::of(&describe_silence(silence, ctx.now_ms)))
+}
+
+/// Stores a silence, and drops those that have ended. `api_path` turns a path as people type it into the path
+/// at which the secret is read.
+pub fn write_silence(
+    ctx: &mut Context<'_>,
+    name: &str,
+    payload: Payload<'_, AlertSilence>,
     api_path: &dyn Fn(&str) -> String,
 ) -> Result<Plan, Error> {
     let mut settings = Settings::load(ctx.view, ctx.barrier)?;
-    let rule = || Rule::named(named).ok_or(Error::NotFound);
-    let reply = match request {
-        AlertRequest::Read => {
-            let alerts = load(ctx.view, ctx.barrier)?;
-            Reply::legacy(&Alerts { alerts: alerts.iter().map(|(alert, _)| alert.to_listed()).collect() })
-        }
-        AlertRequest::RuleList => {
-            Reply::legacy(&Keys { keys: Rule::ALL.map(|rule| rule.name().to_owned()).into() })
-        }
-        AlertRequest::RuleRead => {
-            let rule = rule()?;
-            Reply::legacy(&describe_rule(rule, &settings.tuning(rule)))
-        }
-        AlertRequest::RuleWrite => {
-            let rule = rule().map_err(|_| no_rule(named))?;
-            let tuning = apply_tuning(rule, settings.tuning(rule), body)?;
-            settings.rules.insert(rule, tuning);
-            return plan_save(ctx, &settings);
-        }
-        AlertRequest::RuleDelete => {
-            settings.rules.remove(&rule()?);
-            return plan_save(ctx, &settings);
-        }
-        AlertRequest::SilenceList => {
-            let names: Vec<_> = settings.silences.keys().cloned().collect();
-            if names.is_empty() {
-                return Err(Error::NotFound);
-            }
-            Reply::legacy(&Keys { keys: names })
-        }
-        AlertRequest::SilenceRead => {
-            let silence = settings.silences.get(named).ok_or(Error::NotFound)?;
-            Reply::legacy(&describe_silence(silence, ctx.now_ms))
-        }
-        AlertRequest::SilenceWrite => {
-            let silence = parse_silence(ctx.now_ms, named, body, api_path)?;
-            settings.silences.retain(|_, other| ctx.now_ms < other.ends_ms);
-            settings.silences.insert(named.to_owned(), silence);
-            if settings.silences.len() > SILENCES_MAX {
-                return Err(Error::invalid(format!("a cluster has at most {SILENCES_MAX} silences")));
-            }
-            return plan_save(ctx, &settings);
-        }
-        AlertRequest::SilenceDelete => {
-            settings.silences.remove(named);
-            return plan_save(ctx, &settings);
-        }
-        AlertRequest::WebhookRead | AlertRequest::WebhookWrite | AlertRequest::WebhookDelete => {
-            return handle_webhook(ctx, caller, request, outbox::ALERTS_WEBHOOK, body);
-        }
-    };
-    Ok(reply.into())
+    let silence = parse_silence(ctx.now_ms, name, payload, api_path)?;
+
+    settings.silences.retain(|_, other| ctx.now_ms < other.ends_ms);
+    settings.silences.insert(name.to_owned(), silence);
+    if settings.silences.len() > SILENCES_MAX {
+        return Err(Error::invalid(format!("a cluster has at most {SILENCES_MAX} silences")));
+    }
+    plan_save(ctx, &settings)
 }
 
-/// Writes or deletes one of the webhooks; any other request reads it.
-pub fn handle_webhook(
+pub fn delete_silence(ctx: &mut Context<'_>, name: &str) -> Result<Plan, Error> {
+    let mut settings = Settings::load(ctx.view, ctx.barrier)?;
+    settings.silences.remove(name);
+    plan_save(ctx, &settings)
+}
+
+/// Reads the webhook `name`: [`outbox::ALERTS_WEBHOOK`] or [`outbox::REQUESTS_WEBHOOK`].
+pub fn read_webhook(ctx: &Context<'_>, name: &str) -> Result<Reply<WebhookResponse>, Error> {
+    let mut settings = Settings::load(ctx.view, ctx.barrier)?;
+    let Webhook { url, authorities, console_url, .. } =
+        webhook_mut(&mut settings, name).take().ok_or(Error::NotFound)?;
+    Ok(Reply::of(&WebhookResponse { url, ca_cert: authorities, console_url }))
+}
+
+pub fn write_webhook(
     ctx: &mut Context<'_>,
     caller: &Maker,
-    request: AlertRequest,
     name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, WebhookRequest>,
+) -> Result<Plan<WebhookKey>, Error> {
     let mut settings = Settings::load(ctx.view, ctx.barrier)?;
-    let webhook =
-        if name == outbox::ALERTS_WEBHOOK { &mut settings.webhook } else { &mut settings.request_webhook };
-    let reply = match request {
-        AlertRequest::WebhookWrite => {
-            let (configured, reply) = Webhook::configured(ctx, caller, webhook.take(), body, &[])?;
-            *webhook = Some(configured);
-            reply
-        }
-        AlertRequest::WebhookDelete => return outbox::api::delete(ctx, name),
-        _ => {
-            let Webhook { url, authorities, console_url, .. } = webhook.take().ok_or(Error::NotFound)?;
-            return Ok(Reply::legacy(&WebhookResponse { url, ca_cert: authorities, console_url }).into());
-        }
-    };
+    let webhook = webhook_mut(&mut settings, name);
+    let (configured, reply) = Webhook::configured(ctx, caller, webhook.take(), payload, &[])?;
+    *webhook = Some(configured);
     Ok(Plan { txn: settings.plan_save(ctx)?, reply })
+}
+
+fn webhook_mut<'s>(settings: &'s mut Settings, name: &str) -> &'s mut Option<Webhook> {
+    if name == outbox::ALERTS_WEBHOOK { &mut settings.webhook } else { &mut settings.request_webhook }
 }
 
 fn plan_save(ctx: &mut Context<'_>, settings: &Settings) -> Result<Plan, Error> {
@@ -241,18 +231,18 @@ fn describe_rule(rule: Rule, tuning: &Tuning) -> RuleResponse {
     RuleResponse { summary: rule.summary().to_owned(), enabled: tuning.enabled, numbers }
 }
 
-/// Returns the rule's settings with the changes in `body`. Fields that it leaves out keep their values.
-fn apply_tuning(rule: Rule, mut tuning: Tuning, body: &Map<String, Value>) -> Result<Tuning, Error> {
+/// Returns the rule's settings with the changes in `payload`. Fields that it leaves out keep their values.
+fn apply_tuning(rule: Rule, mut tuning: Tuning, payload: Payload<'_, RuleRequest>) -> Result<Tuning, Error> {
     let ranges = ranges(rule);
     let known = |name: &&String| *name == "enabled" || ranges.iter().any(|(own, ..)| own == name);
-    if let Some(unknown) = body.keys().find(|name| !known(name)) {
+    if let Some(unknown) = payload.json().keys().find(|name| !known(name)) {
         let names: Vec<_> = std::iter::once("enabled").chain(ranges.iter().map(|(name, ..)| *name)).collect();
         let names = names.join(", ");
         let rule = rule.name();
         return Err(Error::invalid(format!("{rule} has no field {unknown:?}: it has {names}")));
     }
 
-    let RuleRequest { enabled, numbers } = RuleRequest::parse(body)?;
+    let RuleRequest { enabled, numbers } = payload.parse()?;
     tuning.enabled = enabled.unwrap_or(tuning.enabled);
     for (name, min, max) in ranges {
         let (given, setting) = match name {
@@ -286,20 +276,19 @@ fn describe_silence(silence: &Silence, now_ms: u64) -> AlertSilence {
 fn parse_silence(
     now_ms: u64,
     named: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, AlertSilence>,
     api_path: &dyn Fn(&str) -> String,
 ) -> Result<Silence, Error> {
     const KNOWN: [&str; 6] = ["rule", "entity_id", "accessor", "path", "comment", "ttl"];
     if named.len() > NAME_BYTES_MAX {
         return Err(Error::invalid(format!("the name of a silence has at most {NAME_BYTES_MAX} bytes")));
     }
-    if let Some(unknown) = body.keys().find(|name| !KNOWN.contains(&name.as_str())) {
+    if let Some(unknown) = payload.json().keys().find(|name| !KNOWN.contains(&name.as_str())) {
         let known = KNOWN.join(", ");
         return Err(Error::invalid(format!("a silence has no field {unknown:?}: it has {known}")));
     }
 
-    let AlertSilence { ttl: ttl_s, rule, accessor, entity_id, path, comment, .. } =
-        AlertSilence::parse(body)?;
+    let AlertSilence { ttl: ttl_s, rule, accessor, entity_id, path, comment, .. } = payload.parse()?;
     let rule = match rule.as_str() {
         "" => None,
         name => Some(Rule::named(name).ok_or_else(|| no_rule(name))?),

@@ -10,8 +10,8 @@ use conclave_kernel::ignored_ca::IgnoredCa;
 use conclave_kernel::{Barrier, Context, Error, Reply, View, stored, webhook};
 use conclave_proto::log::Txn;
 use conclave_schema::Request;
+use conclave_schema::payload::Payload;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::Client;
@@ -75,24 +75,24 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    /// Returns the webhook as `body` configures it, and the reply. Fields that the body omits keep their
+    /// Returns the webhook as `payload` configures it, and the reply. Fields that the body omits keep their
     /// values. A generated key is in the reply, and is never shown again.
     pub(super) fn configured(
         ctx: &mut Context<'_>,
         caller: &Maker,
         before: Option<Self>,
-        body: &Map<String, Value>,
+        payload: Payload<'_, WebhookRequest>,
         further_fields: &[&str],
-    ) -> Result<(Self, Reply), Error> {
+    ) -> Result<(Self, Reply<WebhookKey>), Error> {
         let known = [&["url", "ca_cert", "secret_key", "console_url"], further_fields].concat();
-        if let Some(unknown) = body.keys().find(|name| !known.contains(&name.as_str())) {
+        if let Some(unknown) = payload.json().keys().find(|name| !known.contains(&name.as_str())) {
             return Err(Error::invalid(format!(
                 "the webhook has no field {unknown:?}: it has {}",
                 known.join(", ")
             )));
         }
 
-        let request = WebhookRequest::parse(body)?;
+        let request = payload.parse()?;
         let url = match request.url {
             Some(url) => webhook::checked_url(url.trim().to_owned())?,
             None => before.as_ref().map(|before| before.url.clone()).unwrap_or_default(),
@@ -132,7 +132,7 @@ impl Webhook {
             _ => (webhook::make_key(ctx.rng), true),
         };
         let mut reply = if is_generated {
-            Reply::legacy(&WebhookKey { secret_key: secret_key.clone() })
+            Reply::of(&WebhookKey { secret_key: secret_key.clone() })
         } else {
             Reply::no_content()
         };

@@ -1,19 +1,33 @@
 use std::collections::BTreeMap;
 
+use conclave_kernel::Plan;
 use conclave_kernel::View as _;
 use conclave_kernel::credential::Maker;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::testing::START_MS;
 use conclave_kernel::time::DAY_MS;
 use conclave_proto::peer::{Act, Activity};
+use conclave_schema::payload::Payload;
 use serde_json::{Map, Value, json};
 
-use super::api::{AlertRequest, handle};
-use super::{Alert, Client, Detector, Rule, Settings};
+use super::outbox::{self, ALERTS_WEBHOOK};
+use super::{Alert, Client, Detector, Rule, Settings, api};
 use crate::event::{Event, SealedChange};
 use crate::testing::engines::Harness;
 
 const MINUTE_MS: u64 = 60_000;
+
+enum AlertRequest {
+    RuleRead,
+    RuleWrite,
+    RuleDelete,
+    SilenceRead,
+    SilenceWrite,
+    SilenceDelete,
+    WebhookRead,
+    WebhookWrite,
+    WebhookDelete,
+}
 
 /// A leader that judges, and its state.
 struct Leader {
@@ -48,7 +62,23 @@ impl Leader {
     fn ask(&mut self, request: AlertRequest, named: &str, body: Value) -> Result<Value, String> {
         let body = body.as_object().unwrap();
         let api_path = |path: &str| path.replacen("secret/", "secret/data/", 1);
-        let plan = handle(&mut self.harness.context(), &Maker::default(), request, named, body, &api_path);
+        let ctx = &mut self.harness.context();
+        let plan = match request {
+            AlertRequest::RuleRead => api::read_rule(ctx, named).map(|reply| reply.erase_type().into()),
+            AlertRequest::RuleWrite => api::write_rule(ctx, named, Payload::new(body)),
+            AlertRequest::RuleDelete => api::reset_rule(ctx, named),
+            AlertRequest::SilenceRead => api::read_silence(ctx, named).map(|reply| reply.erase_type().into()),
+            AlertRequest::SilenceWrite => api::write_silence(ctx, named, Payload::new(body), &api_path),
+            AlertRequest::SilenceDelete => api::delete_silence(ctx, named),
+            AlertRequest::WebhookRead => {
+                api::read_webhook(ctx, ALERTS_WEBHOOK).map(|reply| reply.erase_type().into())
+            }
+            AlertRequest::WebhookWrite => {
+                api::write_webhook(ctx, &Maker::default(), ALERTS_WEBHOOK, Payload::new(body))
+                    .map(Plan::erase_type)
+            }
+            AlertRequest::WebhookDelete => outbox::api::delete(ctx, ALERTS_WEBHOOK),
+        };
         let plan = plan.map_err(|error| error.to_string())?;
         assert!(self.harness.view.apply(&plan.txn).is_ok());
         let data = plan.reply.data.unwrap_or_default();

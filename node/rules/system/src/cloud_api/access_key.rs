@@ -20,9 +20,9 @@ use conclave_kernel::{Barrier, Context, Error, MountTable, Plan, Reply, View, ba
 use conclave_keys::jose;
 use conclave_proto::log::Txn;
 use conclave_schema::list::KeysWithInfo;
+use conclave_schema::payload::Payload;
 use rand::CryptoRng;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 /// The prefix of AWS's long-term key IDs. Scanners for leaked keys look for it.
@@ -118,15 +118,15 @@ pub(super) fn new_id(prefix: &str, rng: &mut dyn CryptoRng) -> String {
 }
 
 /// Creates an access key. The route needs `sudo`, with which a caller may also create tokens with any
-/// policies but `root`.
-pub(super) fn create(
+/// policies but `root`. `callers_token` must never be logged.
+pub fn create(
     ctx: &mut Context<'_>,
     caller: &Identified,
     callers_token: &str,
     mounts: &MountTable,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let request = AccessKeyRequest::parse(body)?;
+    payload: Payload<'_, AccessKeyRequest>,
+) -> Result<Plan<NewAccessKey>, Error> {
+    let request = payload.parse()?;
     let credential = match request.public_key.as_str() {
         "" => Credential::Secret(base62::random(SECRET_CHARACTERS, ctx.rng).into()),
         pem => match jose::Key::of_pem(pem) {
@@ -145,7 +145,7 @@ pub(super) fn create(
         entry.display_name = format!("{}{id}", conclave_access::token::live::ACCESS_KEY_PREFIX);
         let ends_ms = if entry.ttl_ms > 0 { ctx.now_ms + entry.ttl_ms } else { 0 };
         (mount_root::issue(ctx, &mut txn, &mut entry, ends_ms)?.expose().clone(), entry, ends_ms)
-    } else if TOKEN_FIELDS.iter().any(|field| body.contains_key(*field)) {
+    } else if TOKEN_FIELDS.iter().any(|field| payload.json().contains_key(*field)) {
         return Err(Error::invalid(format!("use_own_token excludes {}", TOKEN_FIELDS.join(", "))));
     } else {
         (callers_token.to_owned(), TokenEntry::clone(&caller.entry), caller.expires_at_ms)
@@ -163,7 +163,7 @@ pub(super) fn create(
     txn.require(at.clone(), 0);
     stored::put(ctx, &mut txn, &at, &key.id, &key, ends_ms)?;
 
-    let mut reply = Reply::legacy(&NewAccessKey {
+    let mut reply = Reply::of(&NewAccessKey {
         access_key_id: key.id,
         secret_access_key: match key.credential {
             Credential::Secret(secret) => Some(secret),
@@ -297,7 +297,7 @@ fn find_owner(ctx: &Context<'_>, mounts: &MountTable, name: &str) -> Result<Reso
     }
 }
 
-pub(super) fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
+pub fn list(ctx: &Context<'_>) -> Result<Reply<KeysWithInfo<AccessKeyInfo>>, Error> {
     let mut described = BTreeMap::new();
     stored::each(ctx.view, ctx.barrier, Kind::AccessKey, ctx.now_ms, |key: AccessKey| {
         if described.len() == LISTED_MAX {
@@ -309,7 +309,7 @@ pub(super) fn list(ctx: &Context<'_>) -> Result<Plan, Error> {
     if described.is_empty() {
         return Err(Error::NotFound);
     }
-    Ok(Reply::legacy(&KeysWithInfo::from_iter(described)).into())
+    Ok(Reply::of(&KeysWithInfo::from_iter(described)))
 }
 
 fn find(ctx: &Context<'_>, id: &str) -> Result<AccessKey, Error> {
@@ -317,13 +317,13 @@ fn find(ctx: &Context<'_>, id: &str) -> Result<AccessKey, Error> {
     found.map(|found| found.value).ok_or(Error::NotFound)
 }
 
-pub(super) fn read(ctx: &Context<'_>, id: &str) -> Result<Plan, Error> {
-    Ok(Reply::legacy(&find(ctx, id)?.describe(ctx)?).into())
+pub fn read(ctx: &Context<'_>, id: &str) -> Result<Reply<AccessKeyInfo>, Error> {
+    Ok(Reply::of(&find(ctx, id)?.describe(ctx)?))
 }
 
 /// Revokes a key. An unknown id is an error, so that an operator who has mistyped it does not believe that a
 /// leaked key is dead.
-pub(super) fn revoke(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
+pub fn revoke(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     let key = match find(ctx, id) {
         Err(Error::NotFound) => {

@@ -4,10 +4,12 @@
 //! for any other caller.
 
 pub mod access_key;
-pub mod api;
 pub(crate) mod record_types;
 pub mod session;
-mod settings;
+pub mod settings;
 pub mod signature;
 
 pub use record_types::RECORD_TYPES;
+
+/// The first storage format whose releases know these records.
+pub const SINCE_FORMAT: u32 = 7;

@@ -7,7 +7,7 @@ use conclave_kernel::mount::with_slash;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
-use serde_json::{Map, Value};
+use conclave_schema::payload::Payload;
 
 const ACCOUNT_DIGITS: usize = 12;
 const REGIONS_MAX: usize = 64;
@@ -15,18 +15,18 @@ const REGION_BYTES_MAX: usize = 32;
 /// The path that the record is sealed with.
 const PATH: &str = "cloud-apis";
 
-pub(super) fn read(ctx: &Context<'_>) -> Result<Plan, Error> {
-    Ok(Reply::legacy(&*CloudApis::load(ctx.view, ctx.barrier)?.value).into())
+pub fn read(ctx: &Context<'_>) -> Result<Reply<CloudApis>, Error> {
+    Ok(Reply::of(&*CloudApis::load(ctx.view, ctx.barrier)?.value))
 }
 
 /// Changes the settings. Fields that the request leaves out keep their values.
-pub(super) fn write(
+pub fn write(
     ctx: &mut Context<'_>,
     mounts: &MountTable,
-    body: &Map<String, Value>,
+    payload: Payload<'_, CloudApis>,
 ) -> Result<Plan, Error> {
     let current = CloudApis::load(ctx.view, ctx.barrier)?;
-    let settings = check_and_normalise(CloudApis::clone(&current.value).updated(body)?)?;
+    let settings = check_and_normalise(payload.update(CloudApis::clone(&current.value))?)?;
     let key = CloudApis::record_key();
     let mut txn = Txn::default();
     txn.require(key.clone(), current.revision);
@@ -96,7 +96,7 @@ fn mount_path(given: &str) -> Result<String, Error> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 

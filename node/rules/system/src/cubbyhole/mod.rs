@@ -129,7 +129,7 @@ fn list(ctx: &Context<'_>, owner: &Identified, request: &Request<'_>) -> Result<
     let below = found.value.entries.keys().filter_map(|path| path.strip_prefix(&prefix));
     let names: BTreeSet<&str> = below.filter_map(|rest| rest.split_inclusive('/').next()).collect();
     let names = paging::page(names.into_iter().map(str::to_owned).collect(), request.query)?;
-    let mut reply = Reply::legacy(&Keys { keys: names });
+    let mut reply = Reply::of(&Keys { keys: names }).erase_type();
     reply.warnings = fields::unknown_warning(request.query.names(), &Page::PARAMETERS);
     Ok(reply.into())
 }

@@ -10,19 +10,9 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply};
 use conclave_proto::log::Txn;
 use conclave_schema::Request;
-use serde_json::{Map, Value};
+use conclave_schema::payload::Payload;
 
 const REASON_BYTES_MAX: usize = 256;
-
-/// The requests about a hold.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum HoldRequest {
-    Read,
-    /// Holds the rotations of some mounts.
-    Write,
-    /// Ends the hold.
-    Activate,
-}
 
 #[derive(Request)]
 pub struct HoldMountsRequest {
@@ -34,34 +24,43 @@ pub struct HoldMountsRequest {
     reason: String,
 }
 
+pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable) -> Result<Reply<HoldResponse>, Error> {
+    let response = match Hold::load(ctx.view, ctx.barrier)? {
+        Some(hold) => describe(ctx, engines, table, &hold)?,
+        None => HoldResponse { held: false, hold: None },
+    };
+    Ok(Reply::of(&response))
+}
+
+/// Holds the rotations of some mounts.
+///
 /// # Errors
-/// [`Error::Invalid`]: no mount is named, or one that does not exist. [`Error::Corrupt`], [`Error::View`].
-pub fn handle(
+/// [`Error::Invalid`]: no mount is named, or one that does not exist.
+pub fn hold_mounts(
     ctx: &mut Context<'_>,
-    engines: Engines,
-    request: HoldRequest,
     table: &MountTable,
-    body: &Map<String, Value>,
+    payload: Payload<'_, HoldMountsRequest>,
 ) -> Result<Plan, Error> {
-    let hold = Hold::load(ctx.view, ctx.barrier)?;
+    let HoldMountsRequest { mounts, reason } = payload.parse()?;
+    let mounts = named_mounts(table, &mounts)?;
+
+    let mut txn = Txn::default();
+    Hold::add(ctx, &mut txn, mounts, reason)?;
+    Ok(Plan { txn, reply: Reply::no_content() })
+}
+
+/// Ends the hold, if there is one.
+pub fn activate(ctx: &Context<'_>, engines: Engines, table: &MountTable) -> Result<Plan<Activation>, Error> {
+    let Some(hold) = Hold::load(ctx.view, ctx.barrier)? else {
+        return Ok(Reply::of(&Activation { held: false, ended: None }).into());
+    };
+
     let key = plain_key(Kind::Hold);
     let mut txn = Txn::default();
-    match (request, hold) {
-        (HoldRequest::Write, _) => {
-            let HoldMountsRequest { mounts, reason } = HoldMountsRequest::parse(body)?;
-            let mounts = named_mounts(table, &mounts)?;
-            Hold::add(ctx, &mut txn, mounts, reason)?;
-            Ok(Plan { txn, reply: Reply::no_content() })
-        }
-        (_, None) => Ok(Reply::legacy(&HoldResponse { held: false, hold: None }).into()),
-        (HoldRequest::Read, Some(hold)) => Ok(Reply::legacy(&describe(ctx, engines, table, &hold)?).into()),
-        (HoldRequest::Activate, Some(hold)) => {
-            txn.require(key.clone(), hold.revision);
-            txn.delete(key);
-            let ended = Activation { held: false, ended: Some(describe(ctx, engines, table, &hold)?) };
-            Ok(Plan { txn, reply: Reply::legacy(&ended) })
-        }
-    }
+    txn.require(key.clone(), hold.revision);
+    txn.delete(key);
+    let activation = Activation { held: false, ended: Some(describe(ctx, engines, table, &hold)?) };
+    Ok(Plan { txn, reply: Reply::of(&activation) })
 }
 
 fn named_mounts(table: &MountTable, paths: &[String]) -> Result<BTreeSet<String>, Error> {

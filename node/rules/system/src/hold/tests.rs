@@ -5,9 +5,9 @@ use conclave_kernel::due::Step;
 use conclave_kernel::lease::secret::NewSecret;
 use conclave_kernel::plan::Requester;
 use conclave_proto::log::Txn;
+use conclave_schema::payload::Payload;
 use serde_json::{Value, json};
 
-use super::api::{HoldRequest, handle};
 use crate::lease::revoke;
 use crate::testing::engines::Harness;
 
@@ -64,9 +64,20 @@ fn hold_cluster(harness: &mut Harness) {
     commit(harness, |ctx, txn| Hold::plan_after_restore(ctx, txn).unwrap());
 }
 
+enum HoldRequest {
+    Read,
+    Write,
+    Activate,
+}
+
 fn ask(harness: &mut Harness, request: HoldRequest, body: &Value) -> Result<Value, Error> {
     let table = harness.table();
-    let plan = handle(&mut harness.context(), ENGINES, request, &table, body.as_object().unwrap())?;
+    let ctx = &mut harness.context();
+    let plan = match request {
+        HoldRequest::Read => api::read(ctx, ENGINES, &table)?.erase_type().into(),
+        HoldRequest::Write => api::hold_mounts(ctx, &table, Payload::new(body.as_object().unwrap()))?,
+        HoldRequest::Activate => api::activate(ctx, ENGINES, &table)?.erase_type(),
+    };
     harness.view.apply(&plan.txn).unwrap();
     Ok(plan.reply.data.map_or(Value::Null, |data| serde_json::from_slice(&data).unwrap()))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_access::token::{self, StoredToken, plan_revoke, tidy};
+use conclave_access::token::{self, StoredToken, plan_revoke};
 use conclave_api::system::{LeaseIdRequest, LeaseIncrementRequest, LeaseInfo, LeaseRevokeRequest};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::crypto::Kind;
@@ -12,34 +12,17 @@ use conclave_kernel::lease::{record, secret};
 use conclave_kernel::listing::{Listing, keys_reply};
 use conclave_kernel::paging::Page;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Query, Reply, Request, fields};
+use conclave_kernel::{Context, Error, Mount, MountTable, Plan, PlanOutcome, Query, Reply, fields};
 use conclave_proto::duration;
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
+use conclave_schema::payload::Payload;
 use conclave_schema::{Choice, OneOf, Request, Response};
 use serde_json::{Map, Value};
 
-use super::{expiry, failing, revoke};
+use super::{expiry, revoke};
 
 const MS_PER_S: u64 = 1_000;
-
-/// The requests about leases.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum LeaseRequest {
-    Lookup,
-    /// The leases below a path.
-    List,
-    Renew,
-    Revoke,
-    RevokePrefix,
-    RevokeForce,
-    Count,
-    /// Lists the leases that cannot be revoked.
-    Irrevocable,
-    /// Lists the revocations, rotations and passwords that keep failing.
-    Failing,
-    Tidy,
-}
 
 #[derive(Request)]
 pub struct LeaseInPathRequest {
@@ -99,49 +82,51 @@ struct IrrevocableLease {
     error: String,
 }
 
-/// Plans a request that policies have allowed. `request.path` is the lease or the prefix in the path.
-pub fn handle(
+/// Renews the lease `id`. `changed` is the result of the change in another system that an earlier decision of
+/// this request has asked for.
+pub fn renew(
     ctx: &mut Context<'_>,
+    engines: Engines,
     table: &MountTable,
-    action: LeaseRequest,
-    request: &Request<'_>,
+    id: &str,
+    payload: Payload<'_, LeaseIncrementRequest>,
+    changed: Option<&ChangeResult>,
 ) -> Result<PlanOutcome, Error> {
-    let Request { path: captured, query, body, engines, .. } = *request;
-    let changed = request.changed();
-    use LeaseRequest as R;
-    match action {
-        R::Lookup => lookup(ctx, body),
-        R::List => list(ctx, captured, query),
-        R::Renew => {
-            let id = named(captured, body)?;
-            let increment_s = LeaseIncrementRequest::parse(body)?.increment.get()?.unwrap_or_default();
-            let increment_s = u64::try_from(increment_s).unwrap_or_default();
-            return match secret::find(ctx.view, ctx.barrier, &id)? {
-                Some(found) => renew(ctx, engines, table, found, increment_s, changed),
-                None => Err(renewal_refusal(ctx, &id)?),
-            };
-        }
-        R::Revoke => {
-            let id = named(captured, body)?;
-            let waits = waits(body)?;
-            return match secret::find(ctx.view, ctx.barrier, &id)? {
-                Some(found) => revoke_secret(ctx, engines, found, waits, changed),
-                None => Ok(revoke(ctx, &id, waits)?.into()),
-            };
-        }
-        R::RevokePrefix => {
-            let waits = waits(body)?;
-            revoke_prefix(ctx, captured, waits, false)
-        }
-        // As in Vault, a forced revocation ends the leases within the request. `sync` only decides whether
-        // the node then waits for their secrets.
-        R::RevokeForce => revoke_prefix(ctx, captured, true, true),
-        R::Count => count(ctx, table, query),
-        R::Irrevocable => irrevocable(ctx, table, query),
-        R::Failing => failing::read(ctx, engines, table, query),
-        R::Tidy => tidy::plan_start(ctx),
+    let increment_s = payload.parse()?.increment.get()?.unwrap_or_default();
+    let increment_s = u64::try_from(increment_s).unwrap_or_default();
+    match secret::find(ctx.view, ctx.barrier, id)? {
+        Some(found) => renew_secret(ctx, engines, table, found, increment_s, changed),
+        None => Err(renewal_refusal(ctx, id)?),
     }
-    .map(Into::into)
+}
+
+/// Revokes the lease `id` of a secret or a token. `changed` is as for [`renew`].
+pub fn revoke_by_id(
+    ctx: &mut Context<'_>,
+    engines: Engines,
+    id: &str,
+    payload: Payload<'_, LeaseRevokeRequest>,
+    changed: Option<&ChangeResult>,
+) -> Result<PlanOutcome, Error> {
+    let waits = payload.parse()?.sync;
+    match secret::find(ctx.view, ctx.barrier, id)? {
+        Some(found) => revoke_secret(ctx, engines, found, waits, changed),
+        None => Ok(revoke_token(ctx, id, waits)?.into()),
+    }
+}
+
+pub fn revoke_prefix(
+    ctx: &mut Context<'_>,
+    prefix: &str,
+    payload: Payload<'_, LeaseRevokeRequest>,
+) -> Result<Plan, Error> {
+    revoke_below(ctx, prefix, payload.parse()?.sync, false)
+}
+
+/// As in Vault, a forced revocation ends the leases within the request. The field `sync` only decides whether
+/// the node then waits for their secrets.
+pub fn revoke_force(ctx: &mut Context<'_>, prefix: &str) -> Result<Plan, Error> {
+    revoke_below(ctx, prefix, true, true)
 }
 
 /// Whether a client that revokes leases waits until their secrets are revoked.
@@ -154,7 +139,7 @@ pub fn waits(body: &Map<String, Value>) -> Result<bool, Error> {
 
 /// Renews the lease of a secret for `increment_s`, or else for its original TTL, but never beyond its maximum
 /// TTL.
-fn renew(
+fn renew_secret(
     ctx: &mut Context<'_>,
     engines: Engines,
     table: &MountTable,
@@ -264,14 +249,14 @@ fn revoke_secret(
     })
 }
 
-fn lookup(ctx: &Context<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let id = named("", body)?;
+pub fn lookup(ctx: &Context<'_>, payload: Payload<'_, LeaseIdRequest>) -> Result<Reply<LeaseInfo>, Error> {
+    let id = id_in_body(payload)?;
     let lease = match secret::find(ctx.view, ctx.barrier, &id)? {
         Some(found) => describe_secret(ctx, &found),
         None => describe_token(ctx, id)?,
     };
-    let warnings = fields::unknown_warning(body.keys().map(String::as_str), &["lease_id"]);
-    Ok(Reply { warnings, ..Reply::legacy(&lease) }.into())
+    let warnings = fields::unknown_warning(payload.json().keys().map(String::as_str), &["lease_id"]);
+    Ok(Reply { warnings, ..Reply::of(&lease) })
 }
 
 fn describe_token(ctx: &Context<'_>, id: String) -> Result<LeaseInfo, Error> {
@@ -303,7 +288,8 @@ fn describe_secret(ctx: &Context<'_>, found: &secret::StoredLease) -> LeaseInfo 
     }
 }
 
-fn list(ctx: &Context<'_>, prefix: &str, query: &Query) -> Result<Plan, Error> {
+/// Lists the leases and the prefixes of leases directly below `prefix`.
+pub fn list(ctx: &Context<'_>, prefix: &str, query: &Query) -> Result<Reply, Error> {
     let prefix = SecretPath::parse_prefix(prefix).map_err(|error| Error::invalid(error.to_string()))?;
     let page = Page::of(query)?;
     let names = Listing { kind: Kind::Lease, root: &[], prefix, page, with_payloads: false }.children(ctx)?;
@@ -311,7 +297,7 @@ fn list(ctx: &Context<'_>, prefix: &str, query: &Query) -> Result<Plan, Error> {
         return Err(Error::NotFound);
     }
     let warnings = fields::unknown_warning(query.names(), &Page::PARAMETERS);
-    Ok(Reply { warnings, ..keys_reply(&names) }.into())
+    Ok(Reply { warnings, ..keys_reply(&names) })
 }
 
 /// Returns the error for an attempt to renew a lease that is not a secret's. Tokens are renewed through
@@ -324,7 +310,7 @@ fn renewal_refusal(ctx: &Context<'_>, id: &str) -> Result<Error, Error> {
     }))
 }
 
-fn revoke(ctx: &mut Context<'_>, id: &str, waits: bool) -> Result<Plan, Error> {
+fn revoke_token(ctx: &mut Context<'_>, id: &str, waits: bool) -> Result<Plan, Error> {
     let txn = match find(ctx, id)? {
         Some(found) => plan_revoke(ctx, &found)?,
         None => match imported_accessor(ctx, id)? {
@@ -342,7 +328,7 @@ fn imported_accessor(ctx: &Context<'_>, id: &str) -> Result<Option<String>, Erro
     hash.map_or(Ok(None), |hash| token::imported::accessor(ctx.view, ctx.barrier, &hash))
 }
 
-fn revoke_prefix(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool) -> Result<Plan, Error> {
+fn revoke_below(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool) -> Result<Plan, Error> {
     match find(ctx, prefix) {
         Ok(Some(found)) => {
             let txn = plan_revoke(ctx, &found)?;
@@ -356,13 +342,13 @@ fn revoke_prefix(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool) 
 
 /// Counts leases by the accessors of their mounts: the irrevocable ones for `type=irrevocable`, as in
 /// OpenBao, and all for `type=all`.
-fn count(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, Error> {
+pub fn count(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Reply<LeaseCounts>, Error> {
     let query = CountQuery::parse(&query.first_fields())?;
     let (counts, lease_count) = match query.r#type.known_ignoring_case() {
         Some(CountedLeases::Irrevocable) => {
             let leases = revoke::irrevocable(ctx.view, ctx.barrier)?;
             let mut counts = BTreeMap::new();
-            for accessor in leases.iter().filter_map(|lease| accessor_of(table, &lease.id)) {
+            for accessor in leases.iter().filter_map(|lease| mount_accessor(table, &lease.id)) {
                 *counts.entry(accessor.to_owned()).or_default() += 1;
             }
             (counts, leases.len() as u64)
@@ -372,7 +358,7 @@ fn count(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, E
         }
         None => return Err(Error::NotFound),
     };
-    Ok(Reply::legacy(&LeaseCounts { counts, lease_count }).into())
+    Ok(Reply::of(&LeaseCounts { counts, lease_count }))
 }
 
 fn counts(ctx: &Context<'_>, table: &MountTable) -> Result<BTreeMap<String, u64>, Error> {
@@ -386,12 +372,16 @@ fn counts(ctx: &Context<'_>, table: &MountTable) -> Result<BTreeMap<String, u64>
     Ok(counts)
 }
 
-fn accessor_of<'t>(table: &'t MountTable, id: &str) -> Option<&'t str> {
+fn mount_accessor<'t>(table: &'t MountTable, id: &str) -> Option<&'t str> {
     table.resolve_shown(id).map(Mount::accessor)
 }
 
 /// Lists the leases that could not be revoked at the last attempt.
-fn irrevocable(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<Plan, Error> {
+pub fn irrevocable(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    query: &Query,
+) -> Result<Reply<IrrevocableLeases>, Error> {
     let query = IrrevocableQuery::parse(&query.first_fields())?;
     if query.r#type.known_ignoring_case() != Some(ListedLeases::Irrevocable) {
         return Err(Error::NotFound);
@@ -403,28 +393,32 @@ fn irrevocable(ctx: &Context<'_>, table: &MountTable, query: &Query) -> Result<P
     let leases = revoke::irrevocable(ctx.view, ctx.barrier)?;
     let lease_count = leases.len();
     let describe = |revoke::Irrevocable { id, error }| IrrevocableLease {
-        mount_id: accessor_of(table, &id).map(str::to_owned),
+        mount_id: mount_accessor(table, &id).map(str::to_owned),
         lease_id: id,
         error,
     };
     let leases = leases.into_iter().take(limit).map(describe).collect();
-    Ok(Reply::legacy(&IrrevocableLeases { lease_count, leases }).into())
+    Ok(Reply::of(&IrrevocableLeases { lease_count, leases }))
 }
 
-/// Returns the lease ID from the path or the body. If both have one, they must agree.
-fn named(captured: &str, body: &Map<String, Value>) -> Result<String, Error> {
-    if captured.is_empty() {
-        let id = LeaseIdRequest::parse(body)?.lease_id;
-        return if id.is_empty() { Err(Error::invalid("lease_id must be specified")) } else { Ok(id) };
+/// Returns the lease ID of a request that has none in its path.
+pub fn id_in_body(payload: Payload<'_, LeaseIdRequest>) -> Result<String, Error> {
+    let id = payload.parse()?.lease_id;
+    if id.is_empty() {
+        return Err(Error::invalid("lease_id must be specified"));
     }
+    Ok(id)
+}
 
-    let id = LeaseInPathRequest::parse(body)?.lease_id;
+/// Returns the lease ID of a request's path. If the body has one too, they must agree.
+pub fn id_in_path<'p>(captured: &'p str, payload: Payload<'_, LeaseInPathRequest>) -> Result<&'p str, Error> {
+    let id = payload.parse()?.lease_id;
     if !id.is_empty() && id != captured {
         return Err(Error::invalid(
             "the lease_id in the path differs from the one in the body: send only one of them",
         ));
     }
-    Ok(captured.to_owned())
+    Ok(captured)
 }
 
 /// Finds the token of the lease with this ID, if both are valid.

@@ -4,7 +4,7 @@ use conclave_api::system::{FailingResponse, FailingWork, WorkKind};
 use conclave_kernel::backend::Engines;
 use conclave_kernel::failing::{Work, oldest, overview};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, MountTable, Plan, Query, Reply, fields, stored};
+use conclave_kernel::{Context, Error, MountTable, Query, Reply, fields, stored};
 use conclave_schema::Request;
 
 use crate::lease::revoke;
@@ -23,7 +23,12 @@ pub struct FailingQuery {
 ///
 /// # Errors
 /// [`Error::Invalid`]: the limit is invalid. [`Error::Corrupt`], [`Error::View`].
-pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Query) -> Result<Plan, Error> {
+pub fn read(
+    ctx: &Context<'_>,
+    engines: Engines,
+    table: &MountTable,
+    query: &Query,
+) -> Result<Reply<FailingResponse>, Error> {
     let limit = FailingQuery::parse(&query.fields())?.limit.map(|limit| usize::try_from(limit).unwrap_or(0));
     if limit == Some(0) {
         return Err(Error::invalid("limit must be a positive integer"));
@@ -49,7 +54,7 @@ pub fn read(ctx: &Context<'_>, engines: Engines, table: &MountTable, query: &Que
     let count = |work| overview(ctx.view, ctx.barrier, work, ctx.now_ms).map(|overview| overview.count);
     let rotations = count(Work::Rotation)?;
     let passwords = count(Work::Password)?;
-    Ok(Reply::legacy(&FailingResponse { failing, revocations, rotations, passwords }).into())
+    Ok(Reply::of(&FailingResponse { failing, revocations, rotations, passwords }))
 }
 
 fn shown_kind(work: Work) -> WorkKind {

@@ -4,7 +4,7 @@ mod api;
 pub mod bulk;
 pub mod credential;
 pub(crate) mod expiry;
-pub(crate) mod failing;
+pub mod failing;
 pub mod import;
 #[cfg(test)]
 mod import_tests;
@@ -14,7 +14,7 @@ mod tests;
 pub mod warnings;
 
 pub use api::{
-    CountQuery, IrrevocableLeases, IrrevocableQuery, LeaseCounts, LeaseInPathRequest, LeaseRequest, handle,
-    waits,
+    CountQuery, IrrevocableLeases, IrrevocableQuery, LeaseCounts, LeaseInPathRequest, count, id_in_body,
+    id_in_path, irrevocable, list, lookup, renew, revoke_by_id, revoke_force, revoke_prefix, waits,
 };
 pub use failing::FailingQuery;

@@ -1,9 +1,10 @@
 //! Leases of tokens that logins made, asked for as the server asks.
 
 use conclave_access::token::{self, plan_root_token, plan_wrapping_token, store, tidy};
+use conclave_kernel::backend::Engines;
 use conclave_kernel::lease::record;
-use conclave_kernel::{Error, Operation, Plan, PlanOutcome, Query, Reply, Request};
-use conclave_schema::Payload;
+use conclave_kernel::{Error, Plan, PlanOutcome, Query, Reply};
+use conclave_schema::payload::Payload;
 use serde_json::{Map, Value, json};
 
 use super::*;
@@ -38,19 +39,39 @@ fn log_in(world: &mut World) -> String {
     world.write("approle/login", json!({ "role_id": "r" })).unwrap().token().to_owned()
 }
 
+enum LeaseRequest {
+    Lookup,
+    List,
+    Renew,
+    Revoke,
+    RevokePrefix,
+    RevokeForce,
+    Count,
+    Irrevocable,
+}
+
 fn ask(world: &mut World, request: LeaseRequest, captured: &str, body: &Value) -> Result<Reply, Error> {
     let (table, nothing) = (world.table(), Map::new());
     let query = Query(match body["type"].as_str() {
         Some(kind) => vec![("type".to_owned(), kind.to_owned())],
         None => Vec::new(),
     });
-    world.commit(|ctx| {
-        decided(handle(
-            ctx,
-            &table,
-            request,
-            &Request::new(Operation::Write, captured, &query, body.as_object().unwrap_or(&nothing)),
-        ))
+    let body = body.as_object().unwrap_or(&nothing);
+    let id = || match captured {
+        "" => id_in_body(Payload::new(body)),
+        _ => id_in_path(captured, Payload::new(body)).map(str::to_owned),
+    };
+    world.commit(|ctx| match request {
+        LeaseRequest::Lookup => Ok(super::lookup(ctx, Payload::new(body))?.erase_type().into()),
+        LeaseRequest::List => Ok(super::list(ctx, captured, &query)?.into()),
+        LeaseRequest::Renew => {
+            decided(super::renew(ctx, Engines(&[]), &table, &id()?, Payload::new(body), None))
+        }
+        LeaseRequest::Revoke => decided(revoke_by_id(ctx, Engines(&[]), &id()?, Payload::new(body), None)),
+        LeaseRequest::RevokePrefix => revoke_prefix(ctx, captured, Payload::new(body)),
+        LeaseRequest::RevokeForce => revoke_force(ctx, captured),
+        LeaseRequest::Count => Ok(super::count(ctx, &table, &query)?.erase_type().into()),
+        LeaseRequest::Irrevocable => Ok(super::irrevocable(ctx, &table, &query)?.erase_type().into()),
     })
 }
 
@@ -328,16 +349,7 @@ fn tidying_lists_tokens_from_before_there_was_an_index() {
 
 /// A plan to revoke a prefix, as another request is under way.
 fn planned(world: &mut World, prefix: &str) -> conclave_proto::log::Txn {
-    let table = world.table();
-    let request = LeaseRequest::RevokePrefix;
-    let plan = world.plan(|ctx| {
-        decided(handle(
-            ctx,
-            &table,
-            request,
-            &Request::new(Operation::Write, prefix, &Query::default(), &Map::new()),
-        ))
-    });
+    let plan = world.plan(|ctx| revoke_prefix(ctx, prefix, Payload::new(&Map::new())));
     plan.unwrap().txn
 }
 

@@ -10,8 +10,8 @@ use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, TOKEN_TYPE, is_below
 use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_proto::log::Txn;
+use conclave_schema::payload::Payload;
 use conclave_schema::{OneOf, lenient};
-use serde_json::{Map, Value};
 
 use super::change::{drop_mount, expect_operation, mount_path, new_record, plan_insert};
 use super::settings;
@@ -30,10 +30,10 @@ pub fn enable_auth(
     permit: &Permit,
     table: &MountTable,
     path: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, MountRequest>,
 ) -> Result<Plan, Error> {
     expect_operation(permit, Operation::Write)?;
-    plan_method(context, table, path, body, String::new())
+    plan_method(context, table, path, payload, String::new())
 }
 
 /// Mounts a login method. If `accessor` is empty, one is generated.
@@ -41,11 +41,11 @@ pub(super) fn plan_method(
     context: &mut Context<'_>,
     table: &MountTable,
     path: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, MountRequest>,
     accessor: String,
 ) -> Result<Plan, Error> {
     let path = mount_path(&format!("{AUTH_PREFIX}{path}"))?;
-    let request = MountRequest::parse(body)?;
+    let request = payload.parse()?;
     let is_imported = !accessor.is_empty();
     let mut mount = new_record(context, &path, accessor, &request);
 
@@ -63,7 +63,8 @@ pub(super) fn plan_method(
     mount.engine_type = method.name().to_owned();
 
     // Look at the body itself, because parsing treats `null` as absent, and even that is refused.
-    if body
+    if payload
+        .json()
         .get("config")
         .and_then(lenient::object_of)
         .is_some_and(|config| config.contains_key("user_lockout_config"))

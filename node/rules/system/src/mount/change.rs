@@ -16,8 +16,8 @@ use conclave_kernel::trash::Deletion;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
+use conclave_schema::payload::Payload;
 use conclave_schema::{Request, lenient};
-use serde_json::{Map, Value};
 
 use super::{auth, settings, trash};
 use crate::quota;
@@ -50,10 +50,10 @@ pub fn enable(
     permit: &Permit,
     table: &MountTable,
     path: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, MountRequest>,
 ) -> Result<Plan, Error> {
     expect_operation(permit, Operation::Write)?;
-    plan_engine(context, engines, table, path, body, String::new())
+    plan_engine(context, engines, table, path, payload, String::new())
 }
 
 /// `POST sys/import/mounts/PATH`: enables an engine, or below `auth/` a login method, with the `accessor` that it
@@ -67,16 +67,17 @@ pub fn import(
     permit: &Permit,
     table: &MountTable,
     path: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, (AccessorRequest, MountRequest)>,
 ) -> Result<Plan, Error> {
     expect_operation(permit, Operation::Write)?;
-    let accessor = AccessorRequest::parse(body)?.accessor;
+    let (accessor_field, mount_fields) = payload.split();
+    let accessor = accessor_field.parse()?.accessor;
     if table.iter().chain(&table.built_in).chain([&table.token]).any(|mount| mount.accessor() == accessor) {
         return Err(Error::invalid("accessor is already in use"));
     }
     match path.strip_prefix(AUTH_PREFIX) {
-        Some(path) => auth::plan_method(context, table, path, body, accessor),
-        None => plan_engine(context, engines, table, path, body, accessor),
+        Some(path) => auth::plan_method(context, table, path, mount_fields, accessor),
+        None => plan_engine(context, engines, table, path, mount_fields, accessor),
     }
 }
 
@@ -86,11 +87,11 @@ fn plan_engine(
     engines: Engines,
     table: &MountTable,
     path: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, MountRequest>,
     accessor: String,
 ) -> Result<Plan, Error> {
     let path = mount_path(path)?;
-    let request = MountRequest::parse(body)?;
+    let request = payload.parse()?;
     let is_imported = !accessor.is_empty();
     let mut mount = new_record(context, &path, accessor, &request);
     let engine_type = request.r#type.as_str();
@@ -209,15 +210,15 @@ pub fn tune(
     permit: &Permit,
     table: &MountTable,
     path: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, TuneRequest>,
 ) -> Result<Plan, Error> {
     expect_operation(permit, Operation::Write)?;
     let path = mount_path(path)?;
     if system::is_built_in(&path) {
-        if body.is_empty() {
+        if payload.json().is_empty() {
             return Ok(Reply::no_content().into());
         }
-        return Err(match TUNABLE.iter().find(|name| body.contains_key(**name)) {
+        return Err(match TUNABLE.iter().find(|name| payload.json().contains_key(**name)) {
             Some(name) => Error::invalid(format!("cannot tune parameter {name} of {path}")),
             None => Error::invalid(format!("cannot tune {path}")),
         });
@@ -230,7 +231,7 @@ pub fn tune(
     };
 
     let before = mount.record.clone();
-    let request = TuneRequest::parse(body)?;
+    let request = payload.parse()?;
     settings::apply_to_tuned(&mut mount.record, &request)?;
     let is_kv = mount.is_kv();
     for (name, value) in request.options {
@@ -283,10 +284,10 @@ pub fn remount(
     context: &mut Context<'_>,
     permit: &Permit,
     table: &MountTable,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, RemountRequest>,
+) -> Result<Plan<RemountResponse>, Error> {
     expect_operation(permit, Operation::Write)?;
-    let RemountRequest { from, to } = RemountRequest::parse(body)?;
+    let RemountRequest { from, to } = payload.parse()?;
     if from.is_empty() || to.is_empty() {
         return Err(Error::invalid("both 'from' and 'to' path must be specified as a string"));
     }
@@ -334,7 +335,7 @@ pub fn remount(
     table.moves.drain(..surplus);
     table.moves.push(MoveRecord { id: id.clone(), source: from, target: to });
 
-    let reply = Reply { warnings, ..Reply::legacy(&RemountResponse { migration_id: id }) };
+    let reply = Reply { warnings, ..Reply::of(&RemountResponse { migration_id: id }) };
     let mut txn = table.into_txn(context)?;
     txn.append(more);
     Ok(Plan { txn, reply })

@@ -11,7 +11,11 @@ const PATHS_MAX: usize = 256;
 
 /// Lists the protected paths that `may_name` accepts. `may_name` gets a path's mount, if it has one, and the
 /// path below that mount.
-pub fn list(acl: &Acl, table: &MountTable, may_name: impl Fn(Option<&Mount>, &str) -> bool) -> Reply {
+pub fn list(
+    acl: &Acl,
+    table: &MountTable,
+    may_name: impl Fn(Option<&Mount>, &str) -> bool,
+) -> Reply<ProtectedPaths> {
     let mut paths = Vec::new();
     for mount in table.iter().filter(|mount| super::trash::may_see(acl, mount)) {
         let shown =
@@ -19,7 +23,7 @@ pub fn list(acl: &Acl, table: &MountTable, may_name: impl Fn(Option<&Mount>, &st
         paths.extend(shown.map(|below| format!("{}{below}", mount.path())));
     }
     paths.extend(table.protected.iter().filter(|path| may_name(None, path)).cloned());
-    Reply::legacy(&ProtectedPaths { paths })
+    Reply::of(&ProtectedPaths { paths })
 }
 
 /// Protects a path, or removes its protection. `exists` says whether there is a secret or an object at or

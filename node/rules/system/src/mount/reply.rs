@@ -25,8 +25,8 @@ pub struct TuneResponse {
 }
 
 /// `GET sys/mounts`.
-pub fn list(table: &MountTable) -> Reply {
-    Reply::legacy(&list_engines(table, |_| true))
+pub fn list(table: &MountTable) -> Reply<Mounts> {
+    Reply::of(&list_engines(table, |_| true))
 }
 
 /// The secrets engines that the caller may see; also the `secret` part of `sys/internal/ui/mounts`.
@@ -53,27 +53,27 @@ pub fn list_auth(table: &MountTable, visible: impl Fn(&Mount) -> bool) -> Mounts
 }
 
 /// `GET sys/mounts/PATH`.
-pub fn read(table: &MountTable, path: &str) -> Result<Reply, Error> {
+pub fn read(table: &MountTable, path: &str) -> Result<Reply<MountInfo>, Error> {
     let Some(mount) = table.find_shown(path) else {
         return Err(Error::invalid(format!("No secret engine mount at {}", with_slash(path))));
     };
-    Ok(Reply::legacy(&describe(mount)))
+    Ok(Reply::of(&describe(mount)))
 }
 
 /// `GET sys/auth/PATH`.
-pub fn read_auth(table: &MountTable, path: &str) -> Result<Reply, Error> {
+pub fn read_auth(table: &MountTable, path: &str) -> Result<Reply<MountInfo>, Error> {
     let Some(mount) = table.find_shown(&format!("{AUTH_PREFIX}{path}")) else {
         return Err(Error::invalid(format!("No auth engine at {}", with_slash(path))));
     };
-    Ok(Reply::legacy(&describe(mount)))
+    Ok(Reply::of(&describe(mount)))
 }
 
 /// `GET sys/mounts/PATH/tune`.
-pub fn read_tune(table: &MountTable, path: &str) -> Result<Reply, Error> {
+pub fn read_tune(table: &MountTable, path: &str) -> Result<Reply<TuneResponse>, Error> {
     let Some(mount) = table.find_shown(path) else {
         return Err(Error::invalid(format!("cannot fetch sysview for path \"{}\"", with_slash(path))));
     };
-    Ok(Reply::legacy(&TuneResponse {
+    Ok(Reply::of(&TuneResponse {
         settings: MountSettings {
             default_lease_ttl: mount.effective_default_lease_s(),
             max_lease_ttl: mount.effective_max_lease_s(),
@@ -89,23 +89,27 @@ pub fn read_tune(table: &MountTable, path: &str) -> Result<Reply, Error> {
 /// `GET sys/internal/ui/mounts/PATH`, where the path may continue below the mount. Returns `None` if no
 /// visible mount serves the path. The server then answers as if the caller were not allowed, so that they
 /// learn nothing.
-pub fn ui_mount(table: &MountTable, path: &str, visible: impl Fn(&Mount) -> bool) -> Option<Reply> {
+pub fn ui_mount(
+    table: &MountTable,
+    path: &str,
+    visible: impl Fn(&Mount) -> bool,
+) -> Option<Reply<ServingMount>> {
     let mount = table.resolve_shown(path).filter(|mount| visible(mount))?;
-    Some(Reply::legacy(&ServingMount { mount: describe(mount), path: mount.own_path().to_owned() }))
+    Some(Reply::of(&ServingMount { mount: describe(mount), path: mount.own_path().to_owned() }))
 }
 
 /// `GET sys/remount/status/ID`. Only the most recent moves are remembered.
 ///
 /// # Errors
 /// [`Error::NotFound`]: no such move is known.
-pub fn remount_status(table: &MountTable, id: &str) -> Result<Reply, Error> {
+pub fn remount_status(table: &MountTable, id: &str) -> Result<Reply<RemountStatus>, Error> {
     let moved = table.moves.iter().find(|moved| moved.id == id).ok_or(Error::NotFound)?;
     let migration_info = MigrationInfo {
         source_mount: moved.source.clone(),
         target_mount: moved.target.clone(),
         status: MigrationStatus::Success.into(),
     };
-    Ok(Reply::legacy(&RemountStatus { migration_id: moved.id.clone(), migration_info }))
+    Ok(Reply::of(&RemountStatus { migration_id: moved.id.clone(), migration_info }))
 }
 
 fn describe(mount: &Mount) -> MountInfo {

@@ -14,7 +14,7 @@ use conclave_kernel::trash::{Deletion, undo_hint};
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, due};
 use conclave_proto::log::Txn;
 use conclave_schema::lenient;
-use serde_json::{Map, Value};
+use conclave_schema::payload::Payload;
 
 use super::change::{is_reserved, mount_path, plan_insert};
 
@@ -93,17 +93,17 @@ pub fn plan_drop(ctx: &mut Context<'_>, table: &MountTable, purged: &[&TrashedMo
     Ok(txn)
 }
 
-pub fn read_config(table: &MountTable) -> Reply {
-    Reply::legacy(&TrashConfig { retention: table.trash_retention_s })
+pub fn read_config(table: &MountTable) -> Reply<TrashConfig> {
+    Reply::of(&TrashConfig { retention: table.trash_retention_s })
 }
 
 /// Sets the retention of the trash. Entries that are in the trash already keep their purge time.
 pub fn plan_config(
     ctx: &mut Context<'_>,
     table: &MountTable,
-    body: &Map<String, Value>,
+    payload: Payload<'_, TrashConfigRequest>,
 ) -> Result<Plan, Error> {
-    let TrashConfigRequest { retention } = TrashConfigRequest::parse(body)?;
+    let TrashConfigRequest { retention } = payload.parse()?;
     let retention_s = retention.map(|seconds| lenient::not_negative("retention", seconds)).transpose()?;
     let retention_s = retention_s.filter(|seconds| *seconds <= RETENTION_S_MAX);
     let trash_retention_s =

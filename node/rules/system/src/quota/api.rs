@@ -2,8 +2,8 @@
 
 use conclave_access::method::subject;
 use conclave_kernel::{Context, Error, Plan, Reply};
-use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
+use conclave_schema::payload::Payload;
 use conclave_schema::{Either, Invalid, Request, Response, lenient};
 use serde_json::{Map, Value};
 
@@ -15,17 +15,6 @@ const NAME_BYTES_MAX: usize = 128;
 const PATH_BYTES_MAX: usize = 1_024;
 /// Longest interval, in seconds: a year.
 const INTERVAL_S_MAX: u64 = 366 * 86_400;
-
-/// The requests about rate limits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum QuotaRequest {
-    ReadConfig,
-    WriteConfig,
-    List,
-    Read,
-    Write,
-    Delete,
-}
 
 #[derive(Default, Request, Response)]
 #[api(settings, ignored = "absolute_rate_limit_exempt_paths")]
@@ -93,45 +82,41 @@ pub struct QuotaMount {
     pub has_roles: bool,
 }
 
-/// Plans a request about the rule `named`. `mounted`: the mount at a path that ends in a slash.
-pub fn handle(
+pub fn list(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
+    let (quotas, _) = Quotas::load(ctx.view, ctx.barrier)?;
+    let mut names: Vec<String> = quotas.rules.iter().map(|rule| rule.name.clone()).collect();
+    if names.is_empty() {
+        return Err(Error::NotFound);
+    }
+    names.sort_unstable();
+    Ok(Reply::of(&Keys { keys: names }))
+}
+
+pub fn read(ctx: &Context<'_>, name: &str) -> Result<Reply<RateLimit>, Error> {
+    let (quotas, _) = Quotas::load(ctx.view, ctx.barrier)?;
+    Ok(Reply::of(&describe(quotas.named(name).ok_or(Error::NotFound)?)))
+}
+
+/// Creates or updates a rule. `mounted` returns the mount at a path that ends in a slash.
+pub fn write(
     ctx: &mut Context<'_>,
-    request: QuotaRequest,
-    named: &str,
-    body: &Map<String, Value>,
+    name: &str,
+    payload: Payload<'_, RateLimitRequest>,
     mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<Plan, Error> {
     let (mut quotas, revision) = Quotas::load(ctx.view, ctx.barrier)?;
-    let reply = match request {
-        QuotaRequest::ReadConfig => Reply::legacy(&config(&quotas)),
-        QuotaRequest::List => {
-            let mut names: Vec<String> = quotas.rules.iter().map(|rule| rule.name.clone()).collect();
-            names.sort_unstable();
-            if names.is_empty() {
-                return Err(Error::NotFound);
-            }
-            Reply::legacy(&Keys { keys: names })
-        }
-        QuotaRequest::Read => Reply::legacy(&describe(quotas.named(named).ok_or(Error::NotFound)?)),
-        QuotaRequest::WriteConfig => {
-            configure(&mut quotas, body)?;
-            return Ok(Plan { txn: quotas.plan_save(ctx, revision)?, reply: Reply::no_content() });
-        }
-        QuotaRequest::Write => {
-            let rule = parse(named, quotas.named(named), body, mounted)?;
-            quotas.insert(rule)?;
-            return Ok(Plan { txn: quotas.plan_save(ctx, revision)?, reply: Reply::no_content() });
-        }
-        QuotaRequest::Delete => {
-            let mut txn = Txn::default();
-            if quotas.named(named).is_some() {
-                quotas.rules.retain(|rule| rule.name != named);
-                txn = quotas.plan_save(ctx, revision)?;
-            }
-            return Ok(Plan { txn, reply: Reply::no_content() });
-        }
-    };
-    Ok(reply.into())
+    let rule = parse(name, quotas.named(name), payload, mounted)?;
+    quotas.insert(rule)?;
+    Ok(Plan { txn: quotas.plan_save(ctx, revision)?, reply: Reply::no_content() })
+}
+
+pub fn delete(ctx: &mut Context<'_>, name: &str) -> Result<Plan, Error> {
+    let (mut quotas, revision) = Quotas::load(ctx.view, ctx.barrier)?;
+    if quotas.named(name).is_none() {
+        return Ok(Reply::no_content().into());
+    }
+    quotas.rules.retain(|rule| rule.name != name);
+    Ok(Plan { txn: quotas.plan_save(ctx, revision)?, reply: Reply::no_content() })
 }
 
 fn describe(rule: &Rule) -> RateLimit {
@@ -161,12 +146,19 @@ fn config(quotas: &Quotas) -> QuotaConfig {
     }
 }
 
-fn configure(quotas: &mut Quotas, body: &Map<String, Value>) -> Result<(), Error> {
-    let config = config(quotas).updated(body)?;
+pub fn read_config(ctx: &Context<'_>) -> Result<Reply<QuotaConfig>, Error> {
+    let (quotas, _) = Quotas::load(ctx.view, ctx.barrier)?;
+    Ok(Reply::of(&config(&quotas)))
+}
+
+pub fn write_config(ctx: &mut Context<'_>, payload: Payload<'_, QuotaConfig>) -> Result<Plan, Error> {
+    let (mut quotas, revision) = Quotas::load(ctx.view, ctx.barrier)?;
+    let config = payload.update(config(&quotas))?;
+
     quotas.with_audit = config.enable_rate_limit_audit_logging;
     quotas.with_headers = config.enable_rate_limit_response_headers;
     quotas.exempt_paths = config.rate_limit_exempt_paths;
-    Ok(())
+    Ok(Plan { txn: quotas.plan_save(ctx, revision)?, reply: Reply::no_content() })
 }
 
 fn exempt_paths(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, Invalid> {
@@ -177,15 +169,15 @@ fn exempt_paths(body: &Map<String, Value>, name: &str) -> Result<Vec<String>, In
     paths.iter().map(|path| check_path_length(path)).collect()
 }
 
-/// Parses the rule in `body`. Missing fields keep their values from `before`.
+/// Parses the rule in `payload`. Missing fields keep their values from `before`.
 fn parse(
     name: &str,
     before: Option<&Rule>,
-    body: &Map<String, Value>,
+    payload: Payload<'_, RateLimitRequest>,
     mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<Rule, Error> {
     check_name(name)?;
-    let request = RateLimitRequest::parse(body)?;
+    let request = payload.parse()?;
     let scope = &request.scope;
     if !matches!(scope.r#type.as_str(), "" | "rate-limit") {
         return Err(Error::invalid("'type' is invalid: it must be rate-limit at this path"));
@@ -332,6 +324,15 @@ mod tests {
 
     use super::*;
 
+    enum QuotaRequest {
+        ReadConfig,
+        WriteConfig,
+        List,
+        Read,
+        Write,
+        Delete,
+    }
+
     fn ask(state: &mut MemoryView, request: QuotaRequest, named: &str, body: &Value) -> Result<Value, Error> {
         let (barrier, mut rng) = (barrier(), seeded(1));
         let mounted = |path: &str| {
@@ -347,7 +348,15 @@ mod tests {
                 agreed_ms: NOW_MS,
                 rng: &mut rng,
             };
-            handle(&mut ctx, request, named, body.as_object().unwrap_or(&Map::new()), &mounted)?
+            let fields = body.as_object().cloned().unwrap_or_default();
+            match request {
+                QuotaRequest::ReadConfig => read_config(&ctx)?.erase_type().into(),
+                QuotaRequest::WriteConfig => write_config(&mut ctx, Payload::new(&fields))?,
+                QuotaRequest::List => list(&ctx)?.erase_type().into(),
+                QuotaRequest::Read => read(&ctx, named)?.erase_type().into(),
+                QuotaRequest::Write => write(&mut ctx, named, Payload::new(&fields), &mounted)?,
+                QuotaRequest::Delete => delete(&mut ctx, named)?,
+            }
         };
         state.apply(&plan.txn).unwrap();
         Ok(plan.reply.data.map_or(Value::Null, |data| serde_json::from_slice(&data).unwrap()))

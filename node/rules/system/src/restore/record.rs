@@ -146,13 +146,8 @@ impl Merger {
             _ => self.is_present_newer(ctx, present, row, pair)?,
         };
 
-        // A deleted object may have been rotated, or bound to a repository, before it was deleted. So its
-        // rule gets the version in the trash.
-        let needs_last_form = matches!(row.class, Class::KeyMaterial(..))
-            || (row.is_always_merged && row.object().is_some())
-            || row.kind == Kind::JwtRole;
         let mut trashed = None;
-        if needs_last_form && is_present_newer && pair.present.is_none() && pair.restored.is_some() {
+        if needs_last_form(row) && is_present_newer && pair.present.is_none() && pair.restored.is_some() {
             let realm = Realm { types: self.types, table: present.table, mount: range.mount };
             trashed = undo::last_deleted(&on_view(ctx, present.view), realm, pair.key, self.mode.backup_ms)?;
         }
@@ -285,6 +280,14 @@ impl Merger {
         }
         Ok(before.is_some())
     }
+}
+
+/// Whether the row's rule needs the version that the trash has of a deleted object. The object may have been
+/// rotated, or bound to a repository, before it was deleted.
+fn needs_last_form(row: &RecordType) -> bool {
+    matches!(row.class, Class::KeyMaterial(..))
+        || (row.is_always_merged && row.object().is_some())
+        || row.kind == Kind::JwtRole
 }
 
 /// Whether a record of the trash is the entry of an object that has keys.

@@ -22,6 +22,7 @@ use conclave_kernel::{
     Barrier, Context, Error, MountTable, Operation, Plan, PlanOutcome, Query, Reply, Request,
 };
 use conclave_proto::log::Txn;
+use conclave_schema::payload::Payload;
 use rand::rngs::StdRng;
 use serde_json::{Map, Value};
 
@@ -324,23 +325,29 @@ impl Harness {
         let engines = self.engines;
         let context = &mut self.context();
         if path == "mounts" {
-            return Ok(mount::list(table).into());
+            return Ok(mount::list(table).erase_type().into());
         }
         if path == "remount" {
-            return mount::remount(context, permit, table, body);
+            return mount::remount(context, permit, table, Payload::new(body)).map(Plan::erase_type);
         }
         if let Some(id) = path.strip_prefix("remount/status/") {
-            return mount::remount_status(table, id).map(Plan::from);
+            return mount::remount_status(table, id).map(|reply| reply.erase_type().into());
         }
         if let Some(path) = path.strip_prefix("internal/ui/mounts/") {
-            return mount::ui_mount(table, path, |_| true).map(Plan::from).ok_or(Error::Denied);
+            return mount::ui_mount(table, path, |_| true)
+                .map(|reply| reply.erase_type().into())
+                .ok_or(Error::Denied);
         }
         let path = path.strip_prefix("mounts/").expect("a sys path that the harness knows");
         match (operation, path.strip_suffix("/tune")) {
-            (Operation::Read, Some(path)) => mount::read_tune(table, path).map(Plan::from),
-            (Operation::Read, None) => mount::read(table, path).map(Plan::from),
-            (Operation::Write, Some(path)) => mount::tune(context, permit, table, path, body),
-            (Operation::Write, None) => mount::enable(context, engines, permit, table, path, body),
+            (Operation::Read, Some(path)) => {
+                mount::read_tune(table, path).map(|reply| reply.erase_type().into())
+            }
+            (Operation::Read, None) => mount::read(table, path).map(|reply| reply.erase_type().into()),
+            (Operation::Write, Some(path)) => mount::tune(context, permit, table, path, Payload::new(body)),
+            (Operation::Write, None) => {
+                mount::enable(context, engines, permit, table, path, Payload::new(body))
+            }
             (Operation::Delete, None) => mount::disable(context, permit, table, path, &Default::default()),
             _ => Err(Error::Unsupported),
         }

@@ -20,6 +20,7 @@ use conclave_kernel::view::testing::MemoryView;
 use conclave_kernel::{
     Barrier, Context, Error, Mount, MountTable, Operation, Plan, PlanOutcome, Query, Reply, Request,
 };
+use conclave_schema::payload::Payload;
 use serde_json::{Map, Value, json};
 
 /// A cluster of one, without a log.
@@ -101,19 +102,26 @@ impl World {
 
     pub fn enable(&mut self, path: &str, body: Value) -> Result<Reply, Error> {
         let (table, permit) = (self.table(), permit(Operation::Write));
-        self.commit(|ctx| crate::mount::enable_auth(ctx, &permit, &table, path, body.as_object().unwrap()))
+        self.commit(|ctx| {
+            crate::mount::enable_auth(ctx, &permit, &table, path, Payload::new(body.as_object().unwrap()))
+        })
     }
 
     pub fn tune(&mut self, path: &str, body: Value) -> Result<Reply, Error> {
         let (table, permit) = (self.table(), permit(Operation::Write));
         let path = format!("auth/{path}");
-        self.commit(|ctx| crate::mount::tune(ctx, &permit, &table, &path, body.as_object().unwrap()))
+        self.commit(|ctx| {
+            crate::mount::tune(ctx, &permit, &table, &path, Payload::new(body.as_object().unwrap()))
+        })
     }
 
     pub fn remount(&mut self, from: &str, to: &str) -> Result<Reply, Error> {
         let (table, permit) = (self.table(), permit(Operation::Write));
         let body = json!({ "from": from, "to": to });
-        self.commit(|ctx| crate::mount::remount(ctx, &permit, &table, body.as_object().unwrap()))
+        self.commit(|ctx| {
+            crate::mount::remount(ctx, &permit, &table, Payload::new(body.as_object().unwrap()))
+                .map(Plan::erase_type)
+        })
     }
 
     pub fn disable(&mut self, path: &str) -> Result<Reply, Error> {

@@ -7,6 +7,7 @@ use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Plan, Query, Reply};
 use conclave_proto::log::Txn;
+use conclave_schema::payload::Payload;
 use serde_json::{Map, Value, json};
 
 use super::*;
@@ -27,7 +28,7 @@ fn body(fields: Value) -> Map<String, Value> {
     serde_json::from_value(fields).unwrap()
 }
 
-fn data(reply: Reply) -> Value {
+fn data<T>(reply: Reply<T>) -> Value {
     serde_json::from_slice(&reply.data.unwrap()).unwrap()
 }
 
@@ -88,7 +89,7 @@ impl World {
 
     fn rollback(&mut self, path: &str, version: u64) -> Result<(), Error> {
         self.undo(path, |undo, ctx, path| {
-            Ok((undo.rollback(ctx, path, &body(json!({ "version": version })))?.txn, ()))
+            Ok((undo.rollback(ctx, path, Payload::new(&body(json!({ "version": version }))))?.txn, ()))
         })
     }
 

@@ -9,7 +9,8 @@ use conclave_kernel::shell::quoted;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, Stored, stored};
 use conclave_proto::log::Txn;
-use conclave_schema::Encode;
+use conclave_schema::payload::Payload;
+use conclave_schema::{Either, Encode};
 use serde_json::{Map, Value};
 
 use super::Undo;
@@ -128,26 +129,31 @@ impl<'a> Undo<'a> {
         ctx: &Context<'_>,
         path: &str,
         request: &Map<String, Value>,
-    ) -> Result<Reply, Error> {
+    ) -> Result<Reply<Either<ObjectHistory, ObjectVersion>>, Error> {
         let subject = self.readable(ctx, path)?;
         if let Some(number) = HistoryRequest::parse(request)?.version {
-            return Ok(Reply::legacy(&with_data(ctx, &subject, subject.version(number)?)?));
+            return Ok(Reply::of(&Either::Right(with_data(ctx, &subject, subject.version(number)?)?)));
         }
 
         let (current, deleted) = match &subject.state {
             State::Live(_) => (Some(subject.history.newest_number()), None),
             State::Trashed(entry) => (None, Some(describe_authorship(&entry.value.deletion))),
         };
-        Ok(Reply::legacy(&ObjectHistory {
+        Ok(Reply::of(&Either::Left(ObjectHistory {
             kind: subject.noun().to_owned(),
             path: subject.path,
             current_version: current,
             deleted,
             versions: subject.history.versions.iter().map(describe).collect(),
-        }))
+        })))
     }
 
-    pub fn diff(&self, ctx: &Context<'_>, path: &str, request: &Map<String, Value>) -> Result<Reply, Error> {
+    pub fn diff(
+        &self,
+        ctx: &Context<'_>,
+        path: &str,
+        request: &Map<String, Value>,
+    ) -> Result<Reply<HistoryDiff>, Error> {
         let subject = self.readable(ctx, path)?;
         let request = HistoryDiffRequest::parse(request)?;
 
@@ -163,7 +169,7 @@ impl<'a> Undo<'a> {
             })?,
         };
 
-        Ok(Reply::legacy(&HistoryDiff {
+        Ok(Reply::of(&HistoryDiff {
             path: subject.path.clone(),
             from: from.number,
             to: to.number,
@@ -177,11 +183,11 @@ impl<'a> Undo<'a> {
         &self,
         ctx: &mut Context<'_>,
         path: &str,
-        request: &Map<String, Value>,
-    ) -> Result<Plan, Error> {
+        payload: Payload<'_, HistoryRollbackRequest>,
+    ) -> Result<Plan<HistoryRollback>, Error> {
         let subject = self.readable(ctx, path)?;
         self.require(ctx, Operation::Write, path)?;
-        let request = HistoryRollbackRequest::parse(request)?;
+        let request = payload.parse()?;
         let wanted = request.version.ok_or_else(|| Error::invalid("version must be supplied"))?;
         let found = subject.live()?;
 
@@ -210,7 +216,7 @@ impl<'a> Undo<'a> {
         let mut step = self.put_back(ctx, &batch, &candidate)?;
 
         let is_change = !step.changes.is_empty();
-        let reply = Reply::legacy(&HistoryRollback {
+        let reply = Reply::of(&HistoryRollback {
             path: subject.path.clone(),
             kind: subject.noun().to_owned(),
             replaces: current,
@@ -224,7 +230,7 @@ impl<'a> Undo<'a> {
     }
 
     /// Deletes all versions but the present one, for example after a secret was pasted into a setting.
-    pub fn purge_versions(&self, ctx: &mut Context<'_>, path: &str) -> Result<Plan, Error> {
+    pub fn purge_versions(&self, ctx: &mut Context<'_>, path: &str) -> Result<Plan<HistoryPurge>, Error> {
         self.require(ctx, Operation::Delete, path)?;
         let mut subject = self.subject(ctx, path)?;
         self.realm.check_deletable(subject.live()?)?;
@@ -238,7 +244,7 @@ impl<'a> Undo<'a> {
             subject.history.save(ctx, &mut txn, &home, expires_at_ms)?;
         }
 
-        let reply = Reply::legacy(&HistoryPurge { path: subject.path, purged: purged as u64 });
+        let reply = Reply::of(&HistoryPurge { path: subject.path, purged: purged as u64 });
         Ok(Plan { txn, reply: Reply { warnings: Vec::from_iter(kept_state_warning(ctx)?), ..reply } })
     }
 }

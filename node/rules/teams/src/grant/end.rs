@@ -36,7 +36,7 @@ pub fn with_draft<T>(
     let mut draft = Draft::new(TYPES, author);
     draft.ignores_protection = true;
     let result = plan(&mut on_view(ctx, &preview), &mut draft)?;
-    append_step(txn, draft.finish(Reply::no_content()).txn);
+    append_step(txn, draft.finish(<Reply>::no_content()).txn);
     Ok(result)
 }
 

@@ -1,6 +1,7 @@
 //! The requests of the invited person. They have no token yet, so the invitation's code is their credential.
 
 use conclave_access::mfa::enrolment::{Enrolment, fingerprint_in};
+use conclave_api::identity::EnrolmentRequest;
 use conclave_api::teams::{AcceptedInvitation, InvitationCode, InvitationState, OpenInvitation};
 use conclave_kernel::backend::RecordTypes;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
@@ -9,8 +10,8 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply};
 use conclave_logins::invited;
 use conclave_schema::Request;
+use conclave_schema::payload::Payload;
 use conclave_system::invitation::Invitation;
-use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::account;
@@ -32,13 +33,17 @@ struct Opened {
     enrolment: Enrolment,
 }
 
-pub fn look_up(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let Opened { invitation, enrolment, .. } = open(ctx, types, body)?;
+pub fn look_up(
+    ctx: &mut Context<'_>,
+    types: RecordTypes,
+    payload: Payload<'_, InvitationCode>,
+) -> Result<Plan<OpenInvitation>, Error> {
+    let Opened { invitation, enrolment, .. } = open(ctx, types, payload)?;
     let shown = OpenInvitation {
         invitation: standing::show(&invitation, InvitationState::Open),
         totp: enrolment.offer(ctx, &invitation.name)?,
     };
-    Ok(Reply::legacy(&shown).into())
+    Ok(Reply::of(&shown).into())
 }
 
 /// Accepts an invitation, and sets the account's password and second factor. Hashing a password is expensive,
@@ -46,18 +51,20 @@ pub fn look_up(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Val
 pub fn accept(
     ctx: &mut Context<'_>,
     types: RecordTypes,
-    body: &Map<String, Value>,
+    payload: Payload<'_, (InvitationCode, InvitedPassword, EnrolmentRequest)>,
     hashed: Option<&PasswordDone>,
-) -> Result<PlanOutcome, Error> {
-    let Opened { mut invitation, mount, mut draft, enrolment } = open(ctx, types, body)?;
-    let InvitedPassword { password } = InvitedPassword::parse(body)?;
+) -> Result<PlanOutcome<AcceptedInvitation>, Error> {
+    let (code_field, password_field, _) = payload.split();
+    let Opened { mut invitation, mount, mut draft, enrolment } = open(ctx, types, code_field)?;
+    let InvitedPassword { password } = password_field.parse()?;
     invited::check_length(&password)?;
-    draft
-        .step(ctx, "identity", |ctx, _, txn| enrolment.plan(ctx, body).map(|planned| txn.append(planned)))?;
+    draft.step(ctx, "identity", |ctx, _, txn| {
+        enrolment.plan(ctx, payload.json()).map(|planned| txn.append(planned))
+    })?;
 
     // After a reset, neither the old second factor nor the old password may be used again.
     let revoked = invited::revoked(ctx, &mount, &invitation.name)?;
-    if fingerprint_in(ctx, body)?.is_some_and(|given| revoked.totp_fingerprints.contains(&given)) {
+    if fingerprint_in(ctx, payload.json())?.is_some_and(|given| revoked.totp_fingerprints.contains(&given)) {
         return Err(Error::invalid("this is your old second factor: set up the secret that is offered"));
     }
     let hash = match hashed {
@@ -86,14 +93,18 @@ pub fn accept(
     };
     // The draft's warnings are meant for the projects' maintainers, not for the invited person.
     draft.warnings.clear();
-    let mut plan = draft.finish(Reply::legacy(&shown));
+    let mut plan = draft.finish(Reply::of(&shown));
     crate::grant::track(ctx, &mut plan.txn, || invitation.maker.through(&invitation.id))?;
     Ok(plan.into())
 }
 
 /// Loads the invitation for the request's code, checks that it is still open, and plans its account.
-fn open(ctx: &mut Context<'_>, types: RecordTypes, body: &Map<String, Value>) -> Result<Opened, Error> {
-    let InvitationCode { code } = InvitationCode::parse(body)?;
+fn open(
+    ctx: &mut Context<'_>,
+    types: RecordTypes,
+    payload: Payload<'_, InvitationCode>,
+) -> Result<Opened, Error> {
+    let InvitationCode { code } = payload.parse()?;
     let found = Invitation::load(ctx, &Invitation::id_of(ctx.barrier, code.trim()))?.ok_or_else(|| {
         Error::refused(
             "this invitation is not known: the link is incomplete, old, or was revoked. Ask for a new one",

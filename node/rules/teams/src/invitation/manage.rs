@@ -8,12 +8,13 @@ use conclave_access::policy::terms::Terms;
 use conclave_access::policy::{self, Acl, Subject};
 use conclave_access::review::lock_out;
 use conclave_api::teams::{
-    InvitationFilter, InvitationLink, InvitationState, Invitations, InviteRequest, Role,
+    InvitationFilter, InvitationLink, InvitationState, InvitationSummary, Invitations, InviteRequest, Role,
 };
 use conclave_kernel::restore::end_rolled_back;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, base62};
 use conclave_proto::log::Txn;
 use conclave_schema::Choice as _;
+use conclave_schema::payload::Payload;
 use conclave_system::invitation::{CODE_PREFIX, Invitation};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
@@ -43,8 +44,12 @@ path "*" {
 }
 "#;
 
-pub fn create(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value>) -> Result<Plan, Error> {
-    let request = InviteRequest::parse(body)?;
+pub fn create(
+    ctx: &mut Context<'_>,
+    actor: &Actor<'_>,
+    payload: Payload<'_, InviteRequest>,
+) -> Result<Plan<Invitations<InvitationLink>>, Error> {
+    let request = payload.parse()?;
     check_count(&request.names, "names")?;
     let names = request.names.iter().map(|name| user_name(name)).collect::<Result<BTreeSet<_>, _>>()?;
     let first = names.first().ok_or_else(|| Error::invalid("name at least one person to invite"))?;
@@ -77,7 +82,7 @@ pub fn create(ctx: &mut Context<'_>, actor: &Actor<'_>, body: &Map<String, Value
     }
 
     check_maker(ctx, actor, &mut draft, &common)?;
-    Ok(draft.finish(Reply::legacy(&Invitations { invitations: rows })))
+    Ok(draft.finish(Reply::of(&Invitations { invitations: rows })))
 }
 
 /// Generates a code, sets the invitation's ID from it, and returns the link. Only the response contains the
@@ -289,7 +294,11 @@ fn replace(
     draft.step(ctx, "sys/invitations", |ctx, _, txn| Invitation::delete(ctx, txn, &old.id))
 }
 
-pub fn list(ctx: &Context<'_>, actor: &Actor<'_>, query: &Map<String, Value>) -> Result<Reply, Error> {
+pub fn list(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    query: &Map<String, Value>,
+) -> Result<Reply<Invitations<InvitationSummary>>, Error> {
     let project =
         InvitationFilter::parse(query)?.project.map(|typed| present_name(ctx, &typed)).transpose()?;
     let mut rows = BTreeMap::new();
@@ -302,7 +311,7 @@ pub fn list(ctx: &Context<'_>, actor: &Actor<'_>, query: &Map<String, Value>) ->
         }
         Ok(())
     })?;
-    Ok(Reply::legacy(&Invitations { invitations: rows.into_values().collect() }))
+    Ok(Reply::of(&Invitations { invitations: rows.into_values().collect() }))
 }
 
 pub fn revoke(ctx: &Context<'_>, actor: &Actor<'_>, id: &str) -> Result<Plan, Error> {

@@ -17,10 +17,10 @@ use conclave_kernel::finding::Finding;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_logins::{METHODS, invited};
+use conclave_schema::payload::Payload;
 use conclave_system::credentials::{self, Credentials};
 use conclave_system::invitation::{Invitation, Reset};
 use conclave_system::reset::{Extent, extent};
-use serde_json::{Map, Value};
 
 use super::{account, manage, standing};
 use crate::{Actor, Draft, service};
@@ -33,8 +33,8 @@ pub fn reset(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
     typed: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, ResetRequest>,
+) -> Result<Plan<ResetLink>, Error> {
     actor.require_administrator("reset an account")?;
     let mut draft = Draft::of(actor);
     let entity =
@@ -56,7 +56,7 @@ pub fn reset(
         let devices = mfa::fingerprints(ctx, &entity.id)?;
         invited::end_password(ctx, mount, &name, &devices).map(|ended| txn.append(ended))
     })?;
-    let ttl_s = ResetRequest::parse(body)?.ttl.get()?.unwrap_or(TTL_S_DEFAULT);
+    let ttl_s = payload.parse()?.ttl.get()?.unwrap_or(TTL_S_DEFAULT);
     let mut link = Invitation {
         role: "reset".to_owned(),
         reset: Some(Reset { entity_id: entity.id.clone(), not_before_ms }),
@@ -98,12 +98,12 @@ pub fn reset(
     };
     draft.step(ctx, "sys/invitations", |ctx, _, txn| link.put(ctx, txn))?;
     draft.warnings.extend(left_open(actor.mounts, mount, &entity, &extent));
-    Ok(draft.finish(Reply::legacy(&shown)))
+    Ok(draft.finish(Reply::of(&shown)))
 }
 
 /// Commits the draft as one step of a reset. The server continues with the next step by itself, so the client
 /// gets this response only if the request runs out of time.
-fn unfinished(draft: Draft<'_>) -> Plan {
+fn unfinished(draft: Draft<'_>) -> Plan<ResetLink> {
     let warnings = vec!["The person is locked out, and there is no link yet: repeat this request".to_owned()];
     draft.finish(Reply { has_more_steps: true, warnings, ..Reply::empty(202) })
 }

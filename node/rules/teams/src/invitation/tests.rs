@@ -4,6 +4,7 @@ use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::password_hash::{PasswordDone, StoredHash};
 use conclave_kernel::{Error, Plan, PlanOutcome, Reply};
 use conclave_keys::totp::{Algorithm, Scheme};
+use conclave_schema::payload::Payload;
 use serde_json::{Value, json};
 
 use super::{accept, create, reset, revoke};
@@ -19,7 +20,7 @@ fn team() -> (Team, String) {
 }
 
 fn ask(team: &mut Team, token: &str, body: &Value) -> Result<Value, Error> {
-    Ok(team.act(token, |ctx, actor| create(ctx, actor, body.as_object().unwrap()))?["invitations"][0].take())
+    Ok(team.act(token, |ctx, actor| create(ctx, actor, Payload::new(body.as_object().unwrap())))?["invitations"][0].take())
 }
 
 fn invite(team: &mut Team, token: &str, name: &str) -> Result<Value, Error> {
@@ -37,8 +38,8 @@ fn acceptance(team: &mut Team, invitation: &Value) -> Result<Plan, Error> {
     });
     let (hashed, types) =
         (PasswordDone::Hashed(StoredHash::Bcrypt(String::new())), record_types::with_engines(ENGINES));
-    match team.world.plan(|ctx| accept(ctx, types, body.as_object().unwrap(), Some(&hashed)))? {
-        PlanOutcome::Ready(plan) => Ok(plan),
+    match team.world.plan(|ctx| accept(ctx, types, Payload::new(body.as_object().unwrap()), Some(&hashed)))? {
+        PlanOutcome::Ready(plan) => Ok(plan.erase_type()),
         _ => panic!("the password is hashed already"),
     }
 }
@@ -150,7 +151,11 @@ fn no_login_slips_through_a_reset_and_its_link_works_once() {
     let mut tokens = vec![lea];
     let mut link = Value::Null;
     while link["code"].is_null() {
-        let step = team.plan(&root, |ctx, actor| reset(ctx, actor, "lea", &serde_json::Map::new())).unwrap();
+        let step = team
+            .plan(&root, |ctx, actor| {
+                reset(ctx, actor, "lea", Payload::new(&serde_json::Map::new())).map(Plan::erase_type)
+            })
+            .unwrap();
         team.world.now_ms += 100;
         tokens.extend(
             team.world.write("userpass/login/lea", password.clone()).map(|login| login.token().to_owned()),

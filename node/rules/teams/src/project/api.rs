@@ -14,8 +14,8 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
 use conclave_kv::{approval, unguarded};
 use conclave_proto::log::Txn;
+use conclave_schema::payload::Payload;
 use conclave_schema::{Choice as _, OneOf};
-use serde_json::{Map, Value};
 
 use super::member::{Roster, Rosters};
 use super::record::{Aliases, Environment, Project, Shared, checked_name};
@@ -29,7 +29,7 @@ const MOUNT_DEFAULT: &str = "secret/";
 const NAMED_MAX: usize = 10;
 
 /// Lists the projects that the caller may read.
-pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
+pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply<ProjectList>, Error> {
     let is_administrator = actor.is_administrator();
     let mut rosters = Rosters::default();
     let mut all = BTreeMap::new();
@@ -40,7 +40,7 @@ pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
         }
         Ok(())
     })?;
-    Ok(Reply::legacy(&ProjectList { projects: all.into_iter().collect(), can_create: is_administrator }))
+    Ok(Reply::of(&ProjectList { projects: all.into_iter().collect(), can_create: is_administrator }))
 }
 
 pub(crate) fn show_environment(
@@ -97,12 +97,16 @@ fn summary_of(
 }
 
 /// Reads a project without its members, services and shares, which take long to collect in a large company.
-pub fn read_summary(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, Error> {
+pub fn read_summary(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    name: &str,
+) -> Result<Reply<ProjectSummary>, Error> {
     let project = Project::find(ctx, name)?.ok_or(Error::NotFound)?.value;
-    Ok(Reply::legacy(&summary(ctx, actor, &project)?))
+    Ok(Reply::of(&summary(ctx, actor, &project)?))
 }
 
-pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, Error> {
+pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply<ProjectDetails>, Error> {
     let project = Project::find(ctx, name)?.ok_or(Error::NotFound)?.value;
     let mounts = actor.mounts;
     let roster = member::roster(ctx, &project)?;
@@ -130,18 +134,18 @@ pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply, E
 
     let warning = is_cut.then(|| format!("Only {} members of each group are shown", member::MEMBERS_MAX));
     let waiting = super::expiry::waiting(ctx, mounts, &project)?.into_iter().map(|finding| finding.problem);
-    Ok(Reply { warnings: waiting.chain(warning).collect(), ..Reply::legacy(&shown) })
+    Ok(Reply { warnings: waiting.chain(warning).collect(), ..Reply::of(&shown) })
 }
 
 pub fn write(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
     name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, ProjectRequest>,
+) -> Result<Plan<ProjectDetails>, Error> {
     check_present_name(ctx, name)?;
     let before = Project::find(ctx, name)?.map(|found| found.value);
-    let request = ProjectRequest::parse(body)?;
+    let request = payload.parse()?;
     let mode = request
         .mode
         .known_or(if before.is_some() { ProjectMode::Update } else { ProjectMode::Create })

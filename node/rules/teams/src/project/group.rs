@@ -10,7 +10,8 @@ use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_logins::METHODS;
 use conclave_schema::Choice as _;
-use serde_json::{Map, Value, json};
+use conclave_schema::payload::Payload;
+use serde_json::json;
 
 use super::record::{Project, parse_role};
 use super::{generated, member, precedence, sponsor, team};
@@ -63,10 +64,10 @@ pub fn write(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
     project: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, ProjectGroup>,
+) -> Result<Plan<ProjectGroup>, Error> {
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
-    let ProjectGroup { mount, name, role } = ProjectGroup::parse(body)?;
+    let ProjectGroup { mount, name, role } = payload.parse()?;
     let wanted = if role == GroupRole::None { None } else { Some(parse_role(role.as_str())?) };
 
     let mount = mount_of(actor.mounts, &mount)?;
@@ -93,7 +94,7 @@ pub fn write(
             sponsor::put_role(ctx, txn, &project, &group.id, &sponsors)
         })?;
     }
-    Ok(draft.finish(Reply::legacy(&show(actor.mounts, &group, role))))
+    Ok(draft.finish(Reply::of(&show(actor.mounts, &group, role))))
 }
 
 /// Returns a stand-in for any member of a group. It has the policies that the external group and the login

@@ -12,7 +12,7 @@ use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_proto::log::Txn;
 use conclave_schema::Choice as _;
-use serde_json::{Map, Value};
+use conclave_schema::payload::Payload;
 
 use super::held::Grant;
 use super::precedence::RoleCheck;
@@ -287,9 +287,9 @@ pub fn write(
     actor: &Actor<'_>,
     project: &str,
     name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let role = parse_role(ProjectMemberRequest::parse(body)?.role.as_str())?;
+    payload: Payload<'_, ProjectMemberRequest>,
+) -> Result<Plan<ProjectMember>, Error> {
+    let role = parse_role(payload.parse()?.role.as_str())?;
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
     let entity = newcomer(ctx, &mut draft, name)?;
     check_program(actor, &entity)?;
@@ -311,7 +311,7 @@ pub fn write(
         member.person,
         raised.as_deref().as_slice(),
     )?);
-    Ok(draft.finish(Reply::legacy(&shown)))
+    Ok(draft.finish(Reply::of(&shown)))
 }
 
 pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &str) -> Result<Plan, Error> {
@@ -352,7 +352,7 @@ pub fn confirm(
     project: &str,
     name: &str,
     check: impl FnOnce(&Context<'_>, &mut Txn, &Project, &ResolvedEntity) -> Result<(), Error>,
-) -> Result<Plan, Error> {
+) -> Result<Plan<ProjectMember>, Error> {
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
     let member = by_name(ctx, actor.mounts, &project, name)?;
     draft.step(ctx, &project.path(), |ctx, _, txn| {
@@ -360,5 +360,5 @@ pub fn confirm(
         sponsor::confirm(ctx, txn, &project, &member.person)
     })?;
     let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &mut sponsor::Lookup::new(&project)))?;
-    Ok(draft.finish(Reply::legacy(&shown)))
+    Ok(draft.finish(Reply::of(&shown)))
 }

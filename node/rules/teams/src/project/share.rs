@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use conclave_access::policy::{Right, shared_key};
-use conclave_api::teams::{OutgoingShare, Role, SharedPaths};
+use conclave_api::teams::{OutgoingShare, ProposedShare, Role, SharedPaths};
 use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, format};
 use conclave_kv::Location;
@@ -12,12 +12,16 @@ use conclave_kv::proposal::RenamedKey;
 use conclave_kv::references::lacks_key;
 use conclave_kv::unguarded::is_unguarded;
 use conclave_proto::log::Txn;
+use conclave_schema::Either;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Environment, Project, Shared};
 use super::{Share, Source, generated, lockout, policies, unshared};
 use crate::actor::Actor;
 use crate::draft::append_planned;
+
+/// The response to a change of shares: the paths that are shared afterwards, or the request that proposes it.
+pub type ShareResponse = Either<SharedPaths, ProposedShare>;
 
 /// Maximum number of shared paths, and of shared keys, in one environment.
 const SHARED_MAX: usize = 32;
@@ -119,7 +123,7 @@ impl ShareChange {
         actor: &Actor<'_>,
         (project, environment): (&str, &str),
         author_policies: impl Iterator<Item = &'p str>,
-    ) -> Result<Plan, Error> {
+    ) -> Result<Plan<ShareResponse>, Error> {
         let (mut draft, mut project) = generated::begin(ctx, actor, project)?;
         draft.may_lift_denials |= self.is_by_administrator;
         let mut changed = project.environment(environment)?.clone();
@@ -184,8 +188,9 @@ impl ShareChange {
             }
         }
 
-        let reply =
-            Reply::legacy(&SharedPaths { shared: changed.shared.iter().map(Shared::shown).collect() });
+        let reply = Reply::of(&Either::Left(SharedPaths {
+            shared: changed.shared.iter().map(Shared::shown).collect(),
+        }));
         project.environment_mut(environment)?.clone_from(&changed);
         generated::put(ctx, &mut draft, &project)?;
 

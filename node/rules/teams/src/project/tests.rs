@@ -4,6 +4,7 @@ use conclave_access::policy::terms::Terms;
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::view::testing::CountedView;
 use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_schema::payload::Payload;
 use conclave_system::undo::on_view;
 use serde_json::{Value, json};
 
@@ -29,7 +30,7 @@ fn write_group(team: &mut Team, name: &str, body: Value) {
     let written = team.act(&team.root.clone(), |ctx, actor| {
         let mut draft = Draft::of(actor);
         draft.write_group(ctx, Selector::Name(name), &body)?;
-        Ok(draft.finish(Reply::no_content()))
+        Ok(draft.finish(<Reply>::no_content()))
     });
     written.unwrap();
 }
@@ -37,7 +38,7 @@ fn write_group(team: &mut Team, name: &str, body: Value) {
 fn share(team: &mut Team, token: &str, environment: &str, path: &str) -> Result<Value, Error> {
     let body = json!({ "path": path });
     team.act(token, |ctx, actor| {
-        crate::sharing::write(ctx, actor, "orders", environment, body.as_object().unwrap())
+        crate::sharing::write(ctx, actor, "orders", environment, Payload::new(body.as_object().unwrap()))
     })
 }
 
@@ -215,7 +216,9 @@ fn a_maintainer_cannot_narrow_administrators_by_a_role() {
     assert_refused(team.give_role(&mia, "orders", "bo", "viewer"), "who needs none");
     let map = |team: &mut Team, role: &str| {
         let body = json!({ "mount": "oidc", "name": "ops", "role": role });
-        team.act(&mia, |ctx, actor| group::write(ctx, actor, "orders", body.as_object().unwrap()))
+        team.act(&mia, |ctx, actor| {
+            group::write(ctx, actor, "orders", Payload::new(body.as_object().unwrap()))
+        })
     };
     map(&mut team, "viewer").unwrap();
     map(&mut team, "none").unwrap();
@@ -241,8 +244,9 @@ fn only_an_administrator_lifts_a_deny_by_a_role() {
         assert_eq!(team.give_role(&mia, "orders", "ann", "maintainer").is_err(), is_lifted, "{denied}");
         team.give_role(&root, "orders", "ann", "maintainer").unwrap();
         team.give_role(&mia, "orders", "ann", "viewer").unwrap();
-        let request =
-            team.plan(&ann, |ctx, actor| ask_for_access(ctx, actor, "orders", asked.as_object().unwrap()));
+        let request = team.plan(&ann, |ctx, actor| {
+            ask_for_access(ctx, actor, "orders", Payload::new(asked.as_object().unwrap()))
+        });
         assert_eq!(request.is_err(), is_lifted, "{denied}");
     }
 }
@@ -253,9 +257,11 @@ fn of_two_roles_that_are_given_at_once_one_conflicts() {
     team.person("ann");
     let [first, second] = ["viewer", "maintainer"].map(|role| {
         let body = json!({ "role": role });
-        team.plan(&mia, |ctx, actor| member::write(ctx, actor, "orders", "ann", body.as_object().unwrap()))
-            .unwrap()
-            .txn
+        team.plan(&mia, |ctx, actor| {
+            member::write(ctx, actor, "orders", "ann", Payload::new(body.as_object().unwrap()))
+        })
+        .unwrap()
+        .txn
     });
     assert!(team.world.state.apply(&first).is_ok() && team.world.state.apply(&second).is_err());
 }
@@ -271,10 +277,18 @@ fn records_read(projects: usize, people: usize) -> [usize; 3] {
     }
 
     let everybody = json!({ "mode": "create", "add": names });
-    team.act(&root, |ctx, actor| teams::api::write(ctx, actor, "all", everybody.as_object().unwrap()))
-        .unwrap();
+    team.act(&root, |ctx, actor| {
+        teams::api::write(ctx, actor, "all", Payload::new(everybody.as_object().unwrap()))
+    })
+    .unwrap();
     let grant = |ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, role: &str| {
-        teams::role::write(ctx, actor, project, "all", json!({ "role": role }).as_object().unwrap())
+        teams::role::write(
+            ctx,
+            actor,
+            project,
+            "all",
+            Payload::new(json!({ "role": role }).as_object().unwrap()),
+        )
     };
     for project in (0..projects).map(|number| format!("project-{number}")) {
         team.project(&project);

@@ -59,12 +59,17 @@ pub fn pending_proposal(
         .ok_or_else(|| Error::invalid("this request has no values: it is about access or a share"))
 }
 
-pub fn show(ctx: &Context<'_>, actor: &Actor<'_>, project: &str, id: &str) -> Result<Reply, Error> {
+pub fn show(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    project: &str,
+    id: &str,
+) -> Result<Reply<ApprovalDetails>, Error> {
     let project = Project::require(ctx, &mut Txn::default(), project)?;
     let request = require(ctx, &mut Txn::default(), actor, &project, id)?;
     let state = request.state(ctx)?;
     let proposal = request.proposal(ctx)?;
-    Ok(Reply::legacy(&details(ctx, actor, &project, &request, state, proposal.as_ref())?))
+    Ok(Reply::of(&details(ctx, actor, &project, &request, state, proposal.as_ref())?))
 }
 
 /// Lists the requests of one project, or of all projects whose requests the caller may list. Pending requests
@@ -74,7 +79,7 @@ pub fn list(
     actor: &Actor<'_>,
     project: Option<&str>,
     query: &Map<String, Value>,
-) -> Result<Reply, Error> {
+) -> Result<Reply<ApprovalList>, Error> {
     let given = ApprovalFilter::parse(query)?.state;
     let wanted = given.known_ignoring_case();
     if wanted.is_none() && !given.is_empty() {
@@ -116,7 +121,7 @@ pub fn list(
     ctx.view.spend(first.len() * 10)?;
     let rows = first.values().map(|(project, request, state)| row(ctx, actor, project, request, *state));
     let rows = rows.collect::<Result<Vec<_>, _>>()?;
-    Ok(Reply::legacy(&ApprovalList { requests: rows, truncated: is_truncated }))
+    Ok(Reply::of(&ApprovalList { requests: rows, truncated: is_truncated }))
 }
 
 fn row(

@@ -11,8 +11,8 @@ use conclave_kv::references::Rights;
 use conclave_proto::log::Txn;
 use conclave_schema::Choice as _;
 use conclave_schema::input::bounded;
+use conclave_schema::payload::Payload;
 use conclave_system::alert::{self, Client};
-use serde_json::{Map, Value};
 
 use super::record::{Request, Step, Subject};
 use super::{approver, notice, report};
@@ -66,11 +66,11 @@ pub fn ask_for_access(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
     project: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, AccessRequest>,
+) -> Result<Plan<ApprovalDetails>, Error> {
     let mut txn = Txn::default();
     let project = Project::require(ctx, &mut txn, project)?;
-    let asked = AccessRequest::parse(body)?;
+    let asked = payload.parse()?;
     let environment = project.environment(&asked.environment)?;
     let ttl_s = u32::try_from(asked.ttl.get()?.unwrap_or(TTL_S)).unwrap_or_default();
     if !(1..=TTL_S_MAX).contains(&ttl_s) {
@@ -92,7 +92,7 @@ pub fn ask_for_access(
     let grounds = Grounds { reason: asked.reason, is_emergency: asked.emergency };
     let opened = open(ctx, actor, &project, &environment.name, Asked::Access { ttl_s }, grounds)?;
     txn.append(opened.txn);
-    Ok(Plan { txn, reply: Reply { warnings: opened.warnings, ..Reply::legacy(&opened.shown) } })
+    Ok(Plan { txn, reply: Reply { warnings: opened.warnings, ..Reply::of(&opened.shown) } })
 }
 
 /// Opens a request. An emergency takes effect at once, and raises an alert.
@@ -240,13 +240,13 @@ pub fn decide(
     actor: &Actor<'_>,
     (project, id): (&str, &str),
     verdict: Verdict<'_>,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, DecisionRequest>,
+) -> Result<Plan<ApprovalDetails>, Error> {
     let mut txn = Txn::default();
     let project = Project::require(ctx, &mut txn, project)?;
     let mut request = report::require(ctx, &mut txn, actor, &project, id)?;
     let mut proposal = request.proposal(ctx)?;
-    let DecisionRequest { comment, force } = DecisionRequest::parse(body)?;
+    let DecisionRequest { comment, force } = payload.parse()?;
     let comment = line(comment, "comment")?;
 
     let mut warnings = Vec::new();
@@ -299,7 +299,7 @@ pub fn decide(
         proposal.forget_values();
     }
     let shown = save(ctx, &mut txn, actor, &project, &request, proposal.as_ref())?;
-    let mut reply = Reply { warnings, ..Reply::legacy(&shown) };
+    let mut reply = Reply { warnings, ..Reply::of(&shown) };
     if let (Verdict::Approve(_), Some(proposal)) = (verdict, &proposal) {
         read_rights::report(&mut reply, &proposal.writes());
     }

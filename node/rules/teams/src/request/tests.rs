@@ -4,6 +4,7 @@ use conclave_access::identity::merge::merge;
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Error, Operation, Plan, Reply};
 use conclave_kv::proposal::Proposal;
+use conclave_schema::payload::Payload;
 use serde_json::{Map, Value, json};
 
 use super::{Asked, Grounds, Verdict, approver, ask_for_access, decide, list, open, show};
@@ -25,7 +26,7 @@ fn ask(team: &mut Team, token: &str, more: Value) -> Result<String, Error> {
         ("reason".to_owned(), json!("an incident")),
     ]);
     body.extend(more.as_object().cloned().unwrap());
-    let asked = team.act(token, |ctx, actor| ask_for_access(ctx, actor, "shop", &body))?;
+    let asked = team.act(token, |ctx, actor| ask_for_access(ctx, actor, "shop", Payload::new(&body)))?;
     Ok(asked["id"].as_str().unwrap().to_owned())
 }
 
@@ -44,14 +45,21 @@ fn propose(team: &mut Team, token: &str) -> Result<String, Error> {
             asked,
             Grounds { reason: "a key".to_owned(), is_emergency: false },
         )?;
-        Ok(Plan { txn: opened.txn, reply: Reply::legacy(&opened.shown) })
+        Ok(Plan { txn: opened.txn, reply: Reply::of(&opened.shown) })
     })?;
     Ok(asked["id"].as_str().unwrap().to_owned())
 }
 
 fn plan_approval(team: &mut Team, token: &str, id: &str) -> Result<Plan, Error> {
     team.plan(token, |ctx, actor| {
-        decide(ctx, actor, ("shop", id), Verdict::Approve(actor.caller.identity.plain_caller()), &Map::new())
+        decide(
+            ctx,
+            actor,
+            ("shop", id),
+            Verdict::Approve(actor.caller.identity.plain_caller()),
+            Payload::new(&Map::new()),
+        )
+        .map(Plan::erase_type)
     })
 }
 
@@ -61,7 +69,7 @@ fn approve(team: &mut Team, token: &str, id: &str) -> Result<(), Error> {
 }
 
 fn close(team: &mut Team, token: &str, id: &str, verdict: Verdict<'_>) -> Result<Value, Error> {
-    team.act(token, |ctx, actor| decide(ctx, actor, ("shop", id), verdict, &Map::new()))
+    team.act(token, |ctx, actor| decide(ctx, actor, ("shop", id), verdict, Payload::new(&Map::new())))
 }
 
 fn shown(team: &mut Team, token: &str, id: &str) -> Value {
@@ -188,7 +196,7 @@ fn nobody_approves_themselves_by_another_login_a_service_or_a_merge() {
         draft.identity(ctx, &body, |ctx, _, payload| {
             merge(ctx, conclave_access::mfa::forget_entity, payload)
         })?;
-        Ok(draft.finish(Reply::no_content()))
+        Ok(draft.finish(<Reply>::no_content()))
     })
     .unwrap();
     assert_refused(approve(&mut team, &max, &id), "cannot approve yourself");
@@ -208,7 +216,7 @@ fn accounts_that_one_person_has_let_in_count_as_that_person_until_they_are_confi
     team.act(&lea, |ctx, actor| {
         let mount = actor.mounts.find("secret/").unwrap();
         let txn = conclave_kv::approval::plan_set(ctx, actor.mounts, mount, "shop/prod", true)?;
-        Ok(Plan { txn, reply: Reply::no_content() })
+        Ok(Plan { txn, reply: <Reply>::no_content() })
     })
     .unwrap();
     assert_refused(approve(&mut team, &lea, &of_lea), "yourself");

@@ -9,6 +9,7 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply};
 use conclave_logins::service_secret::{self, LastLogin, ServiceSecret};
 use conclave_proto::log::Txn;
+use conclave_schema::payload::Payload;
 
 use super::{ServiceRequest, destroy_secret, end_tokens_if, is_login_of, role_path, unfinished};
 use crate::project;
@@ -22,7 +23,7 @@ struct Tokens {
 }
 
 impl ServiceRequest<'_> {
-    pub fn credentials(&self, ctx: &mut Context<'_>) -> Result<Reply, Error> {
+    pub fn credentials(&self, ctx: &mut Context<'_>) -> Result<Reply<ServiceCredentials>, Error> {
         let (_, project) = project::begin(ctx, &self.actor, self.project)?;
         let mount = self.approle_mount(ctx, &project)?;
         let role = project.service_role(self.find(&project)?);
@@ -31,13 +32,18 @@ impl ServiceRequest<'_> {
             .iter()
             .map(|secret| show(secret, &tokens.remove(&secret.accessor).unwrap_or_default()))
             .collect();
-        Ok(Reply::legacy(&ServiceCredentials { credentials }))
+        Ok(Reply::of(&ServiceCredentials { credentials }))
     }
 
     /// Retires one credential in three steps: its logins are refused, its tokens are revoked, and then it is
     /// deleted. So no login slips through, and an interrupted request can be repeated.
-    pub fn retire(&self, ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
-        let RetireRequest { force } = RetireRequest::parse(self.fields)?;
+    pub fn retire(
+        &self,
+        ctx: &mut Context<'_>,
+        id: &str,
+        payload: Payload<'_, RetireRequest>,
+    ) -> Result<Plan, Error> {
+        let RetireRequest { force } = payload.parse()?;
         let (mut draft, project) = project::begin(ctx, &self.actor, self.project)?;
         let mount = self.approle_mount(ctx, &project)?;
         let service = self.find(&project)?;

@@ -23,6 +23,7 @@ use conclave_kernel::{Context, Error, Mount, Plan, Reply, format};
 use conclave_logins::service_role;
 use conclave_schema::Response;
 use conclave_schema::list::Keys;
+use conclave_schema::payload::Payload;
 use serde_json::{Map, Value, json};
 
 use self::admission::Admission;
@@ -52,11 +53,14 @@ pub struct ServiceRequest<'a> {
     pub project: &'a str,
     pub environment: &'a str,
     pub name: &'a str,
-    pub fields: &'a Map<String, Value>,
 }
 
 impl ServiceRequest<'_> {
-    pub fn add(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
+    pub fn add(
+        &self,
+        ctx: &mut Context<'_>,
+        payload: Payload<'_, AddServiceRequest>,
+    ) -> Result<Plan<ServiceSetup>, Error> {
         let (mut draft, mut project) = project::begin(ctx, &self.actor, self.project)?;
         let environment = project.environment(self.environment)?;
         let name = checked_name("service", self.name)?;
@@ -70,7 +74,7 @@ impl ServiceRequest<'_> {
             return Err(Error::invalid(format!("a project has at most {SERVICES_MAX} services")));
         }
 
-        let request = AddServiceRequest::parse(self.fields)?;
+        let request = payload.parse()?;
         let method = login::method(&request.method)?;
         if (request.write || method == ServiceMethod::GitLab) && ctx.view.format() < format::GRANTS {
             return Err(Error::invalid(
@@ -122,20 +126,28 @@ impl ServiceRequest<'_> {
         self.answer(ctx, draft, &mount, &project, &request.cluster, true)
     }
 
-    pub fn read(&self, ctx: &mut Context<'_>) -> Result<Reply, Error> {
+    pub fn read(
+        &self,
+        ctx: &mut Context<'_>,
+        query: &Map<String, Value>,
+    ) -> Result<Reply<ServiceSetup>, Error> {
         let (draft, project) = project::begin(ctx, &self.actor, self.project)?;
         let mount = self.working_mount(ctx, &project)?;
-        let cluster = ClusterAddress::parse(self.fields)?;
+        let cluster = ClusterAddress::parse(query)?;
         Ok(self.answer(ctx, draft, mount, &project, &cluster, false)?.reply)
     }
 
     /// Gives an AppRole service a new secret ID. Unless `keep_old` is set, the earlier secret IDs are
     /// destroyed first, and then their tokens are revoked, so that no login slips through in between.
-    pub fn renew_secret(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
+    pub fn renew_secret(
+        &self,
+        ctx: &mut Context<'_>,
+        payload: Payload<'_, ServiceSecretRequest>,
+    ) -> Result<Plan<ServiceSetup>, Error> {
         let (mut draft, project) = project::begin(ctx, &self.actor, self.project)?;
         let service = self.find(&project)?;
         let mount = self.approle_mount(ctx, &project)?;
-        let request = ServiceSecretRequest::parse(self.fields)?;
+        let request = payload.parse()?;
         // An invalid address must fail before the earlier secret IDs are destroyed.
         instructions::address(&request.cluster)?;
 
@@ -230,7 +242,7 @@ impl ServiceRequest<'_> {
         project: &Project,
         cluster: &ClusterAddress,
         with_secret: bool,
-    ) -> Result<Plan, Error> {
+    ) -> Result<Plan<ServiceSetup>, Error> {
         let service = self.find(project)?;
         let path = role_path(mount, project, service);
         let mut shown = service.show(Some(mount), project);
@@ -265,7 +277,7 @@ impl ServiceRequest<'_> {
             secret_id: secret_id.as_deref().map(String::as_str),
         };
         let instructions = instructions.all();
-        Ok(draft.finish(Reply::legacy(&ServiceSetup {
+        Ok(draft.finish(Reply::of(&ServiceSetup {
             service: shown,
             role_id,
             secret_id,
@@ -276,7 +288,7 @@ impl ServiceRequest<'_> {
 }
 
 /// Responds with the environment and the main secret of the service whose token makes the request.
-pub fn own_environment(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
+pub fn own_environment(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply<ServiceEnvironment>, Error> {
     let login = actor.caller.entry.login.as_ref().ok_or(Error::NotFound)?;
     let name = login.subject.split('.').nth(1).ok_or(Error::NotFound)?;
     let project = Project::find_fixed(ctx, name)?.ok_or(Error::NotFound)?.value;
@@ -290,7 +302,7 @@ pub fn own_environment(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Er
     let own = project.environment(environment)?;
     let previews = project.environments.iter().filter(|one| project.parent(one) == Some(own));
     let other_names = own.aliases.former_names.iter().chain(previews.map(|one| &one.name));
-    Ok(Reply::legacy(&ServiceEnvironment {
+    Ok(Reply::of(&ServiceEnvironment {
         project: project.name.clone(),
         environment: environment.clone(),
         path,
@@ -347,7 +359,7 @@ fn end_tokens_if(
 
 /// Commits the draft as one step of a request. The server continues with the next step by itself, so the
 /// client gets this response only if the request runs out of time.
-fn unfinished(draft: Draft<'_>) -> Plan {
+fn unfinished<T>(draft: Draft<'_>) -> Plan<T> {
     let warnings = vec!["Not all of the service's tokens are revoked yet: repeat this request".to_owned()];
     draft.finish(Reply { has_more_steps: true, warnings, ..Reply::empty(202) })
 }

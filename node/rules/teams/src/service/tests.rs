@@ -1,24 +1,28 @@
 use super::*;
 use crate::testing::Team;
 
-type Handler = fn(&ServiceRequest<'_>, &mut Context<'_>) -> Result<Plan, Error>;
+type Handler = fn(&ServiceRequest<'_>, &mut Context<'_>, &Map<String, Value>) -> Result<Plan, Error>;
 
 fn step(team: &mut Team, token: &str, name: &str, body: &Value, handler: Handler) -> Result<Plan, Error> {
     team.plan(token, |ctx, actor| {
         let fields = body.as_object().unwrap();
-        handler(&ServiceRequest { actor: *actor, project: "orders", environment: "prod", name, fields }, ctx)
+        handler(&ServiceRequest { actor: *actor, project: "orders", environment: "prod", name }, ctx, fields)
     })
 }
 
 fn add(team: &mut Team, token: &str, name: &str, body: &Value) -> Result<Value, Error> {
-    let plan = step(team, token, name, body, |request, ctx| request.add(ctx))?;
+    let plan = step(team, token, name, body, |request, ctx, body| {
+        request.add(ctx, Payload::new(body)).map(Plan::erase_type)
+    })?;
     Ok(team.world.take(plan.into())?.data)
 }
 
 #[test]
 fn no_login_slips_between_the_steps_that_lock_a_service_out() {
-    let handlers: [Handler; 2] =
-        [|request, ctx| request.remove(ctx), |request, ctx| request.renew_secret(ctx)];
+    let handlers: [Handler; 2] = [
+        |request, ctx, _| request.remove(ctx),
+        |request, ctx, body| request.renew_secret(ctx, Payload::new(body)).map(Plan::erase_type),
+    ];
     for handler in handlers {
         let mut team = Team::new();
         team.project("orders");
@@ -78,7 +82,8 @@ fn no_login_slips_between_the_steps_that_retire_a_credential() {
     let root = team.root.clone();
     let api = add(&mut team, &root, "api", &json!({})).unwrap();
     let body = json!({ "force": true, "id": api["credential_id"] });
-    let retire: Handler = |request, ctx| request.retire(ctx, request.fields["id"].as_str().unwrap());
+    let retire: Handler =
+        |request, ctx, body| request.retire(ctx, body["id"].as_str().unwrap(), Payload::new(body));
     let mut tokens = Vec::new();
     let mut has_more_steps = true;
     while has_more_steps {

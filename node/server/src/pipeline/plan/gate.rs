@@ -46,7 +46,7 @@ pub fn gate<'a>(
 impl Permitted<'_> {
     /// Passes the plan of a rollback, or of a restore from the trash, through the gate. A dry run drops its
     /// transaction only afterwards, so that it reports the same as a real run.
-    pub fn pass_gate(&self, ctx: &mut Context<'_>, mut plan: Plan) -> Result<Plan, Error> {
+    pub fn pass_gate<T>(&self, ctx: &mut Context<'_>, mut plan: Plan<T>) -> Result<Plan<T>, Error> {
         let passed = gate(ctx.view, self.caller, self.mounts, self.captured).pass(ctx, &mut plan.txn)?;
         self.decision.has_passed_gate.set(true);
         plan.reply.warnings.extend(passed.warnings);

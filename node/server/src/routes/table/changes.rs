@@ -1,13 +1,11 @@
 //! Changes of the secrets of a project.
 
-use conclave_api::kv::ProposedValues;
-use conclave_api::teams::{ChangeRequest, ChangeResult};
 use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::format::TEAMS;
 use conclave_teams::change;
 
 use crate::pipeline::route::Label::Sys;
-use crate::pipeline::route::row::Format::Since;
+use crate::pipeline::route::row::Format::{Any, Since};
 use crate::pipeline::route::row::{Route, route};
 
 pub(super) const ROUTES: &[Route] = &[
@@ -17,19 +15,17 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/projects/{project}/changes",
         "Write, promote or propose secrets of an environment, all or none.",
     )
-    .plan(Since(TEAMS), |ctx, request| {
+    .with_payload(Since(TEAMS), &|ctx, request, payload| {
         let caller = (request.rights(ctx)?, request.author());
-        change::handle(ctx, &request.actor(), caller, request.param("project"), request.fields)
-    })
-    .fields(&[ChangeRequest::FIELDS])
-    .returns::<ChangeResult>(),
+        change::handle(ctx, &request.actor(), caller, request.param("project"), payload)
+    }),
     route(
         Sys,
         &[Read],
         "sys/projects/{project}/requests/{id}/values",
         "Read the values that a pending change proposes.",
     )
-    .reply(|ctx, request| {
+    .on(Any, &|ctx, request| {
         change::values(
             ctx,
             &request.actor(),
@@ -37,6 +33,5 @@ pub(super) const ROUTES: &[Route] = &[
             request.param("project"),
             request.param("id"),
         )
-    })
-    .returns::<ProposedValues>(),
+    }),
 ];

@@ -1,13 +1,8 @@
 //! The settings of the clouds' APIs, and access keys.
 
-use conclave_api::system::{AccessKeyInfo, AccessKeyRequest, NewAccessKey};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::cloud_apis::CloudApis;
-use conclave_kernel::{Context, Error, Plan};
-use conclave_schema::list::KeysWithInfo;
-use conclave_system::cloud_api::api::{self, CloudApiRequest as C, SINCE_FORMAT};
+use conclave_system::cloud_api::{SINCE_FORMAT, access_key, settings};
 
-use crate::pipeline::plan::Permitted;
 use crate::pipeline::route::Label::Sys;
 use crate::pipeline::route::row::Format::Since;
 use crate::pipeline::route::row::{Route, route};
@@ -19,8 +14,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/config/cloud-apis",
         "Read the account, regions and mounts of AWS's and Azure's APIs.",
     )
-    .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::ReadSettings))
-    .returns::<CloudApis>(),
+    .on(Since(SINCE_FORMAT), &|ctx, _| settings::read(ctx)),
     // This needs `sudo`, because it changes the ARNs of secrets, and so which policies match them.
     route(
         Sys,
@@ -28,28 +22,20 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/config/cloud-apis",
         "Change the account, regions and mounts of AWS's and Azure's APIs.",
     )
-    .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::WriteSettings))
-    .fields(&[CloudApis::FIELDS])
+    .with_payload(Since(SINCE_FORMAT), &|ctx, request, payload| settings::write(ctx, request.mounts, payload))
     .sudo(),
     route(Sys, &[Write], "sys/access-keys", "Create an access key for an entity, a token role or policies.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::CreateKey))
-        .fields(&[AccessKeyRequest::FIELDS])
-        .returns::<NewAccessKey>()
+        .with_payload(Since(SINCE_FORMAT), &|ctx, request, payload| {
+            access_key::create(ctx, request.caller, request.token()?, request.mounts, payload)
+        })
         .sudo(),
     // This needs `sudo`, because it shows the accessors of all keys, as `auth/token/accessors` does.
     route(Sys, &[List], "sys/access-keys", "List the access keys, with their owners.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::ListKeys))
-        .returns::<KeysWithInfo<AccessKeyInfo>>()
+        .on(Since(SINCE_FORMAT), &|ctx, _| access_key::list(ctx))
         .sudo()
         .scanning(),
     route(Sys, &[Read], "sys/access-keys/{id}", "Read an access key, without its secret.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::ReadKey))
-        .returns::<AccessKeyInfo>(),
+        .on(Since(SINCE_FORMAT), &|ctx, request| access_key::read(ctx, request.captured)),
     route(Sys, &[Delete], "sys/access-keys/{id}", "Revoke an access key.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| cloud_api(ctx, request, C::RevokeKey)),
+        .on(Since(SINCE_FORMAT), &|ctx, request| access_key::revoke(ctx, request.captured)),
 ];
-
-fn cloud_api(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: C) -> Result<Plan, Error> {
-    let caller = (request.caller, request.token()?);
-    api::handle(ctx, kind, caller, request.mounts, request.captured, request.fields)
-}

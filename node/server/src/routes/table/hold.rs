@@ -1,12 +1,9 @@
 //! The hold on due work.
 
-use conclave_api::system::{Activation, HoldResponse};
 use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::hold::SINCE_FORMAT;
-use conclave_kernel::{Context, Error, Plan};
-use conclave_system::hold::api::{self, HoldRequest};
+use conclave_system::hold::api;
 
-use crate::pipeline::plan::Permitted;
 use crate::pipeline::route::Label::Sys;
 use crate::pipeline::route::row::Format::Since;
 use crate::pipeline::route::row::{Route, route};
@@ -14,16 +11,16 @@ use crate::registry::ENGINES;
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/hold", "Read whether scheduled jobs are held, and how many of them wait.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| hold(ctx, request, HoldRequest::Read))
-        .returns::<HoldResponse>(),
+        .on(Since(SINCE_FORMAT), &|ctx, request| api::read(ctx, ENGINES, request.mounts)),
     route(
         Sys,
         &[Write],
         "sys/hold",
         "Hold the scheduled rotations of mounts that another server still rotates.",
     )
-    .plan(Since(SINCE_FORMAT), |ctx, request| hold(ctx, request, HoldRequest::Write))
-    .fields(&[api::HoldMountsRequest::FIELDS])
+    .with_payload(Since(SINCE_FORMAT), &|ctx, request, payload| {
+        api::hold_mounts(ctx, request.mounts, payload)
+    })
     .sudo(),
     route(
         Sys,
@@ -31,12 +28,6 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/activate",
         "End the hold: from now on this cluster revokes, rotates and backs up when that is due.",
     )
-    .plan(Since(SINCE_FORMAT), |ctx, request| hold(ctx, request, HoldRequest::Activate))
-    .no_fields()
-    .returns::<Activation>()
+    .on(Since(SINCE_FORMAT), &|ctx, request| api::activate(ctx, ENGINES, request.mounts))
     .sudo(),
 ];
-
-fn hold(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: HoldRequest) -> Result<Plan, Error> {
-    api::handle(ctx, ENGINES, kind, request.mounts, request.fields)
-}

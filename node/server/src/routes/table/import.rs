@@ -4,12 +4,8 @@ use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::format::HISTORY;
 use conclave_kernel::{Context, Error, Plan};
 use conclave_schema::payload::Payload;
-use conclave_system::import::{
-    self, AdvanceRequest, BatchRequest, BatchResponse, EntriesRequest, GroupRequest, IdsRequest, Journal,
-    JournalDeletion, JournalHead, JournalPage,
-};
+use conclave_system::import::{self, BatchRequest, BatchResponse, Journal};
 
-use super::CURSOR;
 use crate::pipeline::plan::Permitted;
 use crate::pipeline::route::Label::Sys;
 use crate::pipeline::route::row::Format::Since;
@@ -17,7 +13,7 @@ use crate::pipeline::route::row::{Route, route};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[List], "sys/import/journal", "List the sources from whose storage something was imported.")
-        .plan(Since(HISTORY), |ctx, _| import::sources(ctx))
+        .on(Since(HISTORY), &|ctx, _| import::sources(ctx))
         .sudo(),
     route(
         Sys,
@@ -25,19 +21,17 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/import/journal/{name}/entries",
         "Write or delete entries of an import's journal.",
     )
-    .plan(Since(HISTORY), |ctx, request| Journal::of(request.captured)?.write(ctx, request.fields))
-    .fields(&[EntriesRequest::FIELDS])
+    .with_payload(Since(HISTORY), &|ctx, request, payload| Journal::of(request.captured)?.write(ctx, payload))
     .sudo()
     .scanning(),
     route(Sys, &[Write], "sys/import/journal/{name}/lookup", "Read entries of an import's journal.")
-        .plan(Since(HISTORY), |ctx, request| Journal::of(request.captured)?.lookup(ctx, request.fields))
-        .fields(&[IdsRequest::FIELDS, GroupRequest::FIELDS, CURSOR])
-        .returns::<JournalPage>()
+        .with_payload(Since(HISTORY), &|ctx, request, payload| {
+            Journal::of(request.captured)?.lookup(ctx, payload)
+        })
         .sudo()
         .scanning(),
     route(Sys, &[Read], "sys/import/journal/{name}", "Read the state of the imports from one source.")
-        .plan(Since(HISTORY), |ctx, request| Journal::of(request.captured)?.read(ctx))
-        .returns::<JournalHead>()
+        .on(Since(HISTORY), &|ctx, request| Journal::of(request.captured)?.read(ctx))
         .sudo(),
     route(
         Sys,
@@ -45,9 +39,9 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/import/journal/{name}",
         "Begin a run of an import, which stops the run before it.",
     )
-    .plan(Since(HISTORY), |ctx, request| Journal::of(request.captured)?.advance(ctx, request.fields))
-    .fields(&[AdvanceRequest::FIELDS])
-    .returns::<JournalHead>()
+    .with_payload(Since(HISTORY), &|ctx, request, payload| {
+        Journal::of(request.captured)?.advance(ctx, payload)
+    })
     .sudo(),
     route(
         Sys,
@@ -55,8 +49,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/import/journal/{name}",
         "Delete an import's journal; repeat it until `done` is true.",
     )
-    .plan(Since(HISTORY), |ctx, request| Journal::of(request.captured)?.delete(ctx))
-    .returns::<JournalDeletion>()
+    .on(Since(HISTORY), &|ctx, request| Journal::of(request.captured)?.delete(ctx))
     .sudo()
     .scanning(),
     route(Sys, &[Write], "sys/import/secrets", "Import a batch of secrets with their versions.")

@@ -1,13 +1,9 @@
 //! Invitations and reset links: for those who invite, and for the invited person.
 
-use conclave_api::identity::EnrolmentRequest;
-use conclave_api::teams::{
-    AcceptedInvitation, InvitationCode, InvitationFilter, InvitationLink, InvitationSummary, Invitations,
-    InviteRequest, OpenInvitation, ResetLink, ResetRequest,
-};
+use conclave_api::teams::InvitationFilter;
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::format::{GRANTS, TEAMS};
-use conclave_teams::invitation::{self, InvitedPassword};
+use conclave_teams::invitation;
 
 use crate::pipeline::decided::{Decided, envelope};
 use crate::pipeline::plan::review::refuse_unknown_fields;
@@ -18,52 +14,45 @@ use crate::registry::RECORD_TYPES;
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Write], "sys/invitations", "Invite people, each with a link that works once.")
-        .plan(Since(TEAMS), |ctx, request| invitation::create(ctx, &request.actor(), request.fields))
-        .fields(&[InviteRequest::FIELDS])
-        .returns::<Invitations<InvitationLink>>(),
+.with_payload(Since(TEAMS), &|ctx, request, payload| invitation::create(ctx, &request.actor(), payload)),
     route(Sys, &[Read], "sys/invitations", "List the recent invitations that the caller manages.")
-        .reply(|ctx, request| invitation::list(ctx, &request.actor(), request.fields))
+.on(Any, &|ctx, request| invitation::list(ctx, &request.actor(), request.fields))
         .parameters(&[InvitationFilter::FIELDS])
-        .returns::<Invitations<InvitationSummary>>()
         .scanning(),
     route(Sys, &[Delete], "sys/invitations/{id}", "Revoke an invitation.")
-        .plan(Since(TEAMS), |ctx, request| invitation::revoke(ctx, &request.actor(), request.captured)),
+.on(Since(TEAMS), &|ctx, request| invitation::revoke(ctx, &request.actor(), request.captured)),
     route(
         Identity,
         &[Write],
         "identity/reset/{path}",
         "Revoke a person's password, second factors and tokens, and create a link with which they set new ones.",
     )
-    .plan(Since(GRANTS), |ctx, request| {
+.with_payload(Since(GRANTS), &|ctx, request, payload| {
         refuse_unknown_fields(request)?;
-        invitation::reset(ctx, &request.actor(), request.captured, request.fields)
+        invitation::reset(ctx, &request.actor(), request.captured, payload)
     })
-    .fields(&[ResetRequest::FIELDS])
-    .returns::<ResetLink>()
     .sudo()
     .scanning(),
     // The invitation's code authorizes the next two routes.
     route(Sys, &[Write], "sys/invitation/lookup", "Read an invitation, and get a new TOTP secret for it.")
-        .legacy_anonymous(Any, |ctx, decision| {
-            decision.admit_anonymous(ctx)?;
-            Ok(envelope(invitation::look_up(ctx, RECORD_TYPES, decision.call.json()?)?))
-        })
-        .unchecked_fields(&[InvitationCode::FIELDS])
-        .returns::<OpenInvitation>(),
+.anonymous_with_payload(Any, &|ctx, decision, payload| {
+decision.admit_anonymous(ctx)?;
+Ok(envelope(invitation::look_up(ctx, RECORD_TYPES, payload.read()?)?))
+})
+.allow_unknown_fields(),
     route(
         Sys,
         &[Write],
         "sys/invitation/accept",
         "Accept an invitation with a password and a second factor.",
     )
-    .legacy_anonymous(Since(TEAMS), |ctx, decision| {
-        decision.admit_anonymous(ctx)?;
-        let hashed = decision.call.results.lock().password.clone();
-        decision.with_fields(ctx, false, |ctx, body| {
-            let outcome = invitation::accept(ctx, RECORD_TYPES, body, hashed.as_ref())?;
-            Ok(Decided::of(outcome, decision.route.shape))
-        })
-    })
-    .unchecked_fields(&[InvitationCode::FIELDS, InvitedPassword::FIELDS, EnrolmentRequest::FIELDS])
-    .returns::<AcceptedInvitation>(),
+.anonymous_with_payload(Since(TEAMS), &|ctx, decision, payload| {
+decision.admit_anonymous(ctx)?;
+let hashed = decision.call.results.lock().password.clone();
+decision.with_payload(ctx, payload, |ctx, payload| {
+let outcome = invitation::accept(ctx, RECORD_TYPES, payload, hashed.as_ref())?;
+Ok(Decided::of(outcome, decision.route.shape))
+})
+})
+.allow_unknown_fields(),
 ];

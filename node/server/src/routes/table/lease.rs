@@ -1,17 +1,16 @@
 //! Leases.
 
+use std::borrow::Cow;
+
+use conclave_access::token::tidy;
 use conclave_access::token_import::TokenImport;
-use conclave_api::system::{
-    FailingResponse, LeaseIdRequest, LeaseIncrementRequest, LeaseInfo, LeaseRenewRequest, LeaseRevokeRequest,
-};
+use conclave_api::system::{LeaseIdRequest, LeaseIncrementRequest, LeaseRevokeRequest};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::{Context, PlanOutcome, Request};
+use conclave_kernel::{Context, Error, Plan, PlanOutcome, Query, Reply};
+use conclave_schema::payload::Payload;
 use conclave_system::import::batch;
 use conclave_system::lease::import::LeaseImport;
-use conclave_system::lease::{
-    self, CountQuery, FailingQuery, IrrevocableLeases, IrrevocableQuery, LeaseCounts, LeaseInPathRequest,
-    LeaseRequest as L,
-};
+use conclave_system::lease::{self, CountQuery, FailingQuery, IrrevocableQuery, LeaseInPathRequest};
 
 use crate::failure::Failure;
 use crate::pipeline::plan::Permitted;
@@ -22,15 +21,11 @@ use crate::registry::{ENGINES, METHODS};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Lease, &[Write], "sys/leases/lookup", "Look up a lease.")
-        .decide(Any, |ctx, request| lease(ctx, request, L::Lookup))
-        .unchecked_fields(&[LeaseIdRequest::FIELDS])
-        .returns::<LeaseInfo>(),
-    route(Lease, &[List], "sys/leases/lookup", LIST)
-        .decide(Any, |ctx, request| lease(ctx, request, L::List))
-        .special(Special::PagesItself)
-        .sudo(),
+        .with_payload(Any, &|ctx, _, payload| lease::lookup(ctx, payload))
+        .allow_unknown_fields(),
+    route(Lease, &[List], "sys/leases/lookup", LIST).on(Any, &list).special(Special::PagesItself).sudo(),
     route(Lease, &[List], "sys/leases/lookup/{path}", LIST)
-        .decide(Any, |ctx, request| lease(ctx, request, L::List))
+        .on(Any, &list)
         .special(Special::PagesItself)
         .sudo(),
     RENEW_NAMED,
@@ -47,13 +42,11 @@ pub(super) const ROUTES: &[Route] = &[
     Route { pattern: "sys/revoke-prefix/{path}", ..REVOKE_PREFIX },
     Route { pattern: "sys/revoke-force/{path}", ..REVOKE_FORCE },
     route(Lease, &[Read], "sys/leases/count", "Count the leases.")
-        .decide(Any, |ctx, request| lease(ctx, request, L::Count))
-        .parameters(&[CountQuery::FIELDS])
-        .returns::<LeaseCounts>(),
+        .on(Any, &|ctx, request| lease::count(ctx, request.mounts, &query(request)))
+        .parameters(&[CountQuery::FIELDS]),
     route(Lease, &[Read], "sys/leases", "List the leases that could not be revoked.")
-        .decide(Any, |ctx, request| lease(ctx, request, L::Irrevocable))
+        .on(Any, &|ctx, request| lease::irrevocable(ctx, request.mounts, &query(request)))
         .parameters(&[IrrevocableQuery::FIELDS])
-        .returns::<IrrevocableLeases>()
         .sudo(),
     route(
         Lease,
@@ -61,13 +54,11 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/failing",
         "List the revocations and rotations that keep failing in other systems.",
     )
-    .decide(Any, |ctx, request| lease(ctx, request, L::Failing))
+    .on(Any, &|ctx, request| lease::failing::read(ctx, ENGINES, request.mounts, &query(request)))
     .parameters(&[FailingQuery::FIELDS])
-    .returns::<FailingResponse>()
     .sudo(),
     route(Lease, &[Write], "sys/leases/tidy", "Remove what is left of expired and revoked tokens.")
-        .decide(Any, |ctx, request| lease(ctx, request, L::Tidy))
-        .no_fields(),
+        .on(Any, &|ctx, _| tidy::plan_start(ctx)),
     route(Sys, &[Write], "sys/import/tokens", "Take over live tokens of Vault or OpenBao.")
         .with_payload(Since(8), &|ctx, request, payload| {
             let tokens = TokenImport { caller: request.caller, mounts: request.mounts, methods: METHODS };
@@ -87,30 +78,27 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/import/leases/{path}",
         "Forget an imported lease that the old server has revoked.",
     )
-    .plan(Since(8), |ctx, request| import(request).forget(ctx, request.captured))
+    .on(Since(8), &|ctx, request| import(request).forget(ctx, request.captured))
     .sudo(),
 ];
 
-const RENEW_NAMED: Route = route(Lease, &[Write], "sys/leases/renew", RENEW)
-    .decide(Any, |ctx, request| lease(ctx, request, L::Renew))
-    .fields(&[LeaseRenewRequest::FIELDS]);
-const RENEW_AT_PATH: Route = route(Lease, &[Write], "sys/leases/renew/{path}", RENEW)
-    .decide(Any, |ctx, request| lease(ctx, request, L::Renew))
-    .fields(&[LeaseInPathRequest::FIELDS, LeaseIncrementRequest::FIELDS]);
+const RENEW_NAMED: Route = route(Lease, &[Write], "sys/leases/renew", RENEW).with_payload(Any, &renew_named);
+const RENEW_AT_PATH: Route =
+    route(Lease, &[Write], "sys/leases/renew/{path}", RENEW).with_payload(Any, &renew_at_path);
 const REVOKE_NAMED: Route = route(Lease, &[Write], "sys/leases/revoke", REVOKE)
-    .decide(Any, |ctx, request| lease(ctx, request, L::Revoke))
-    .unchecked_fields(&[LeaseIdRequest::FIELDS, LeaseRevokeRequest::FIELDS]);
+    .with_payload(Any, &revoke_named)
+    .allow_unknown_fields();
 const REVOKE_AT_PATH: Route = route(Lease, &[Write], "sys/leases/revoke/{path}", REVOKE)
-    .decide(Any, |ctx, request| lease(ctx, request, L::Revoke))
-    .unchecked_fields(&[LeaseInPathRequest::FIELDS, LeaseRevokeRequest::FIELDS]);
+    .with_payload(Any, &revoke_at_path)
+    .allow_unknown_fields();
 const REVOKE_PREFIX: Route =
     route(Lease, &[Write], "sys/leases/revoke-prefix/{path}", "Revoke all leases below a path.")
-        .decide(Any, |ctx, request| lease(ctx, request, L::RevokePrefix))
+        .with_payload(Any, &revoke_prefix)
         .middleware(|service, cluster, route, call| {
             Box::pin(service.revoke_below(cluster, route, call, false))
         })
         .special(Special::RevokesByPrefix)
-        .unchecked_fields(&[LeaseRevokeRequest::FIELDS])
+        .allow_unknown_fields()
         .sudo();
 const REVOKE_FORCE: Route = route(
     Lease,
@@ -118,10 +106,10 @@ const REVOKE_FORCE: Route = route(
     "sys/leases/revoke-force/{path}",
     "Revoke all leases below a path, and ignore errors.",
 )
-.decide(Any, |ctx, request| lease(ctx, request, L::RevokeForce))
+.with_payload(Any, &revoke_force)
 .middleware(|service, cluster, route, call| Box::pin(service.revoke_below(cluster, route, call, true)))
 .special(Special::RevokesByPrefix)
-.unchecked_fields(&[LeaseRevokeRequest::FIELDS])
+.allow_unknown_fields()
 .sudo();
 
 const LIST: &str = "List the leases and lease prefixes below a path.";
@@ -132,23 +120,95 @@ fn import<'a>(request: &Permitted<'a>) -> LeaseImport<'a> {
     LeaseImport { caller: request.caller, mounts: request.mounts, engines: ENGINES }
 }
 
-fn lease(ctx: &mut Context<'_>, permitted: &Permitted<'_>, kind: L) -> Result<PlanOutcome, Failure> {
-    let &Permitted { call, permit, mounts, captured, fields, .. } = permitted;
-    // Policies for OpenBao and for earlier releases do not know Vault's older paths, so a denial of the path
-    // below `sys/leases/` must also apply to its older form.
-    if let Some(rest) = call.path.strip_prefix("sys/").filter(|rest| rest.starts_with("re")) {
-        let path = format!("sys/leases/{rest}");
-        let acl = permitted.caller.identity.acl();
-        // If a denial matches the older path too, another rule has outranked it there on purpose.
-        if acl.find(&path, Write).is_some_and(|rule| rule.capabilities.denies())
-            && !acl.denies(&call.path, Write)
-        {
-            return Err(Failure::NotAllowed { operation: Write, path: path.into(), advice: None });
-        }
-    }
+fn query<'a>(request: &Permitted<'a>) -> Cow<'a, Query> {
+    request.call.query.paged(request.permit.page())
+}
 
-    let query = call.query.paged(permit.page());
-    let results = call.results.lock().clone();
-    let request = Request { query: &query, ..call.to_request(captured, fields, &results) };
-    Ok(lease::handle(ctx, mounts, kind, &request)?)
+fn list(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply, Error> {
+    lease::list(ctx, request.captured, &query(request))
+}
+
+fn renew_named(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, (LeaseIdRequest, LeaseIncrementRequest)>,
+) -> Result<PlanOutcome, Failure> {
+    check_older_path(request)?;
+    let (id_field, options) = payload.split();
+    let id = lease::id_in_body(id_field)?;
+    let results = request.call.results.lock().clone();
+    Ok(lease::renew(ctx, ENGINES, request.mounts, &id, options, results.change.as_deref())?)
+}
+
+fn renew_at_path(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, (LeaseInPathRequest, LeaseIncrementRequest)>,
+) -> Result<PlanOutcome, Failure> {
+    check_older_path(request)?;
+    let (id_field, options) = payload.split();
+    let id = lease::id_in_path(request.captured, id_field)?;
+    let results = request.call.results.lock().clone();
+    Ok(lease::renew(ctx, ENGINES, request.mounts, id, options, results.change.as_deref())?)
+}
+
+fn revoke_named(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, (LeaseIdRequest, LeaseRevokeRequest)>,
+) -> Result<PlanOutcome, Failure> {
+    check_older_path(request)?;
+    let (id_field, options) = payload.split();
+    let id = lease::id_in_body(id_field)?;
+    let results = request.call.results.lock().clone();
+    Ok(lease::revoke_by_id(ctx, ENGINES, &id, options, results.change.as_deref())?)
+}
+
+fn revoke_at_path(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, (LeaseInPathRequest, LeaseRevokeRequest)>,
+) -> Result<PlanOutcome, Failure> {
+    check_older_path(request)?;
+    let (id_field, options) = payload.split();
+    let id = lease::id_in_path(request.captured, id_field)?;
+    let results = request.call.results.lock().clone();
+    Ok(lease::revoke_by_id(ctx, ENGINES, id, options, results.change.as_deref())?)
+}
+
+fn revoke_prefix(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, LeaseRevokeRequest>,
+) -> Result<Plan, Failure> {
+    check_older_path(request)?;
+    Ok(lease::revoke_prefix(ctx, request.captured, payload)?)
+}
+
+/// The payload is read by the row's middleware.
+fn revoke_force(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    _: Payload<'_, LeaseRevokeRequest>,
+) -> Result<Plan, Failure> {
+    check_older_path(request)?;
+    Ok(lease::revoke_force(ctx, request.captured)?)
+}
+
+/// Applies a denial of a path below `sys/leases/` to Vault's older form of that path too, because policies for
+/// OpenBao and for earlier releases do not know the older paths.
+fn check_older_path(request: &Permitted<'_>) -> Result<(), Failure> {
+    let older_path = &request.call.path;
+    let Some(rest) = older_path.strip_prefix("sys/").filter(|rest| rest.starts_with("re")) else {
+        return Ok(());
+    };
+
+    let path = format!("sys/leases/{rest}");
+    let acl = request.caller.identity.acl();
+    // If a denial matches the older path too, another rule has outranked it there on purpose.
+    if acl.find(&path, Write).is_some_and(|rule| rule.capabilities.denies()) && !acl.denies(older_path, Write)
+    {
+        return Err(Failure::NotAllowed { operation: Write, path: path.into(), advice: None });
+    }
+    Ok(())
 }

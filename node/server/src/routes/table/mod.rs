@@ -32,8 +32,6 @@ mod tests;
 
 use std::sync::LazyLock;
 
-use conclave_kernel::backend::schema::{Field, text};
-
 use self::mounts::{ENGINE, LOGIN_METHOD};
 use crate::pipeline::route::{Route, Table};
 use crate::telemetry::routes::metrics;
@@ -77,6 +75,3 @@ static ROWS: &[&[Route]] = &[
     requests::ROUTES,
     changes::ROUTES,
 ];
-
-/// The field by which a client continues a change that is made in batches.
-const CURSOR: &[Field] = &[text("after", "For the next batch: the value of `next` in the previous answer.")];

@@ -1,16 +1,14 @@
 //! Mounts of secrets engines and login methods, and the two routes that stand for all paths below them.
 
+use conclave_access::policy::Caller;
 use conclave_access::token::Method;
-use conclave_api::system::{
-    MountInfo, MountRequest, Mounts, RemountRequest, RemountResponse, RemountStatus, ServingMount,
-    TuneRequest, VisibleMounts,
-};
+use conclave_api::system::{MountInfo, Mounts, VisibleMounts};
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::trash::{DELETION, Deletion};
-use conclave_kernel::{Error, Reply};
+use conclave_kernel::{Context, Error, MountTable, Reply};
 use conclave_schema::Either;
-use conclave_system::mount::{self, AccessorRequest, TuneResponse};
+use conclave_system::mount;
 use serde_json::{Map, Value};
 
 use crate::cluster::Cluster;
@@ -26,36 +24,31 @@ use crate::registry::ENGINES;
 use crate::routes::mounts;
 
 pub(super) const ROUTES: &[Route] = &[
-    route(Sys, &[Read], "sys/mounts", "List all mounts.")
-        .reply(|_, request| Ok(mount::list(request.mounts)))
-        .returns::<Mounts>()
-        .shape(Shape::Doubled),
+    route(Sys, &[Read], "sys/mounts", "List all mounts.").on(Any, &list).shape(Shape::Doubled),
     route(Sys, &[Read], "sys/mounts/{path}/tune", "Read a mount's settings.")
-        .reply(|_, request| mount::read_tune(request.mounts, request.captured))
-        .returns::<TuneResponse>()
+        .on(Any, &|_, request| mount::read_tune(request.mounts, request.captured))
         .shape(Shape::Doubled),
     route(Sys, &[Write], "sys/mounts/{path}/tune", "Change a mount's settings.")
-        .plan(Any, mounts::tune)
-        .fields(&[TuneRequest::FIELDS]),
+        .with_payload(Any, &mounts::tune),
     route(Sys, &[Read], "sys/mounts/{path}", "Read a mount.")
-        .reply(|_, request| mount::read(request.mounts, request.captured))
-        .returns::<MountInfo>()
+        .on(Any, &|_, request| mount::read(request.mounts, request.captured))
         .shape(Shape::Doubled),
-    route(Sys, &[Write], "sys/mounts/{path}", "Enable a secrets engine at a path.")
-        .plan(NEW_MOUNT, |ctx, request| {
-            mount::enable(ctx, ENGINES, request.permit, request.mounts, request.captured, request.fields)
-        })
-        .fields(&[MountRequest::FIELDS]),
+    route(Sys, &[Write], "sys/mounts/{path}", "Enable a secrets engine at a path.").with_payload(
+        NEW_MOUNT,
+        &|ctx, request, payload| {
+            mount::enable(ctx, ENGINES, request.permit, request.mounts, request.captured, payload)
+        },
+    ),
     route(
         Sys,
         &[Write],
         "sys/import/mounts/{path}",
         "Enable a secrets engine or a login method with a given accessor.",
     )
-    .plan(NEW_MOUNT, |ctx, request| {
-        mount::import(ctx, ENGINES, request.permit, request.mounts, request.captured, request.fields)
+    .with_payload(NEW_MOUNT, &|ctx, request, payload| {
+        mount::import(ctx, ENGINES, request.permit, request.mounts, request.captured, payload)
     })
-    .unchecked_fields(&[AccessorRequest::FIELDS, MountRequest::FIELDS])
+    .allow_unknown_fields()
     .sudo(),
     route(Sys, &[Write], "sys/import/role-id/{path}", "Set the ID of a role of an aws mount.")
         .plan(Any, |ctx, request| {
@@ -69,53 +62,44 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/mounts/{path}",
         "Disable a mount. Its secrets go to the trash, if that is on.",
     )
-    .plan(Any, |ctx, request| {
+    .on(Any, &|ctx, request| {
         mount::disable(ctx, request.permit, request.mounts, request.captured, &deletion(request)?)
     })
     .parameters(&[DELETION]),
     route(Sys, &[Read], "sys/remount/status/{id}", "Read the status of a remount.")
-        .reply(|_, request| mount::remount_status(request.mounts, request.captured))
-        .returns::<RemountStatus>(),
+        .on(Any, &|_, request| mount::remount_status(request.mounts, request.captured)),
     route(Sys, &[Write], "sys/remount", "Move a mount to another path.")
-        .plan(Any, |ctx, request| mount::remount(ctx, request.permit, request.mounts, request.fields))
-        .unchecked_fields(&[RemountRequest::FIELDS])
-        .returns::<RemountResponse>()
+        .with_payload(Any, &|ctx, request, payload| {
+            mount::remount(ctx, request.permit, request.mounts, payload)
+        })
+        .allow_unknown_fields()
         .shape(Shape::Doubled)
         .sudo(),
     route(Sys, &[Read], "sys/internal/ui/mounts/{path}", "Look up the mount that serves a path.")
-        .legacy_any_token(mounts::serving)
-        .returns::<ServingMount>(),
+        .any_token(&mounts::serving),
     route(Sys, &[Read], "sys/internal/ui/mounts", "List the mounts that are visible to the caller.")
-        .legacy_any_token(|table, caller, _| Ok(Reply::legacy(&mounts::visible(table, caller))))
+        .any_token(&list_visible)
         .parameters(&[VisibleQuery::FIELDS])
-        .returns::<VisibleMounts<Either<MountInfo, PublicMount>>>()
         .special(Special::ListsVisibleMounts)
         .open(),
-    route(Sys, &[Read], "sys/auth", "List all auth mounts.")
-        .reply(|_, request| Ok(Reply::legacy(&mount::list_auth(request.mounts, |_| true))))
-        .returns::<Mounts>()
-        .shape(Shape::Doubled),
+    route(Sys, &[Read], "sys/auth", "List all auth mounts.").on(Any, &list_auth).shape(Shape::Doubled),
     route(Sys, &[Read], "sys/auth/{path}/tune", "Read an auth mount's settings.")
-        .reply(|_, request| mount::read_tune(request.mounts, &auth_path(request)))
-        .returns::<TuneResponse>()
+        .on(Any, &|_, request| mount::read_tune(request.mounts, &auth_path(request)))
         .shape(Shape::Doubled)
         .sudo(),
     route(Sys, &[Write], "sys/auth/{path}/tune", "Change an auth mount's settings.")
-        .plan(Any, |ctx, request| {
-            mount::tune(ctx, request.permit, request.mounts, &auth_path(request), request.fields)
+        .with_payload(Any, &|ctx, request, payload| {
+            mount::tune(ctx, request.permit, request.mounts, &auth_path(request), payload)
         })
-        .fields(&[TuneRequest::FIELDS])
         .sudo(),
     route(Sys, &[Read], "sys/auth/{path}", "Read an auth mount.")
-        .reply(|_, request| mount::read_auth(request.mounts, request.captured))
-        .returns::<MountInfo>()
+        .on(Any, &|_, request| mount::read_auth(request.mounts, request.captured))
         .shape(Shape::Doubled)
         .sudo(),
     route(Sys, &[Write], "sys/auth/{path}", "Enable a login method at a path.")
-        .plan(NEW_MOUNT, |ctx, request| {
-            mount::enable_auth(ctx, request.permit, request.mounts, request.captured, request.fields)
+        .with_payload(NEW_MOUNT, &|ctx, request, payload| {
+            mount::enable_auth(ctx, request.permit, request.mounts, request.captured, payload)
         })
-        .fields(&[MountRequest::FIELDS])
         .sudo(),
     route(
         Sys,
@@ -123,7 +107,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/auth/{path}",
         "Disable an auth mount and revoke all tokens that its logins issued.",
     )
-    .plan(Any, |ctx, request| {
+    .on(Any, &|ctx, request| {
         mount::disable_auth(ctx, request.permit, request.mounts, request.captured, &deletion(request)?)
     })
     .parameters(&[DELETION])
@@ -141,6 +125,26 @@ pub static LOGIN_METHOD: Route =
     );
 
 const NEW_MOUNT: Format = ByRequest(|_, call| new_mount_format(call));
+
+fn list(_: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply<Mounts>, Error> {
+    Ok(mount::list(request.mounts))
+}
+
+fn list_auth(_: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply<Mounts>, Error> {
+    Ok(Reply::of(&mount::list_auth(request.mounts, |_| true)))
+}
+
+/// The response's type also covers what the pipeline answers to a caller without a token.
+fn list_visible(
+    table: &MountTable,
+    caller: &Caller,
+    _: &str,
+) -> Result<Reply<VisibleMounts<Either<MountInfo, PublicMount>>>, Failure> {
+    let VisibleMounts { auth, secret } = mounts::visible(table, caller);
+    let in_full =
+        |mounts: Mounts| mounts.into_iter().map(|(path, mount)| (path, Either::Left(mount))).collect();
+    Ok(Reply::of(&VisibleMounts { auth: in_full(auth), secret: in_full(secret) }))
+}
 
 fn deletion(request: &Permitted<'_>) -> Result<Deletion, Error> {
     Deletion::of(&request.call.query, request.author())

@@ -2,9 +2,9 @@
 
 use conclave_kernel::Operation::{List, Read, Write};
 use conclave_kernel::backend::schema::{Field, text};
-use conclave_kernel::{Context, Error, Plan};
-use conclave_keys::tools::{self, HashRequest, HashResponse, RandomRequest, RandomResponse, ToolRequest};
-use conclave_schema::{Request, Response};
+use conclave_kernel::{Context, Error, Reply};
+use conclave_keys::tools::{self, HashRequest, HashResponse, RandomRequest, RandomResponse};
+use conclave_schema::{Payload, Request, Response};
 use zeroize::Zeroizing;
 
 use crate::failure::Failure;
@@ -67,24 +67,12 @@ pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/internal/path-help/{path}", "Return the help for a path.")
         .any_token(&|table, caller, path| path_help::answer(table, caller.acl(), path))
         .shape(Shape::Bare),
-    route(Sys, &[Write], "sys/tools/random", RANDOM)
-        .plan(Any, |ctx, request| tool(ctx, request, ToolRequest::Random))
-        .fields(&[RandomRequest::FIELDS])
-        .returns::<RandomResponse>(),
+    route(Sys, &[Write], "sys/tools/random", RANDOM).with_payload(Any, &random),
     route(Sys, &[Write], "sys/tools/random/{path}", RANDOM)
-        .plan(Any, |ctx, request| tool(ctx, request, ToolRequest::Random))
-        .fields(&[RandomRequest::FIELDS])
-        .parameters(&[RANDOM_PATH])
-        .returns::<RandomResponse>(),
-    route(Sys, &[Write], "sys/tools/hash", HASH)
-        .plan(Any, |ctx, request| tool(ctx, request, ToolRequest::Hash))
-        .fields(&[HashRequest::FIELDS])
-        .returns::<HashResponse>(),
-    route(Sys, &[Write], "sys/tools/hash/{path}", HASH)
-        .plan(Any, |ctx, request| tool(ctx, request, ToolRequest::Hash))
-        .fields(&[HashRequest::FIELDS])
-        .parameters(&[HASH_PATH])
-        .returns::<HashResponse>(),
+        .with_payload(Any, &random)
+        .parameters(&[RANDOM_PATH]),
+    route(Sys, &[Write], "sys/tools/hash", HASH).with_payload(Any, &hash),
+    route(Sys, &[Write], "sys/tools/hash/{path}", HASH).with_payload(Any, &hash).parameters(&[HASH_PATH]),
     route(
         Sys,
         &[Write],
@@ -122,8 +110,20 @@ struct DecodedToken {
     token: String,
 }
 
-fn tool(ctx: &mut Context<'_>, request: &Permitted<'_>, kind: ToolRequest) -> Result<Plan, Error> {
-    tools::handle(ctx, kind, request.captured, request.fields)
+fn random(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, RandomRequest>,
+) -> Result<Reply<RandomResponse>, Error> {
+    tools::random(ctx, request.captured, &payload.parse()?)
+}
+
+fn hash(
+    _: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, HashRequest>,
+) -> Result<Reply<HashResponse>, Error> {
+    tools::hash(request.captured, &payload.parse()?)
 }
 
 fn decode_token(payload: LazyPayload<'_, DecodeTokenRequest>) -> Result<Answer<DecodedToken>, Failure> {

@@ -1,15 +1,10 @@
 //! Projects, with their members and services.
 
-use conclave_api::teams::{
-    AddServiceRequest, ClusterAddress, PreviewName, PreviewRequest, ProjectDetails, ProjectEnvironment,
-    ProjectGroup, ProjectList, ProjectMember, ProjectMemberRequest, ProjectQuery, ProjectRequest,
-    ProjectSummary, ProposedShare, ReleaseNameRequest, RenameRequest, ServiceEnvironment,
-    ServiceSecretRequest, ServiceSetup, ShareRequest, SharedPaths, UnshareRequest,
-};
+use conclave_api::teams::{ClusterAddress, ProjectDetails, ProjectMember, ProjectQuery, ProjectSummary};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::format::{PROJECT_INDEX, TEAMS};
 use conclave_kernel::trash::DELETION;
-use conclave_kernel::{Context, Error, Plan};
+use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_schema::Either;
 use conclave_teams::project::{api, group, member};
 use conclave_teams::request::approver;
@@ -28,8 +23,7 @@ const SERVICE_PATH: &str = "sys/projects/{project}/services/{environment}/{name}
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read, List], "sys/projects", "List the caller's projects.")
-        .legacy_personal(Any, |ctx, actor, _| Ok(api::list(ctx, actor)?.into()))
-        .returns::<ProjectList>()
+        .personal(Any, &|ctx, actor, _| api::list(ctx, actor))
         .without_recorded_data(),
     route(
         Sys,
@@ -37,28 +31,18 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/environment",
         "Read which environment of a project the calling service was added to.",
     )
-    .legacy_personal(Any, |ctx, actor, _| Ok(own_environment(ctx, actor)?.into()))
-    .returns::<ServiceEnvironment>(),
+    .personal(Any, &|ctx, actor, _| own_environment(ctx, actor)),
     route(Sys, &[Read], PROJECT_PATH, "Read a project, with its members and services.")
-        .reply(|ctx, request| {
-            if ProjectQuery::parse(request.fields)?.summary {
-                api::read_summary(ctx, &request.actor(), request.captured)
-            } else {
-                api::read(ctx, &request.actor(), request.captured)
-            }
-        })
+        .on(Any, &read_project)
         .parameters(&[ProjectQuery::FIELDS])
-        .returns::<Either<ProjectDetails, ProjectSummary>>()
         .without_recorded_data(),
     route(Sys, &[Write], PROJECT_PATH, "Create, adopt or update a project.")
-        .plan(Since(TEAMS), |ctx, request| {
-            api::write(ctx, &request.actor(), request.captured, request.fields)
+        .with_payload(Since(TEAMS), &|ctx, request, payload| {
+            api::write(ctx, &request.actor(), request.captured, payload)
         })
-        .fields(&[ProjectRequest::FIELDS])
-        .returns::<ProjectDetails>()
         .scanning(),
     route(Sys, &[Delete], PROJECT_PATH, "Delete a project. Its secrets stay.")
-        .plan(Since(TEAMS), |ctx, request| api::delete(ctx, &request.actor(), request.captured))
+        .on(Since(TEAMS), &|ctx, request| api::delete(ctx, &request.actor(), request.captured))
         .parameters(&[DELETION]),
     route(
         Sys,
@@ -66,13 +50,11 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/projects/{project}/rename",
         "Rename a project or an environment. The former name keeps working.",
     )
-    .plan(Since(PROJECT_INDEX), |ctx, request| {
+    .with_payload(Since(PROJECT_INDEX), &|ctx, request, payload| {
         // A mistyped `environment` must not rename the project.
         refuse_unknown_fields(request)?;
-        rename::rename(ctx, &request.actor(), request.captured, request.fields)
+        rename::rename(ctx, &request.actor(), request.captured, payload)
     })
-    .fields(&[RenameRequest::FIELDS])
-    .returns::<ProjectSummary>()
     .scanning(),
     route(
         Sys,
@@ -80,31 +62,24 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/projects/{project}/release-name",
         "Stop accepting a former name of a project or an environment.",
     )
-    .plan(Since(PROJECT_INDEX), |ctx, request| {
-        rename::release_name(ctx, &request.actor(), request.captured, request.fields)
-    })
-    .fields(&[ReleaseNameRequest::FIELDS])
-    .returns::<ProjectSummary>(),
+    .with_payload(Since(PROJECT_INDEX), &|ctx, request, payload| {
+        rename::release_name(ctx, &request.actor(), request.captured, payload)
+    }),
     route(
         Sys,
         &[Write],
         "sys/previews",
         "Create or extend an environment that inherits from another, and expires.",
     )
-    .legacy_personal(Since(PROJECT_INDEX), preview::write)
-    .fields(&[PreviewRequest::FIELDS])
-    .returns::<ProjectEnvironment>(),
+    .personal_with_payload(Since(PROJECT_INDEX), &preview::write),
     route(Sys, &[Write], "sys/previews/remove", "Remove a preview, with its services and secrets.")
-        .legacy_personal(Since(PROJECT_INDEX), preview::remove)
-        .fields(&[PreviewName::FIELDS]),
+        .personal_with_payload(Since(PROJECT_INDEX), &preview::remove),
     route(Sys, &[Write], MEMBER_PATH, "Add a member, or change their role.")
-        .plan(Since(TEAMS), |ctx, request| {
-            member::write(ctx, &request.actor(), request.param("project"), request.captured, request.fields)
+        .with_payload(Since(TEAMS), &|ctx, request, payload| {
+            member::write(ctx, &request.actor(), request.param("project"), request.captured, payload)
         })
-        .fields(&[ProjectMemberRequest::FIELDS])
-        .returns::<ProjectMember>()
         .scanning(),
-    route(Sys, &[Delete], MEMBER_PATH, "Remove a member.").plan(Since(TEAMS), |ctx, request| {
+    route(Sys, &[Delete], MEMBER_PATH, "Remove a member.").on(Since(TEAMS), &|ctx, request| {
         member::delete(ctx, &request.actor(), request.param("project"), request.captured)
     }),
     route(
@@ -113,15 +88,11 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/projects/{project}/confirm/{path}",
         "Confirm that a member is another person than those who let them in.",
     )
-    .plan(Since(TEAMS), confirm)
-    .no_fields()
-    .returns::<ProjectMember>(),
+    .on(Since(TEAMS), &confirm),
     route(Sys, &[Write], "sys/projects/{project}/groups", "Set the role of a group of OIDC, LDAP or GitHub.")
-        .plan(Since(TEAMS), |ctx, request| {
-            group::write(ctx, &request.actor(), request.captured, request.fields)
+        .with_payload(Since(TEAMS), &|ctx, request, payload| {
+            group::write(ctx, &request.actor(), request.captured, payload)
         })
-        .fields(&[ProjectGroup::FIELDS])
-        .returns::<ProjectGroup>()
         .scanning(),
     route(
         Sys,
@@ -129,32 +100,25 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/projects/{project}/shared/{environment}",
         "Let all who read an environment read another secret too.",
     )
-    .plan(Since(TEAMS), |ctx, request| {
-        sharing::write(ctx, &request.actor(), request.param("project"), request.captured, request.fields)
-    })
-    .fields(&[ShareRequest::FIELDS])
-    .returns::<Either<SharedPaths, ProposedShare>>(),
+    .with_payload(Since(TEAMS), &|ctx, request, payload| {
+        sharing::write(ctx, &request.actor(), request.param("project"), request.captured, payload)
+    }),
     route(
         Sys,
         &[Write],
         "sys/projects/{project}/unshare",
         "Stop sharing a secret of this project with another one.",
     )
-    .plan(Since(TEAMS), |ctx, request| {
-        sharing::withdraw(ctx, &request.actor(), request.captured, request.fields)
-    })
-    .fields(&[UnshareRequest::FIELDS])
-    .returns::<ProposedShare>(),
+    .with_payload(Since(TEAMS), &|ctx, request, payload| {
+        sharing::withdraw(ctx, &request.actor(), request.captured, payload)
+    }),
     route(Sys, &[Read], SERVICE_PATH, "Read a service, with the lines that start it.")
-        .reply(|ctx, request| service(request).read(ctx))
-        .parameters(&[ClusterAddress::FIELDS])
-        .returns::<ServiceSetup>(),
+        .on(Any, &|ctx, request| service(request).read(ctx, request.fields))
+        .parameters(&[ClusterAddress::FIELDS]),
     route(Sys, &[Write], SERVICE_PATH, "Add a service, which reads one environment.")
-        .plan(Since(TEAMS), |ctx, request| service(request).add(ctx))
-        .fields(&[AddServiceRequest::FIELDS])
-        .returns::<ServiceSetup>(),
+        .with_payload(Since(TEAMS), &|ctx, request, payload| service(request).add(ctx, payload)),
     route(Sys, &[Delete], SERVICE_PATH, "Remove a service, and revoke its tokens.")
-        .plan(Since(TEAMS), |ctx, request| service(request).remove(ctx))
+        .on(Since(TEAMS), &|ctx, request| service(request).remove(ctx))
         .scanning(),
     route(
         Sys,
@@ -162,18 +126,29 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/projects/{project}/services/{environment}/{name}/secret",
         "Give a service a new secret.",
     )
-    .plan(Since(TEAMS), |ctx, request| service(request).renew_secret(ctx))
-    .fields(&[ServiceSecretRequest::FIELDS])
-    .returns::<ServiceSetup>()
+    .with_payload(Since(TEAMS), &|ctx, request, payload| service(request).renew_secret(ctx, payload))
     .scanning(),
 ];
 
-pub(super) fn service<'a>(request: &'a Permitted<'_>) -> ServiceRequest<'a> {
-    let [project, environment, name] = ["project", "environment", "name"].map(|part| request.param(part));
-    ServiceRequest { actor: request.actor(), project, environment, name, fields: request.fields }
+fn read_project(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+) -> Result<Reply<Either<ProjectDetails, ProjectSummary>>, Error> {
+    let actor = request.actor();
+    let reply = if ProjectQuery::parse(request.fields)?.summary {
+        api::read_summary(ctx, &actor, request.captured)?.erase_type()
+    } else {
+        api::read(ctx, &actor, request.captured)?.erase_type()
+    };
+    Ok(Reply { data: reply.data, warnings: reply.warnings, ..Reply::empty(reply.status) })
 }
 
-fn confirm(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+pub(super) fn service<'a>(request: &'a Permitted<'_>) -> ServiceRequest<'a> {
+    let [project, environment, name] = ["project", "environment", "name"].map(|part| request.param(part));
+    ServiceRequest { actor: request.actor(), project, environment, name }
+}
+
+fn confirm(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan<ProjectMember>, Error> {
     let actor = request.actor();
     member::confirm(ctx, &actor, request.param("project"), request.captured, |ctx, txn, project, member| {
         if actor.is_administrator() {

@@ -1,14 +1,11 @@
 //! The receivers of alerts, requests and findings.
 
-use conclave_api::system::{ReceiverStatus, WebhookKey};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::format::OUTBOX;
-use conclave_schema::list::KeysWithInfo;
-use conclave_system::alert::WebhookRequest;
 use conclave_system::alert::outbox::api;
 
 use crate::pipeline::route::Label::Sys;
-use crate::pipeline::route::row::Format::Since;
+use crate::pipeline::route::row::Format::{Any, Since};
 use crate::pipeline::route::row::{Route, route};
 use crate::routes::receivers::test;
 
@@ -16,8 +13,7 @@ const PATH: &str = "sys/alerts/receivers/{name}";
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[List], "sys/alerts/receivers", "List the receivers of messages, with their failures.")
-        .reply(|ctx, _| api::list(ctx))
-        .returns::<KeysWithInfo<ReceiverStatus>>()
+        .on(Any, &|ctx, _| api::list(ctx))
         .sudo()
         .scanning(),
     route(
@@ -29,17 +25,15 @@ pub(super) const ROUTES: &[Route] = &[
     .local(&|_, cluster, _, name| Box::pin(test(cluster, name)))
     .sudo(),
     route(Sys, &[Read], PATH, "Read a receiver, without its URL and key.")
-        .reply(|ctx, request| api::read(ctx, request.captured))
-        .returns::<ReceiverStatus>()
+        .on(Any, &|ctx, request| api::read(ctx, request.captured))
         .sudo(),
     route(Sys, &[Write], PATH, "Have alerts, requests and findings sent to a chat or a webhook.")
-        .plan(Since(OUTBOX), |ctx, request| {
-            api::write(ctx, &request.caller.maker(), request.captured, request.fields)
+        .with_payload(Since(OUTBOX), &|ctx, request, payload| {
+            api::write(ctx, &request.caller.maker(), request.captured, payload)
         })
-        .unchecked_fields(&[WebhookRequest::FIELDS, api::ReceiverRequest::FIELDS])
-        .returns::<WebhookKey>()
+        .allow_unknown_fields()
         .sudo(),
     route(Sys, &[Delete], PATH, "Remove a receiver, with the messages that wait for it.")
-        .plan(Since(OUTBOX), |ctx, request| api::delete(ctx, request.captured))
+        .on(Since(OUTBOX), &|ctx, request| api::delete(ctx, request.captured))
         .sudo(),
 ];

@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use conclave_api::kv::{
-    FindValueRequest, FolderRequest, ProtectedPaths, ReferencesRequest, SecretDiff, SecretDiffRequest,
-    SecretMatches, SecretReferences, SecretReport, SecretReportRequest, SecretSearchRequest, TransferRequest,
-    TransferResponse, TrashBatch, TrashConfig, TrashConfigRequest, TrashList, TrashRestoreRequest,
-    TrashSelection, ValueMatches,
+    FolderRequest, ReferencesRequest, SecretDiff, SecretDiffRequest, SecretReferences, SecretReportRequest,
+    SecretSearchRequest, TransferRequest, TransferResponse, TrashConfig,
 };
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::sorted_page::PageRequest;
@@ -15,6 +13,7 @@ use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_kv::references::{self, Rights};
 use conclave_kv::search::Scope;
 use conclave_kv::{diff, transfer};
+use conclave_schema::payload::Payload;
 use conclave_system::mount::trash::{plan_config, read_config};
 use conclave_teams::project::audience;
 use conclave_teams::rename;
@@ -29,19 +28,13 @@ use crate::routes::{find_value, trash};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/secrets/search", "Search secrets by names, field names and custom metadata.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| {
-            Ok(scope(ctx, request)?.search(ctx, request.fields)?.into())
-        })
+        .on(Since(SINCE_FORMAT), &|ctx, request| scope(ctx, request)?.search(ctx, request.fields))
         .parameters(&[SecretSearchRequest::FIELDS, PageRequest::FIELDS])
-        .returns::<SecretMatches>()
         .scanning(),
     route(Sys, &[Read], "sys/secrets/report", "List secrets with their age and their last read.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| {
-            Ok(scope(ctx, request)?.report(ctx, request.fields)?.into())
-        })
+        .on(Since(SINCE_FORMAT), &|ctx, request| scope(ctx, request)?.report(ctx, request.fields))
         .middleware(commit_last_reads)
         .parameters(&[SecretReportRequest::FIELDS, PageRequest::FIELDS])
-        .returns::<SecretReport>()
         .scanning(),
     route(
         Sys,
@@ -49,9 +42,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/secrets/find-value",
         "Find the secrets, stored passwords and credentials that hold a value.",
     )
-    .plan(Since(SINCE_FORMAT), find_value::find)
-    .fields(&[FindValueRequest::FIELDS, PageRequest::FIELDS])
-    .returns::<ValueMatches>()
+    .with_payload(Since(SINCE_FORMAT), &find_value::find)
     .sudo()
     .scanning(),
     route(
@@ -60,38 +51,26 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/secrets/diff/{path}",
         "Compare two versions, secrets or folders, without values.",
     )
-    .plan(Since(SINCE_FORMAT), diff)
+    .on(Since(SINCE_FORMAT), &diff)
     .parameters(&[SecretDiffRequest::FIELDS, PageRequest::FIELDS])
-    .returns::<SecretDiff>()
     .scanning(),
     route(Sys, &[Read], "sys/secrets/references/{path}", "List the references from and to a secret.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| {
-            let rights = Rights { caller: request.rights(ctx)?, table: request.mounts };
-            Ok(Reply::legacy(&references::list(ctx, &rights, request.captured, request.fields)?).into())
-        })
-        .parameters(&[ReferencesRequest::FIELDS, PageRequest::FIELDS])
-        .returns::<SecretReferences>(),
+        .on(Since(SINCE_FORMAT), &list_references)
+        .parameters(&[ReferencesRequest::FIELDS, PageRequest::FIELDS]),
     route(Sys, &[Write], "sys/secrets/copy/{path}", "Copy a secret or a folder, with versions and metadata.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| transfer(ctx, request, false))
-        .fields(&[TransferRequest::FIELDS])
-        .returns::<TransferResponse>()
+        .with_payload(Since(SINCE_FORMAT), &|ctx, request, payload| transfer(ctx, request, payload, false))
         .scanning(),
     route(Sys, &[Write], "sys/secrets/move/{path}", "Move a secret or a folder, with versions and metadata.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| transfer(ctx, request, true))
-        .fields(&[TransferRequest::FIELDS])
-        .returns::<TransferResponse>()
+        .with_payload(Since(SINCE_FORMAT), &|ctx, request, payload| transfer(ctx, request, payload, true))
         .scanning(),
     route(Sys, &[Read], "sys/trash", "List the mounts, secrets and objects in the trash.")
-        .plan(Since(SINCE_FORMAT), trash::list)
+        .on(Since(SINCE_FORMAT), &trash::list)
         .parameters(&[FolderRequest::FIELDS, PageRequest::FIELDS])
-        .returns::<TrashList>()
         .scanning(),
     route(Sys, &[Read], "sys/trash/config", "Read how long the trash keeps what is deleted.")
-        .plan(Since(SINCE_FORMAT), |_, request| Ok(read_config(request.mounts).into()))
-        .returns::<TrashConfig>(),
+        .on(Since(SINCE_FORMAT), &read_trash_config),
     route(Sys, &[Write], "sys/trash/config", "Set how long the trash keeps what is deleted.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| plan_config(ctx, request.mounts, request.fields))
-        .fields(&[TrashConfigRequest::FIELDS])
+        .with_payload(Since(SINCE_FORMAT), &|ctx, request, payload| plan_config(ctx, request.mounts, payload))
         .sudo(),
     route(
         Sys,
@@ -99,9 +78,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/trash/restore/{path}",
         "Restore a mount, a secret, an object or a folder from the trash.",
     )
-    .plan(Since(SINCE_FORMAT), trash::restore)
-    .fields(&[TrashRestoreRequest::FIELDS])
-    .returns::<TrashBatch>()
+    .with_payload(Since(SINCE_FORMAT), &trash::restore)
     .scanning(),
     route(
         Sys,
@@ -109,23 +86,19 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/trash/purge/{path}",
         "Delete a mount, a secret, an object or a folder from the trash, for good.",
     )
-    .plan(Since(SINCE_FORMAT), trash::purge)
-    .fields(&[TrashSelection::FIELDS])
-    .returns::<TrashBatch>()
+    .with_payload(Since(SINCE_FORMAT), &trash::purge)
     .scanning(),
     route(Sys, &[Read], "sys/protected", "List the paths that are protected from deletion.")
-        .plan(Since(SINCE_FORMAT), trash::list_protected)
-        .returns::<ProtectedPaths>(),
+        .on(Since(SINCE_FORMAT), &trash::list_protected),
     route(
         Sys,
         &[Write],
         "sys/protected/{path}",
         "Protect a mount, a secret, an object or a folder from deletion.",
     )
-    .plan(Since(SINCE_FORMAT), |ctx, request| trash::set_protected(ctx, request, true))
-    .no_fields(),
+    .on(Since(SINCE_FORMAT), &|ctx, request| trash::set_protected(ctx, request, true)),
     route(Sys, &[Delete], "sys/protected/{path}", "Remove the deletion protection of a path.")
-        .plan(Since(SINCE_FORMAT), |ctx, request| trash::set_protected(ctx, request, false))
+        .on(Since(SINCE_FORMAT), &|ctx, request| trash::set_protected(ctx, request, false))
         .sudo(),
 ];
 
@@ -133,15 +106,29 @@ fn scope<'a>(ctx: &Context<'_>, request: &'a Permitted<'_>) -> Result<Scope<'a>,
     Scope::of(request.rights(ctx)?, request.mounts, request.fields)
 }
 
-fn diff(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+fn diff(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply<SecretDiff>, Error> {
     let caller = request.rights(ctx)?;
-    Ok(diff::handle(ctx, caller, request.mounts, request.captured, request.fields)?.into())
+    diff::handle(ctx, caller, request.mounts, request.captured, request.fields)
 }
 
-fn transfer(ctx: &mut Context<'_>, request: &Permitted<'_>, moves: bool) -> Result<Plan, Error> {
+fn list_references(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply<SecretReferences>, Error> {
+    let rights = Rights { caller: request.rights(ctx)?, table: request.mounts };
+    Ok(Reply::of(&references::list(ctx, &rights, request.captured, request.fields)?))
+}
+
+fn read_trash_config(_: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply<TrashConfig>, Error> {
+    Ok(read_config(request.mounts))
+}
+
+fn transfer(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+    payload: Payload<'_, TransferRequest>,
+    moves: bool,
+) -> Result<Plan<TransferResponse>, Error> {
     let caller = (request.rights(ctx)?, request.author());
-    let mut plan = transfer::handle(ctx, caller, request.mounts, request.captured, request.fields, moves)?;
-    plan.reply.warnings.extend(audience::request_warnings(ctx, request.captured, request.fields)?);
+    let mut plan = transfer::handle(ctx, caller, request.mounts, request.captured, payload, moves)?;
+    plan.reply.warnings.extend(audience::request_warnings(ctx, request.captured, payload.json())?);
     if moves {
         plan.reply.warnings.extend(rename::move_warning(ctx, &request.actor(), request.captured)?);
     }

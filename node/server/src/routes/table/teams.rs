@@ -1,9 +1,5 @@
 //! Teams, a person's projects, and the credentials of services.
 
-use conclave_api::teams::{
-    Memberships, ProjectMemberRequest, ProjectTeam, RetireRequest, ServiceCredentials, TeamDetails, TeamList,
-    TeamRequest,
-};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::format::GRANTS;
 use conclave_kernel::trash::DELETION;
@@ -24,42 +20,35 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/teams",
         "List the caller's teams. Maintainers and administrators see all.",
     )
-    .legacy_personal(Any, |ctx, actor, _| Ok(api::list(ctx, actor)?.into()))
-    .returns::<TeamList>()
+    .personal(Any, &|ctx, actor, _| api::list(ctx, actor))
     .scanning(),
     route(Sys, &[Write], TEAM_PATH, "Create a team, or add and remove its members.")
-        .plan(Since(GRANTS), |ctx, request| {
-            api::write(ctx, &request.actor(), request.captured, request.fields)
+        .with_payload(Since(GRANTS), &|ctx, request, payload| {
+            api::write(ctx, &request.actor(), request.captured, payload)
         })
-        .fields(&[TeamRequest::FIELDS])
-        .returns::<TeamDetails>()
         .scanning(),
     route(Sys, &[Delete], TEAM_PATH, "Delete a team. Its members lose its roles.")
-        .plan(Since(GRANTS), |ctx, request| api::delete(ctx, &request.actor(), request.captured))
+        .on(Since(GRANTS), &|ctx, request| api::delete(ctx, &request.actor(), request.captured))
         .parameters(&[DELETION]),
     route(Sys, &[Write], ROLE_PATH, "Give a team a role in a project, or change it.")
-        .plan(Since(GRANTS), |ctx, request| {
-            role::write(ctx, &request.actor(), request.param("project"), request.captured, request.fields)
+        .with_payload(Since(GRANTS), &|ctx, request, payload| {
+            role::write(ctx, &request.actor(), request.param("project"), request.captured, payload)
         })
-        .fields(&[ProjectMemberRequest::FIELDS])
-        .returns::<ProjectTeam>()
         .scanning(),
     route(Sys, &[Delete], ROLE_PATH, "Take a team's role away.")
-        .plan(Since(GRANTS), |ctx, request| {
+        .on(Since(GRANTS), &|ctx, request| {
             role::delete(ctx, &request.actor(), request.param("project"), request.captured)
         })
         .scanning(),
     route(Sys, &[Read], "sys/memberships/{path}", "Read a person's projects, roles and teams.")
-        .reply(|ctx, request| api::memberships(ctx, &request.actor(), request.captured))
-        .returns::<Memberships>(),
+        .on(Any, &|ctx, request| api::memberships(ctx, &request.actor(), request.captured)),
     route(
         Sys,
         &[Read],
         "sys/projects/{project}/services/{environment}/{name}/credentials",
         "List a service's credentials, with their last use.",
     )
-    .reply(|ctx, request| service(request).credentials(ctx))
-    .returns::<ServiceCredentials>()
+    .on(Any, &|ctx, request| service(request).credentials(ctx))
     .scanning(),
     route(
         Sys,
@@ -67,7 +56,8 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/projects/{project}/services/{environment}/{name}/credentials/{id}/retire",
         "Revoke one credential of a service, with its tokens.",
     )
-    .plan(Since(GRANTS), |ctx, request| service(request).retire(ctx, request.param("id")))
-    .fields(&[RetireRequest::FIELDS])
+    .with_payload(Since(GRANTS), &|ctx, request, payload| {
+        service(request).retire(ctx, request.param("id"), payload)
+    })
     .scanning(),
 ];

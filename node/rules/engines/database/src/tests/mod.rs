@@ -12,8 +12,9 @@ use conclave_kernel::external_change::{
 use conclave_kernel::failing::{self, Overview, Work};
 use conclave_kernel::lease::secret;
 use conclave_kernel::plan::Requester;
-use conclave_kernel::{Error, Operation, PlanOutcome, Query, Request, due};
+use conclave_kernel::{Error, PlanOutcome, Query, due};
 use conclave_proto::log::Txn;
+use conclave_schema::payload::Payload;
 use conclave_system::lease::{self, revoke};
 use conclave_system::testing::engines::{Answer, Harness, settle_with};
 use serde_json::{Map, Value, json};
@@ -83,29 +84,12 @@ pub fn failing(harness: &mut Harness, work: Work) -> Overview {
     failing::overview(ctx.view, ctx.barrier, work, ctx.now_ms).unwrap()
 }
 
-fn ask_leases(
-    harness: &mut Harness,
-    action: lease::LeaseRequest,
-    id: &str,
-    query: &Query,
-    body: &Map<String, Value>,
-) -> PlanOutcome {
-    let (table, request) = (
-        harness.table(),
-        Request { engines: crate::ENGINES, ..Request::new(Operation::Write, id, query, body) },
-    );
-    lease::handle(&mut harness.context(), &table, action, &request).unwrap()
-}
-
 /// The answer of `sys/failing`.
 pub fn failure_report(harness: &mut Harness, limit: &str) -> Value {
     let query = Query([("limit", limit)].map(|(name, value)| (name.to_owned(), value.to_owned())).into());
     let query = if limit.is_empty() { Query::default() } else { query };
-    let PlanOutcome::Ready(plan) = ask_leases(harness, lease::LeaseRequest::Failing, "", &query, &Map::new())
-    else {
-        panic!("it only reads")
-    };
-    let reply = plan.reply;
+    let table = harness.table();
+    let reply = lease::failing::read(&harness.context(), crate::ENGINES, &table, &query).unwrap();
     serde_json::from_slice(&reply.data.unwrap()).unwrap()
 }
 
@@ -283,7 +267,9 @@ fn no_revocation_overtakes_a_creation_that_the_database_has_not_answered() {
     for waits in [false, false, true] {
         settle(&mut harness, &mut fake);
         let body = Map::from_iter([("sync".to_owned(), json!(waits))]);
-        let outcome = ask_leases(&mut harness, lease::LeaseRequest::Revoke, &id, &Query::default(), &body);
+        let outcome =
+            lease::revoke_by_id(&mut harness.context(), crate::ENGINES, &id, Payload::new(&body), None)
+                .unwrap();
         let PlanOutcome::Ready(plan) = outcome else { panic!("it is revoked at once") };
         assert!(plan.reply.status == 202 && harness.view.apply(&plan.txn).is_ok());
     }

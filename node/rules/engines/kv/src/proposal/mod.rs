@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_access::policy::Caller;
 use conclave_access::review::preview::Preview;
-use conclave_api::kv::{EditAction as Action, PromotedReference, ProposedEdit};
+use conclave_api::kv::{EditAction as Action, PromotedReference, ProposedEdit, ProposedValues};
 use conclave_kernel::backend::read_rights::{self, TargetRead};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::plan::Requester;
@@ -230,8 +230,8 @@ impl Proposal {
         table: &MountTable,
         caller: &Caller,
         is_author: bool,
-    ) -> Result<Reply, Error> {
-        // The response is a `ProposedValues`. It is built by hand, so that its memory is wiped.
+    ) -> Result<Reply<ProposedValues>, Error> {
+        // The response is built by hand, so that its memory is wiped.
         let mut values = WipedValue(json!({ "values": {} }));
         self.each_place(ctx, table, |edit, place| {
             // The author did not type promoted values, and may have lost the right to read them.
@@ -251,7 +251,7 @@ impl Proposal {
             Ok(())
         })?;
 
-        let mut reply = JsonText::of(&values.0).reply(200);
+        let mut reply = Reply { data: JsonText::of(&values.0).reply(200).data, ..Reply::empty(200) };
         read_rights::report(&mut reply, &self.sources());
         Ok(reply)
     }

@@ -4,6 +4,7 @@ use conclave_access::policy::testing::acl;
 use conclave_access::review::preview::Preview;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Plan, Query, Request};
+use conclave_schema::payload::Payload;
 use conclave_system::testing::engines::Harness;
 use serde_json::json;
 
@@ -205,7 +206,7 @@ fn readers_writers_and_copiers_need_every_target() {
             by,
             &table,
             "v2/app",
-            to.as_object().unwrap(),
+            Payload::new(to.as_object().unwrap()),
             false,
         );
         assert_fails(copied, "the reference to v2/db");

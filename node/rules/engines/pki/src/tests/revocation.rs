@@ -2,8 +2,9 @@
 
 use conclave_kernel::view::testing::CountedView;
 use conclave_kernel::{Context, Operation, PlanOutcome, Query, Request, due};
+use conclave_schema::payload::Payload;
 use conclave_system::event::{Event, KINDS, SealedChange};
-use conclave_system::lease::{self, LeaseRequest};
+use conclave_system::lease;
 
 use super::*;
 
@@ -228,11 +229,9 @@ fn a_lease_revokes_its_certificate_unless_it_runs_out() {
         });
     assert_eq!((left.lease.duration_s, left.lease.renewable), (3_600, false));
 
-    let (table, query, body) = (world.0.table(), Query::default(), serde_json::Map::new());
-    let request =
-        Request { engines: ENGINES, ..Request::new(Operation::Write, &revoked.lease.id, &query, &body) };
+    let body = serde_json::Map::new();
     let Ok(PlanOutcome::Ready(plan)) =
-        lease::handle(&mut world.0.context(), &table, LeaseRequest::Revoke, &request)
+        lease::revoke_by_id(&mut world.0.context(), ENGINES, &revoked.lease.id, Payload::new(&body), None)
     else {
         panic!("it ends at once")
     };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use conclave_api::system::ReceiverStatus;
+use conclave_api::system::{ReceiverStatus, WebhookKey};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::credential::Maker;
 use conclave_kernel::external_call::ExternalRequest;
@@ -10,13 +10,14 @@ use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use conclave_schema::list::KeysWithInfo;
+use conclave_schema::payload::Payload;
 use conclave_schema::{OneOf, Request};
 use serde::{Deserialize as _, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 use super::format::is_retired_connector;
 use super::{ALERTS_WEBHOOK, Format, Message, Queue, REQUESTS_WEBHOOK, Receiver, Topic, quoted};
-use crate::alert::{Settings, Webhook};
+use crate::alert::{Settings, Webhook, WebhookRequest};
 
 const RECEIVERS_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 64;
@@ -30,17 +31,17 @@ pub struct ReceiverRequest {
     topics: Option<Vec<String>>,
 }
 
-pub fn list(ctx: &Context<'_>) -> Result<Reply, Error> {
+pub fn list(ctx: &Context<'_>) -> Result<Reply<KeysWithInfo<ReceiverStatus>>, Error> {
     let mut all = BTreeMap::new();
     for (name, receiver) in Settings::load(ctx.view, ctx.barrier)?.receivers() {
         all.insert(name.to_owned(), describe(ctx, name, &receiver)?);
     }
-    Ok(Reply::legacy(&KeysWithInfo::from_iter(all)))
+    Ok(Reply::of(&KeysWithInfo::from_iter(all)))
 }
 
-pub fn read(ctx: &Context<'_>, name: &str) -> Result<Reply, Error> {
+pub fn read(ctx: &Context<'_>, name: &str) -> Result<Reply<ReceiverStatus>, Error> {
     let receiver = Settings::load(ctx.view, ctx.barrier)?.receiver(name).ok_or(Error::NotFound)?;
-    Ok(Reply::legacy(&describe(ctx, name, &receiver)?))
+    Ok(Reply::of(&describe(ctx, name, &receiver)?))
 }
 
 /// Describes a receiver. Only the host of its URL is shown, because a chat's URL is all that a client needs
@@ -72,8 +73,8 @@ pub fn write(
     ctx: &mut Context<'_>,
     caller: &Maker,
     name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, (WebhookRequest, ReceiverRequest)>,
+) -> Result<Plan<WebhookKey>, Error> {
     if [ALERTS_WEBHOOK, REQUESTS_WEBHOOK].contains(&name) {
         return Err(Error::invalid(format!(
             "{name} is configured at sys/{}: choose another name",
@@ -92,15 +93,16 @@ pub fn write(
         return Err(Error::invalid(format!("a cluster has at most {RECEIVERS_MAX} receivers: remove one")));
     }
 
+    let (webhook_fields, receiver_fields) = payload.split();
     let (webhook, reply) = Webhook::configured(
         ctx,
         caller,
         before.as_ref().map(|before| before.webhook.clone()),
-        body,
+        webhook_fields,
         &["format", "topics"],
     )?;
 
-    let request = ReceiverRequest::parse(body)?;
+    let request = receiver_fields.parse()?;
     let format = match request.format {
         Some(format) => format
             .known()

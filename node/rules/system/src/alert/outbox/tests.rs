@@ -1,4 +1,5 @@
 use conclave_kernel::credential::Maker;
+use conclave_schema::payload::Payload;
 
 use super::findings::Scope;
 use super::*;
@@ -13,7 +14,9 @@ fn commit(harness: &mut Harness, plan: impl FnOnce(&mut Context<'_>) -> Result<O
 }
 
 fn add(harness: &mut Harness, name: &str, body: &Value) {
-    commit(harness, |ctx| Ok(Some(api::write(ctx, &Maker::default(), name, body.as_object().unwrap())?.txn)));
+    commit(harness, |ctx| {
+        Ok(Some(api::write(ctx, &Maker::default(), name, Payload::new(body.as_object().unwrap()))?.txn))
+    });
 }
 
 fn with_receiver() -> Harness {
@@ -159,7 +162,7 @@ fn a_retired_connector_is_warned_of() {
             &mut harness.context(),
             &Maker::default(),
             "teams",
-            json!({ "url": url }).as_object().unwrap(),
+            Payload::new(json!({ "url": url }).as_object().unwrap()),
         );
         assert_eq!(plan.unwrap().reply.warnings.len(), warnings, "{url}");
     }

@@ -4,21 +4,11 @@ use conclave_kernel::lease::quota::{LeaseQuotas, LeaseRule};
 use conclave_kernel::lease::record;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_proto::counted::LEVELS_MAX;
-use conclave_proto::log::Txn;
 use conclave_schema::list::Keys;
+use conclave_schema::payload::Payload;
 use conclave_schema::{Request, Response};
-use serde_json::{Map, Value};
 
 use super::api::{QuotaMount, ScopeRequest, check_inheritable, check_name, check_role, rule_path};
-
-/// The requests about lease-count quotas.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum LeaseQuotaRequest {
-    List,
-    Read,
-    Write,
-    Delete,
-}
 
 #[derive(Request)]
 pub struct LeaseCountRequest {
@@ -40,44 +30,49 @@ pub struct LeaseCountQuota {
     counter: u64,
 }
 
-/// Plans a request about the rule `named`. `mounted`: the mount at a path that ends in a slash.
-pub fn handle(
+pub fn list(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
+    let (quotas, _) = LeaseQuotas::load(ctx.view, ctx.barrier)?;
+    let mut names: Vec<String> = quotas.rules.iter().map(|rule| rule.name.clone()).collect();
+    if names.is_empty() {
+        return Err(Error::NotFound);
+    }
+    names.sort_unstable();
+    Ok(Reply::of(&Keys { keys: names }))
+}
+
+/// Reads a rule, and counts the leases that it covers.
+pub fn read(
+    ctx: &Context<'_>,
+    name: &str,
+    mounted: &dyn Fn(&str) -> Option<QuotaMount>,
+) -> Result<Reply<LeaseCountQuota>, Error> {
+    let (quotas, _) = LeaseQuotas::load(ctx.view, ctx.barrier)?;
+    let rule = quotas.named(name).ok_or(Error::NotFound)?;
+    let uuid = mounted(&rule.path).and_then(|mounted| mounted.uuid).unwrap_or_default();
+    let counter = rule.count(ctx.view, ctx.barrier, &uuid)?;
+    Ok(Reply::of(&describe(rule, counter)))
+}
+
+/// Creates or updates a rule. `mounted` returns the mount at a path that ends in a slash.
+pub fn write(
     ctx: &mut Context<'_>,
-    request: LeaseQuotaRequest,
-    named: &str,
-    body: &Map<String, Value>,
+    name: &str,
+    payload: Payload<'_, LeaseCountRequest>,
     mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<Plan, Error> {
     let (mut quotas, revision) = LeaseQuotas::load(ctx.view, ctx.barrier)?;
-    match request {
-        LeaseQuotaRequest::List => {
-            let mut names: Vec<String> = quotas.rules.iter().map(|rule| rule.name.clone()).collect();
-            names.sort_unstable();
-            if names.is_empty() {
-                return Err(Error::NotFound);
-            }
-            Ok(Reply::legacy(&Keys { keys: names }).into())
-        }
-        LeaseQuotaRequest::Read => {
-            let rule = quotas.named(named).ok_or(Error::NotFound)?;
-            let uuid = mounted(&rule.path).and_then(|mounted| mounted.uuid).unwrap_or_default();
-            let counter = rule.count(ctx.view, ctx.barrier, &uuid)?;
-            Ok(Reply::legacy(&describe(rule, counter)).into())
-        }
-        LeaseQuotaRequest::Write => {
-            let rule = parse(named, quotas.named(named), body, mounted)?;
-            quotas.insert(rule)?;
-            Ok(Plan { txn: quotas.plan_save(ctx, revision)?, reply: Reply::no_content() })
-        }
-        LeaseQuotaRequest::Delete => {
-            let mut txn = Txn::default();
-            if quotas.named(named).is_some() {
-                quotas.rules.retain(|rule| rule.name != named);
-                txn = quotas.plan_save(ctx, revision)?;
-            }
-            Ok(Plan { txn, reply: Reply::no_content() })
-        }
+    let rule = parse(name, quotas.named(name), payload, mounted)?;
+    quotas.insert(rule)?;
+    Ok(Plan { txn: quotas.plan_save(ctx, revision)?, reply: Reply::no_content() })
+}
+
+pub fn delete(ctx: &mut Context<'_>, name: &str) -> Result<Plan, Error> {
+    let (mut quotas, revision) = LeaseQuotas::load(ctx.view, ctx.barrier)?;
+    if quotas.named(name).is_none() {
+        return Ok(Reply::no_content().into());
     }
+    quotas.rules.retain(|rule| rule.name != name);
+    Ok(Plan { txn: quotas.plan_save(ctx, revision)?, reply: Reply::no_content() })
 }
 
 fn describe(rule: &LeaseRule, counter: u64) -> LeaseCountQuota {
@@ -92,15 +87,15 @@ fn describe(rule: &LeaseRule, counter: u64) -> LeaseCountQuota {
     }
 }
 
-/// Parses the rule in `body`. Missing fields keep their values from `before`.
+/// Parses the rule in `payload`. Missing fields keep their values from `before`.
 fn parse(
     name: &str,
     before: Option<&LeaseRule>,
-    body: &Map<String, Value>,
+    payload: Payload<'_, LeaseCountRequest>,
     mounted: &dyn Fn(&str) -> Option<QuotaMount>,
 ) -> Result<LeaseRule, Error> {
     check_name(name)?;
-    let request = LeaseCountRequest::parse(body)?;
+    let request = payload.parse()?;
     let scope = &request.scope;
     if !matches!(scope.r#type.as_str(), "" | "lease-count") {
         return Err(Error::invalid("'type' is invalid: it must be lease-count at this path"));

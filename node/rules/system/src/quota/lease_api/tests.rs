@@ -19,6 +19,13 @@ fn world() -> World {
     world
 }
 
+enum LeaseQuotaRequest {
+    List,
+    Read,
+    Write,
+    Delete,
+}
+
 fn ask(world: &mut World, request: LeaseQuotaRequest, name: &str, body: Value) -> Result<Value, Error> {
     let table = world.table();
     let mounted = |path: &str| {
@@ -29,8 +36,14 @@ fn ask(world: &mut World, request: LeaseQuotaRequest, name: &str, body: Value) -
         };
         table.resolve_shown(path).filter(|mount| mount.path() == path).map(of)
     };
-    let reply =
-        world.commit(|ctx| handle(ctx, request, name, body.as_object().unwrap_or(&Map::new()), &mounted))?;
+    let reply = world.commit(|ctx| match request {
+        LeaseQuotaRequest::List => Ok(super::list(ctx)?.erase_type().into()),
+        LeaseQuotaRequest::Read => Ok(super::read(ctx, name, &mounted)?.erase_type().into()),
+        LeaseQuotaRequest::Write => {
+            super::write(ctx, name, Payload::new(body.as_object().unwrap()), &mounted)
+        }
+        LeaseQuotaRequest::Delete => super::delete(ctx, name),
+    })?;
     Ok(reply.data.map_or(Value::Null, |data| serde_json::from_slice(&data).unwrap()))
 }
 

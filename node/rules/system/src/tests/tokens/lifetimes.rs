@@ -3,6 +3,7 @@
 use conclave_access::policy::testing::permit;
 use conclave_kernel::Operation;
 use conclave_schema::Encode as _;
+use conclave_schema::payload::Payload;
 use serde_json::{Value, json};
 
 use super::*;
@@ -14,7 +15,7 @@ impl World {
     fn tune(&mut self, body: Value) -> Result<(), Error> {
         let (table, permit) = (self.table(), permit(Operation::Write));
         let body = body.as_object().cloned().unwrap();
-        self.apply(|ctx| mount::tune(ctx, &permit, &table, TOKENS, &body).map(|plan| plan.txn))
+        self.apply(|ctx| mount::tune(ctx, &permit, &table, TOKENS, Payload::new(&body)).map(|plan| plan.txn))
     }
 
     fn lasts_h(&mut self, body: Value) -> u64 {

@@ -8,7 +8,7 @@ use conclave_api::teams::{
     Membership, Memberships, Role, TeamDetails, TeamList, TeamMember, TeamMode, TeamRequest, TeamRole,
 };
 use conclave_kernel::{Context, Error, Operation, Plan, Reply};
-use serde_json::{Map, Value};
+use conclave_schema::payload::Payload;
 
 use super::{Team, end_lost_access, group_name, name_of, resolve, role, roles_among};
 use crate::actor::Actor;
@@ -20,7 +20,7 @@ use crate::project::precedence::RoleCheck;
 /// Maximum number of people in one request.
 const LISTED_MAX: usize = 100;
 
-pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
+pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply<TeamList>, Error> {
     let can_manage = actor.is_administrator();
     // Maintainers see all teams, because they must know whom a team's role would let in.
     let mut sees_all = can_manage;
@@ -40,7 +40,7 @@ pub fn list(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply, Error> {
             teams.push((shown.name.clone(), shown));
         }
     }
-    Ok(Reply { warnings, ..Reply::legacy(&TeamList { teams: teams.into_iter().collect(), can_manage }) })
+    Ok(Reply { warnings, ..Reply::of(&TeamList { teams: teams.into_iter().collect(), can_manage }) })
 }
 
 fn show(ctx: &Context<'_>, actor: &Actor<'_>, team: &Team) -> Result<TeamDetails, Error> {
@@ -78,10 +78,10 @@ pub fn write(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
     name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
+    payload: Payload<'_, TeamRequest>,
+) -> Result<Plan<TeamDetails>, Error> {
     let group = require_rights(actor, Operation::Write, name)?;
-    let TeamRequest { mode, add, remove } = TeamRequest::parse(body)?;
+    let TeamRequest { mode, add, remove } = payload.parse()?;
     if add.len() + remove.len() > LISTED_MAX {
         return Err(Error::invalid(format!("name at most {LISTED_MAX} people at a time")));
     }
@@ -123,7 +123,7 @@ pub fn write(
     if !add.is_empty() && shown.members.len() > MEMBERS_MAX {
         return Err(Error::invalid(format!("a team has at most {MEMBERS_MAX} members: create another team")));
     }
-    Ok(draft.finish(Reply::legacy(&shown)))
+    Ok(draft.finish(Reply::of(&shown)))
 }
 
 fn leaver(ctx: &Context<'_>, actor: &Actor<'_>, team: &str, typed: &str) -> Result<ResolvedEntity, Error> {
@@ -175,14 +175,14 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Pl
 }
 
 /// Responds with a person's teams, and their roles in the projects that the caller may read.
-pub fn memberships(ctx: &Context<'_>, actor: &Actor<'_>, typed: &str) -> Result<Reply, Error> {
+pub fn memberships(ctx: &Context<'_>, actor: &Actor<'_>, typed: &str) -> Result<Reply<Memberships>, Error> {
     let mut shown = Memberships {
         name: typed.to_owned(),
         entity_id: String::new(),
         teams: Vec::new(),
         projects: Vec::new(),
     };
-    let Some(person) = find(ctx, actor, typed)? else { return Ok(Reply::legacy(&shown)) };
+    let Some(person) = find(ctx, actor, typed)? else { return Ok(Reply::of(&shown)) };
 
     for TeamRole { project, role } in visible_roles(ctx, actor, &person.direct_group_ids)? {
         shown.projects.push(Membership { project, role, team: None, group: None });
@@ -200,5 +200,5 @@ pub fn memberships(ctx: &Context<'_>, actor: &Actor<'_>, typed: &str) -> Result<
     shown.teams.sort_unstable();
     shown.projects.sort_by_cached_key(|one| (one.project.clone(), one.group.clone(), one.team.clone()));
     let name = display_name(&person.entity).to_owned();
-    Ok(Reply::legacy(&Memberships { name, entity_id: person.entity.id, ..shown }))
+    Ok(Reply::of(&Memberships { name, entity_id: person.entity.id, ..shown }))
 }

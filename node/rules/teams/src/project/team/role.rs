@@ -7,7 +7,7 @@ use conclave_access::identity::{self, ResolvedEntity, Resolver};
 use conclave_access::person::display_name;
 use conclave_api::teams::{ProjectMemberRequest, ProjectTeam, Role};
 use conclave_kernel::{Context, Error, Plan, Reply};
-use serde_json::{Map, Value};
+use conclave_schema::payload::Payload;
 
 use super::{Team, end_lost_access};
 use crate::actor::Actor;
@@ -20,9 +20,9 @@ pub fn write(
     actor: &Actor<'_>,
     project: &str,
     name: &str,
-    body: &Map<String, Value>,
-) -> Result<Plan, Error> {
-    let role = parse_role(ProjectMemberRequest::parse(body)?.role.as_str())?;
+    payload: Payload<'_, ProjectMemberRequest>,
+) -> Result<Plan<ProjectTeam>, Error> {
+    let role = parse_role(payload.parse()?.role.as_str())?;
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
     let team = Team::named(ctx, name)?;
     let before = group::set(ctx, &mut draft, &project, &team.group.id, Some(role))?;
@@ -49,7 +49,7 @@ pub fn write(
     } else if before == Some(Role::Maintainer) && role != Role::Maintainer {
         draft.warnings.extend(member::left_open(ctx, &project)?);
     }
-    Ok(draft.finish(Reply::legacy(&ProjectTeam { name: name.to_owned(), role: role.into() })))
+    Ok(draft.finish(Reply::of(&ProjectTeam { name: name.to_owned(), role: role.into() })))
 }
 
 pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &str) -> Result<Plan, Error> {

@@ -9,6 +9,7 @@ use conclave_kernel::plan::Requester;
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::view::testing::CountedView;
 use conclave_kernel::{Context, Error, MountTable, Plan, Request};
+use conclave_schema::payload::Payload;
 use conclave_system::mount::{protection, trash as mount_trash};
 use conclave_system::testing::engines::Harness;
 use serde_json::{Map, Value, json};
@@ -31,8 +32,9 @@ impl Cluster {
         let mut cluster =
             Self { harness: Harness::new(crate::ENGINES), indexes: Indexes::default(), reads: 0, tokens: 0 };
         cluster.send(&format!(r#"POST sys/mounts/secret {{"type":"{engine}"}}"#));
-        cluster
-            .apply(|ctx, table| mount_trash::plan_config(ctx, table, &object(json!({ "retention": "60d" }))));
+        cluster.apply(|ctx, table| {
+            mount_trash::plan_config(ctx, table, Payload::new(&object(json!({ "retention": "60d" }))))
+        });
         cluster
     }
 
@@ -42,7 +44,10 @@ impl Cluster {
         answer.data
     }
 
-    fn apply(&mut self, step: impl FnOnce(&mut Context<'_>, &MountTable) -> Result<Plan, Error>) -> Value {
+    fn apply<T>(
+        &mut self,
+        step: impl FnOnce(&mut Context<'_>, &MountTable) -> Result<Plan<T>, Error>,
+    ) -> Value {
         let table = self.harness.table();
         let Plan { txn, reply } = step(&mut self.harness.context(), &table).unwrap();
         assert!(txn.is_empty() || self.harness.view.apply(&txn).is_ok(), "conflict");
@@ -120,7 +125,7 @@ fn a_planned_deletion_ends_at_its_time_and_leaves_no_record() {
     cluster.send(r#"POST secret/data/replaced {"data":{}}"#);
     let to = object(json!({ "to": "secret/b" }));
     cluster.apply(|ctx, table| {
-        transfer::handle(ctx, (&root(), Requester::default()), table, "secret/moved", &to, true)
+        transfer::handle(ctx, (&root(), Requester::default()), table, "secret/moved", Payload::new(&to), true)
     });
     let there =
         |cluster: &mut Cluster| ["a", "b", "restored", "undeleted", "replaced"].map(|name| cluster.has(name));

@@ -2,6 +2,7 @@
 
 use conclave_kernel::external_call::{ExternalResponse, Task};
 use conclave_kernel::restore::Outcome;
+use conclave_schema::payload::Payload;
 
 use super::*;
 
@@ -92,7 +93,14 @@ fn a_destroyed_version_stays_destroyed_whatever_becomes_of_its_secret() {
         if then == "moved" {
             let to = object(json!({ "to": "secret/b" }));
             cluster.apply(|ctx, table| {
-                transfer::handle(ctx, (&root(), Requester::default()), table, "secret/a", &to, true)
+                transfer::handle(
+                    ctx,
+                    (&root(), Requester::default()),
+                    table,
+                    "secret/a",
+                    Payload::new(&to),
+                    true,
+                )
             });
         }
         cluster.harness.view.older_format = (then == "an older format").then_some(7);
