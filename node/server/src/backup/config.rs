@@ -25,7 +25,7 @@ macro_rules! settings {
         }
 
         impl BackupSettings {
-            /// These settings, with those of `lower` where none is set here.
+            /// Returns these settings, with each unset one taken from `lower`.
             pub fn or(self, lower: Self) -> Self {
                 Self { $($name: self.$name.or(lower.$name),)* }
             }
@@ -83,6 +83,8 @@ settings! {
 }
 
 impl BackupSettings {
+    /// Returns the schedule that the settings describe, or `None` if none of them is set.
+    ///
     /// # Errors
     /// [`Error::Invalid`]: a setting is missing or wrong.
     pub fn complete(self) -> Result<Option<Schedule>, Error> {

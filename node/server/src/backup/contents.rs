@@ -69,10 +69,15 @@ impl Contents {
 pub fn verify(file: impl Read) -> Result<Contents, FormatError> {
     let malformed = |error: conclave_kernel::Error| FormatError::Malformed(error.to_string());
 
-    let (mut records, mut seal, mut keyring) = (BTreeMap::new(), None, None);
-    let (mut is_misplaced, mut mounts, mut seal_count) = (false, None, None);
+    let mut records = BTreeMap::new();
+    let mut seal = None;
+    let mut keyring = None;
+    let mut mounts = None;
+    let mut seal_count = None;
+    let mut has_misplaced_key = false;
     let (meta, signed) = file::read(file, &mut |record| {
-        is_misplaced |= Slot::First.key_at(&record.key).is_none();
+        // A backup's keys are always in the form of the first slot.
+        has_misplaced_key |= Slot::First.key_at(&record.key).is_none();
         if record.key == [Kind::Mounts.byte()] {
             mounts = Some(record.sealed.clone());
         }
@@ -86,25 +91,18 @@ pub fn verify(file: impl Read) -> Result<Contents, FormatError> {
         Ok(())
     })?;
 
-    if is_misplaced {
+    if has_misplaced_key {
         return Err(FormatError::Malformed("a record has a key that does not belong in a backup".to_owned()));
     }
 
     let seal = seal.map(|seal| SealConfig::from_bytes(&seal)).transpose().map_err(malformed)?;
-    let recipient = Some(&meta.recipient).filter(|text| !text.is_empty()).map(|text| {
-        Recipient::from_bytes(&hex::decode(text).map_err(|_| FormatError::Malformed(NO_KEY.to_owned()))?)
-            .map_err(malformed)
-    });
-    Ok(Contents {
-        recipient: recipient.transpose()?,
-        meta,
-        records,
-        seal,
-        keyring,
-        mounts,
-        seal_count,
-        signed,
-    })
+    let recipient = if meta.recipient.is_empty() {
+        None
+    } else {
+        let bytes = hex::decode(&meta.recipient).map_err(|_| FormatError::Malformed(NO_KEY.to_owned()))?;
+        Some(Recipient::from_bytes(&bytes).map_err(malformed)?)
+    };
+    Ok(Contents { recipient, meta, records, seal, keyring, mounts, seal_count, signed })
 }
 
 const NO_KEY: &str = "its public key cannot be read";

@@ -61,7 +61,7 @@ impl Draft {
         cluster_id: String,
         scratch: &Path,
     ) -> Result<Self, DraftError> {
-        Self::of(reader, barrier, cluster_id, scratch, |keep| {
+        Self::from_records(reader, barrier, cluster_id, scratch, |keep| {
             reader.view(|view| {
                 // An empty marker means that an earlier release is restoring in place, so the state is
                 // inconsistent.
@@ -71,9 +71,9 @@ impl Draft {
                 }
 
                 let slot = Slot::in_use(marker.as_ref().map(|marker| &marker.sealed[..]));
-                view.export(|stored_key, record| {
-                    slot.key_at(stored_key)
-                        .map_or(Ok(()), |key| keep(&key, record.expires_at_ms, &record.sealed))
+                view.export(|stored_key, record| match slot.key_at(stored_key) {
+                    Some(key) => keep(&key, record.expires_at_ms, &record.sealed),
+                    None => Ok(()),
                 })?;
 
                 let progress = view.progress()?;
@@ -85,7 +85,7 @@ impl Draft {
 
     /// Like [`Draft::take`], but copies the records that `fill` passes on, which must be in key order.
     /// `reader` serves only to estimate the disk space that they need.
-    pub fn of(
+    pub fn from_records(
         reader: &StateReader,
         barrier: Arc<Barrier>,
         cluster_id: String,
@@ -94,13 +94,15 @@ impl Draft {
     ) -> Result<Self, DraftError> {
         room::check(reader, scratch, COPIES)?;
 
-        let mut out =
-            Counted { inner: BufWriter::new(tempfile::tempfile_in(scratch)?), hash: Sha256::new(), bytes: 0 };
+        let mut out = HashingWriter {
+            inner: BufWriter::new(tempfile::tempfile_in(scratch)?),
+            hash: Sha256::new(),
+            bytes: 0,
+        };
         let mut records = 0;
         let Moment { epoch, index, time_ms } = fill(&mut |key, expires_at_ms, sealed| {
-            if matches!(part_of(key), Some(Backup::Restored(_) | Backup::Keys))
-                && key[0] != Kind::RolledBack.byte()
-            {
+            let is_backed_up = matches!(part_of(key), Some(Backup::Restored(_) | Backup::Keys));
+            if is_backed_up && key[0] != Kind::RolledBack.byte() {
                 records += 1;
                 file::write_record(&mut out, key, expires_at_ms, sealed)?;
             }
@@ -121,20 +123,21 @@ impl Draft {
 
     /// Writes the whole file. Blocks as `out` does.
     ///
-    /// # Errors Writing to `out` or reading from this node's disk failed: the file is not a valid backup.
+    /// # Errors
+    /// Writing to `out` or reading from this node's disk failed: the file is not a valid backup.
     pub fn write_to(self, out: impl Write) -> io::Result<()> {
         file::write(out, &self.barrier, &self.meta, self.state, &self.state_sha256)
     }
 }
 
 /// Counts and hashes written bytes.
-struct Counted<W> {
+struct HashingWriter<W> {
     inner: W,
     hash: Sha256,
     bytes: u64,
 }
 
-impl<W: Write> Write for Counted<W> {
+impl<W: Write> Write for HashingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.inner.write(bytes)?;
         self.hash.update(&bytes[..written]);

@@ -29,8 +29,10 @@ impl Excerpt {
         scratch: File,
         fill: impl FnOnce(&mut dyn FnMut(file::Record) -> io::Result<()>) -> Result<(), FormatError>,
     ) -> Result<Self, FormatError> {
-        let (mut out, mut blocks, mut end, mut last_key) =
-            (BufWriter::new(&scratch), Vec::<(Vec<u8>, u64)>::new(), 0, Vec::new());
+        let mut out = BufWriter::new(&scratch);
+        let mut blocks: Vec<(Vec<u8>, u64)> = Vec::new();
+        let mut end = 0;
+        let mut last_key = Vec::new();
         fill(&mut |record| {
             if record.key <= last_key {
                 return Err(io::Error::other("the backup's records are not in order"));
@@ -50,12 +52,13 @@ impl Excerpt {
     }
 
     fn read_block(&self, block: usize) -> Result<Vec<(Vec<u8>, Record)>, FormatError> {
-        let (start, end) =
-            (self.blocks[block].1, self.blocks.get(block + 1).map_or(self.end, |(_, offset)| *offset));
+        let start = self.blocks[block].1;
+        let end = self.blocks.get(block + 1).map_or(self.end, |(_, offset)| *offset);
         let mut bytes = vec![0; usize::try_from(end - start).map_err(io::Error::other)?];
         self.file.read_exact_at(&mut bytes, start)?;
 
-        let (mut rest, mut records) = (bytes.as_slice(), Vec::new());
+        let mut rest = bytes.as_slice();
+        let mut records = Vec::new();
         while let Some(file::Record { key, expires_at_ms, sealed }) = file::read_record(&mut rest)? {
             // A backup keeps no revisions, and 0 would mean that there is no record.
             records.push((key, Record { revision: 1, expires_at_ms, sealed: sealed.into() }));
@@ -86,17 +89,15 @@ impl Cursor for BlockCursor<'_> {
         let blocks = &self.excerpt.blocks;
         // Start in the last block that begins at or before `from`. If all of its keys are smaller, the result
         // is the first record of the next block.
-        for block in
-            blocks.partition_point(|(first, _)| first.as_slice() <= from).saturating_sub(1)..blocks.len()
-        {
+        let first_block = blocks.partition_point(|(first, _)| first.as_slice() <= from).saturating_sub(1);
+        for block in first_block..blocks.len() {
             if self.block != Some(block) {
                 self.records =
                     self.excerpt.read_block(block).map_err(|error| ViewError(error.to_string()))?;
                 self.block = Some(block);
             }
-            if let Some(found) =
-                self.records.get(self.records.partition_point(|(key, _)| key.as_slice() < from))
-            {
+            let position = self.records.partition_point(|(key, _)| key.as_slice() < from);
+            if let Some(found) = self.records.get(position) {
                 return Ok(Some(found.clone()));
             }
         }

@@ -20,7 +20,7 @@ const SUMS_SEALED: &str = "SHA256SUMS.sealed";
 /// not know them skip them.
 const VERSION: u32 = 3;
 /// The version in the snapshots of HashiCorp Vault and OpenBao, whose files have the same layout.
-const VERSION_OF_PEERS: u32 = 1;
+const VAULT_VERSION: u32 = 1;
 /// The size limit for each part of the file except the state.
 const SMALL_BYTES_MAX: u64 = 64 * 1024;
 /// The size limit for the unpacked state. Sealed records hardly compress, so this limits the file as well.
@@ -88,7 +88,7 @@ impl Meta {
         let unreadable = |_| malformed("meta.json cannot be read");
         match serde_json::from_slice::<Versioned>(text).map_err(unreadable)?.version {
             VERSION => serde_json::from_slice(text).map_err(unreadable),
-            VERSION_OF_PEERS => Err(FormatError::OfPeers),
+            VAULT_VERSION => Err(FormatError::FromVault),
             other => Err(FormatError::Version(other)),
         }
     }
@@ -102,7 +102,7 @@ pub enum FormatError {
     #[error("the file is not a backup: it is not a gzipped tar file")]
     NotABackup,
     #[error("this is a backup of HashiCorp Vault or OpenBao, which only they can restore")]
-    OfPeers,
+    FromVault,
     #[error(
         "the backup has format {0}, and this version reads format {VERSION}: use the version that created it"
     )]
@@ -194,7 +194,7 @@ pub fn write(
     append(&mut tar, META, meta_text.len() as u64, meta_text.as_slice())?;
     append(&mut tar, STATE, meta.size, state)?;
     append(&mut tar, SUMS, sums.len() as u64, sums.as_bytes())?;
-    let mac = hex::encode(seal_sums(barrier, &sums));
+    let mac = hex::encode(sums_mac(barrier, &sums));
     append(&mut tar, SUMS_SEALED, mac.len() as u64, mac.as_bytes())?;
     tar.into_inner()?.finish()?.flush()
 }
@@ -246,11 +246,11 @@ fn read_parts(
     // limit, and backups have none.
     let mut entries = tar.entries().map_err(unreadable)?.raw(true);
 
-    let meta_text = small(next(&mut entries, META)?)?;
+    let meta_text = read_small_part(next_part(&mut entries, META)?)?;
     let meta = Meta::parse(&meta_text)?;
-    let state_sha256 = read_state(next(&mut entries, STATE)?, &meta, visit)?;
-    let sums_text = small(next(&mut entries, SUMS)?)?;
-    let mac = small(next(&mut entries, SUMS_SEALED)?)?;
+    let state_sha256 = read_state(next_part(&mut entries, STATE)?, &meta, visit)?;
+    let sums_text = read_small_part(next_part(&mut entries, SUMS)?)?;
+    let mac = read_small_part(next_part(&mut entries, SUMS_SEALED)?)?;
     if let Some(more) = entries.next() {
         more.map_err(unreadable)?;
         return Err(malformed(UNEXPECTED_PART));
@@ -270,17 +270,17 @@ fn read_parts(
 const UNEXPECTED_PART: &str = "it contains an unexpected part";
 
 /// Returns the next part of the archive, which must be a regular file called `name`.
-fn next<'a, R: Read>(
+fn next_part<'a, R: Read>(
     entries: &mut tar::Entries<'a, R>,
     name: &str,
 ) -> Result<tar::Entry<'a, R>, FormatError> {
     let entry = entries.next().ok_or_else(|| malformed("a part is missing"))?.map_err(unreadable)?;
-    let is_it = entry.header().entry_type().is_file() && *entry.path_bytes() == *name.as_bytes();
-    if is_it { Ok(entry) } else { Err(malformed(UNEXPECTED_PART)) }
+    let is_expected = entry.header().entry_type().is_file() && *entry.path_bytes() == *name.as_bytes();
+    if is_expected { Ok(entry) } else { Err(malformed(UNEXPECTED_PART)) }
 }
 
 /// Reads a small part of the archive into memory.
-fn small(entry: tar::Entry<'_, impl Read>) -> Result<Vec<u8>, FormatError> {
+fn read_small_part(entry: tar::Entry<'_, impl Read>) -> Result<Vec<u8>, FormatError> {
     if entry.size() > SMALL_BYTES_MAX {
         return Err(malformed("a part is too large"));
     }
@@ -299,7 +299,7 @@ fn read_state(
         return Err(malformed("its state is too large"));
     }
 
-    let mut state = BufReader::with_capacity(256 * 1024, Hashed { inner: entry, hash: Sha256::new() });
+    let mut state = BufReader::with_capacity(256 * 1024, HashingReader { inner: entry, hash: Sha256::new() });
     let mut records = 0;
     while let Some(record) = read_record(&mut state)? {
         records += 1;
@@ -313,12 +313,12 @@ fn read_state(
 }
 
 /// Hashes the bytes that are read.
-struct Hashed<R> {
+struct HashingReader<R> {
     inner: R,
     hash: Sha256,
 }
 
-impl<R: Read> Read for Hashed<R> {
+impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.inner.read(buffer)?;
         self.hash.update(&buffer[..read]);
@@ -338,10 +338,17 @@ struct Input<R> {
 impl<R> Input<R> {
     /// Returns the original cause of `error`, which tar or gzip may have obscured.
     fn explain(self, error: FormatError) -> FormatError {
+        if let Some(failure) = self.failure {
+            return FormatError::Disk(failure);
+        }
+        if self.bytes == 0 {
+            return FormatError::Empty;
+        }
+        if self.head != GZIP_MAGIC {
+            return FormatError::NotABackup;
+        }
+
         match error {
-            _ if self.failure.is_some() => self.failure.map_or(error, FormatError::Disk),
-            _ if self.bytes == 0 => FormatError::Empty,
-            _ if self.head != GZIP_MAGIC => FormatError::NotABackup,
             FormatError::Malformed(what) if what == UNREADABLE && self.ended => FormatError::Cut(self.bytes),
             error => error,
         }
@@ -372,11 +379,12 @@ impl<R: Read> Read for Input<R> {
     }
 }
 
+/// Returns the text of `SHA256SUMS`.
 fn sums(meta: &[u8; 32], state: &[u8; 32]) -> String {
     format!("{}  {META}\n{}  {STATE}\n", hex::encode(meta), hex::encode(state))
 }
 
-fn seal_sums(barrier: &Barrier, sums: &str) -> Vec<u8> {
+fn sums_mac(barrier: &Barrier, sums: &str) -> Vec<u8> {
     let mut mac = barrier.snapshot_mac();
     mac.update(sums.as_bytes());
     mac.finish().to_vec()

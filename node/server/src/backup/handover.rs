@@ -19,7 +19,7 @@ use super::contents::part_of;
 use super::file::{self, Signed};
 use super::slot::{RestoreMarker, State};
 
-/// Records that one transaction deletes.
+/// The maximum number of records that one transaction deletes.
 const PIECE_DELETES: usize = 1000;
 
 /// The records that a restore hands over to the backup's keys. It can be stored unsealed, because only those
@@ -39,9 +39,12 @@ pub struct Handover {
     is_own_backup: bool,
 }
 
-fn kinds(part: Backup) -> impl Iterator<Item = Kind> {
-    let is_of_it = move |kind: &Kind| part_of(&[kind.byte()]) == Some(part) && *kind != Kind::RestoreMarker;
-    Kind::ALL.iter().copied().filter(is_of_it)
+/// Returns the kinds of records that backups treat as `treatment`, except for the restore marker.
+fn kinds(treatment: Backup) -> impl Iterator<Item = Kind> {
+    Kind::ALL
+        .iter()
+        .copied()
+        .filter(move |kind| part_of(&[kind.byte()]) == Some(treatment) && *kind != Kind::RestoreMarker)
 }
 
 impl Handover {
@@ -88,7 +91,9 @@ impl Handover {
     fn plan_takeover(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         let malformed =
             || Error::Corrupt("the records that the restored cluster handed over are malformed".to_owned());
-        kinds(Backup::Own).for_each(|kind| txn.delete(plain_key(kind)));
+        for kind in kinds(Backup::Own) {
+            txn.delete(plain_key(kind));
+        }
 
         let text = ctx.barrier.open_handed_over(&self.from, &self.records)?;
         let mut text = text.as_slice();
@@ -127,9 +132,9 @@ pub fn next_step(ctx: &mut Context<'_>, root_key: &RootKey) -> Result<Option<Txn
     let key = plain_key(Kind::RestoreMarker);
     txn.require(key.clone(), marker.revision);
 
-    let current =
+    let (config, _) =
         seal::load_config(ctx.view)?.ok_or_else(|| Error::Corrupt("the seal is missing".to_owned()))?;
-    if !current.0.is_root_key(root_key) {
+    if !config.is_root_key(root_key) {
         // These are the cluster's previous keys: undo the restore.
         txn.put(key, RestoreMarker::content(marker.slot.other(), None));
         return Ok(Some(txn));

@@ -13,9 +13,9 @@ pub fn check(reader: &StateReader, folder: &Path, copies: u64) -> io::Result<()>
     let disk = rustix::fs::statvfs(folder)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
 
-    let of_state = |name: &str| matches!(name, "state_files_bytes" | "state_memtables_bytes");
+    let is_state_size = |name: &str| matches!(name, "state_files_bytes" | "state_memtables_bytes");
     let properties = reader.rocksdb_properties();
-    let state: u64 = properties.iter().filter(|(name, _)| of_state(name)).map(|(_, bytes)| bytes).sum();
+    let state: u64 = properties.iter().filter(|(name, _)| is_state_size(name)).map(|(_, bytes)| bytes).sum();
 
     if free / copies < state {
         return Err(io::Error::other(format!(

@@ -2,7 +2,7 @@
 //! other. A record's *stored key* is its key in a slot.
 //!
 //! ```text
-//! first   [kind][...]                as it always was
+//! first   [kind][...]                the key itself
 //! second  [kind][0xff: 16 bytes][...]
 //! ```
 //!
@@ -74,15 +74,21 @@ impl Slot {
     #[must_use]
     pub fn place(self, mut txn: Txn) -> Txn {
         if self == Self::Second {
-            let stored_key = |key: &mut Bytes| {
+            let translate = |key: &mut Bytes| {
                 if has_slots(key) {
                     let stored_key = self.stored_key(key).into_owned();
                     *key = stored_key.into();
                 }
             };
-            txn.preconditions.iter_mut().for_each(|known| stored_key(&mut known.key));
-            txn.writes.iter_mut().for_each(|write| stored_key(&mut write.key));
-            txn.limits.iter_mut().for_each(|limit| stored_key(&mut limit.count_key));
+            for precondition in &mut txn.preconditions {
+                translate(&mut precondition.key);
+            }
+            for write in &mut txn.writes {
+                translate(&mut write.key);
+            }
+            for limit in &mut txn.limits {
+                translate(&mut limit.count_key);
+            }
         }
         txn
     }
@@ -160,30 +166,34 @@ pub fn overwrite(
     wanted: &mut VecDeque<file::Record>,
     deletes_max: usize,
 ) -> Result<Txn, ViewError> {
-    let (mut txn, mut cursor, mut deletes, is_end) = (Txn::default(), view.cursor(), 0, wanted.is_empty());
+    let mut txn = Txn::default();
+    let mut cursor = view.cursor();
+    let mut deletes = 0;
+    let deletes_to_end = wanted.is_empty();
     let mut stored = next_in_slots(&mut *cursor, from)?;
 
     // Walk the stored and the wanted records side by side, in key order.
-    while deletes < deletes_max && (is_end || !wanted.is_empty()) {
-        let had = stored.take_if(|(key, _)| wanted.front().is_none_or(|next| *key <= next.key));
-        if let Some((key, _)) = &had {
+    while deletes < deletes_max && (deletes_to_end || !wanted.is_empty()) {
+        let existing = stored.take_if(|(key, _)| wanted.front().is_none_or(|next| *key <= next.key));
+        if let Some((key, _)) = &existing {
             *from = right_after(key);
             stored = next_in_slots(&mut *cursor, from)?;
         }
 
-        match had {
+        match existing {
             Some((key, _)) if wanted.front().is_none_or(|next| key < next.key) => {
                 deletes += 1;
                 txn.delete(key);
             }
-            had => {
+            existing => {
                 let Some(next) = wanted.pop_front() else { break };
                 if next.key >= *from {
                     *from = right_after(&next.key);
                 }
-                if !had.is_some_and(|(_, had)| {
-                    had.expires_at_ms == next.expires_at_ms && had.sealed == next.sealed
-                }) {
+                let is_unchanged = existing.is_some_and(|(_, record)| {
+                    record.expires_at_ms == next.expires_at_ms && record.sealed == next.sealed
+                });
+                if !is_unchanged {
                     txn.put_until(next.key, next.sealed, next.expires_at_ms);
                 }
             }
@@ -220,6 +230,7 @@ pub struct RestoreMarker {
 
 #[derive(Default)]
 pub enum State {
+    /// The slot in use holds a complete state, which the cluster's keys open.
     #[default]
     Whole,
     /// Like `Whole`, after an earlier release has restored the backup of another cluster that has the same
@@ -271,12 +282,12 @@ impl RestoreMarker {
     /// Translates a transaction's keys into stored keys, and makes it conflict if the marker has changed or writes are paused.
     #[must_use]
     pub fn map_txn(&self, mut txn: Txn) -> Txn {
-        let marker = plain_key(Kind::RestoreMarker);
-        let is_guarded = txn.preconditions.iter().any(|known| known.key == marker);
-        if !is_guarded && !txn.is_empty() {
-            txn.require(marker, self.revision);
-        }
         if !txn.is_empty() {
+            let marker = plain_key(Kind::RestoreMarker);
+            let is_guarded = txn.preconditions.iter().any(|known| known.key == marker);
+            if !is_guarded {
+                txn.require(marker, self.revision);
+            }
             txn.require(PAUSE_KEY, 0);
         }
         self.slot.place(txn)

@@ -83,20 +83,25 @@ impl Problem {
         match self {
             Self::NotInitialized => "this node does not belong to a cluster yet".to_owned(),
             Self::Starting => "this node has started and is looking for its cluster".to_owned(),
-            Self::Rejoining(reason) => format!(
-                "this node is waiting to be readmitted to its cluster: \
-                                                {reason}"
-            ),
+            Self::Rejoining(reason) => {
+                format!("this node is waiting to be readmitted to its cluster: {reason}")
+            }
             Self::Removed => "this node was removed from its cluster".to_owned(),
             Self::Sealed => "this node is sealed".to_owned(),
-            Self::NoMajority { voters, reached, missing, pending } => format!(
-                "no majority: this node reaches {reached} of {voters} voters, and {} are needed; it waits for {}{}",
-                voters / 2 + 1,
-                missing.join(", "),
-                pending.as_ref().map_or_else(String::new, |change| format!(
-                    "; {change} is pending, so the voters before and after it each need a majority"
-                ))
-            ),
+            Self::NoMajority { voters, reached, missing, pending } => {
+                let needed = voters / 2 + 1;
+                let missing = missing.join(", ");
+                let pending = match pending {
+                    Some(change) => format!(
+                        "; {change} is pending, so the voters before and after it each need a majority"
+                    ),
+                    None => String::new(),
+                };
+
+                format!(
+                    "no majority: this node reaches {reached} of {voters} voters, and {needed} are needed; it waits for {missing}{pending}"
+                )
+            }
             Self::NoLeader { disk_hangs: true } => {
                 "no leader: this node's disk hangs, so it cannot follow one".to_owned()
             }
@@ -239,10 +244,16 @@ fn awaited_promotion(cluster: &Cluster, problem: &Problem) -> Option<&'static st
     }
 
     let zone = cluster.node(cluster.node_id)?.zone;
-    let votes =
+    let zone_has_voter =
         cluster.members().iter().any(|member| member.role != Role::Learner && member.node.zone == zone);
-    (matches!(problem, Problem::NoMajority { reached: 0, .. }) && !zone.is_empty() && !votes)
-        .then_some("for the voters to return or, if their site is lost, for 'conclave operator site promote'")
+    let is_second_site = !zone.is_empty() && !zone_has_voter;
+    let reaches_no_voter = matches!(problem, Problem::NoMajority { reached: 0, .. });
+    if is_second_site && reaches_no_voter {
+        return Some(
+            "for the voters to return or, if their site is lost, for 'conclave operator site promote'",
+        );
+    }
+    None
 }
 
 pub fn lacks_majority(cluster: &Cluster) -> bool {

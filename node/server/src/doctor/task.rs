@@ -36,23 +36,30 @@ const SCAN_PAUSE_MAX: Duration = Duration::from_secs(6 * 60 * 60);
 pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
     let scan_job = job.sibling("scanning for findings");
     let survey_job = job.sibling("announcing failing jobs");
-    let (mut settings, mut seen) = (Settings::default(), BTreeSet::new());
-    let (mut health_at, mut scan_at) = (Instant::now(), Instant::now());
+    let mut settings = Settings::default();
+    let mut seen = BTreeSet::new();
+    let mut health_at = Instant::now();
+    let mut scan_at = Instant::now();
     // When an outage is announced next. `None` once the current outage was announced.
     let mut outage_at = Some(Instant::now() + INTERVAL);
     loop {
         tick(&cluster, PERIOD).await;
-        cluster.seal.unsealed().inspect(|unsealed| refresh(&cluster, unsealed, &mut settings));
+        if let Some(unsealed) = cluster.seal.unsealed() {
+            refresh(&cluster, &unsealed, &mut settings);
+        }
         let is_wanted = settings.receivers_of(Topic::Findings).next().is_some();
 
         if !is_wanted || !health::lacks_majority(&cluster) {
             outage_at = Some(Instant::now() + INTERVAL);
         } else if outage_at.is_some_and(|at| at <= Instant::now()) {
-            outage_at = (!announce_outage(&cluster, &settings).await).then(|| Instant::now() + INTERVAL);
+            let is_announced = announce_outage(&cluster, &settings).await;
+            outage_at = if is_announced { None } else { Some(Instant::now() + INTERVAL) };
         }
 
         if !is_wanted {
-            [&job, &scan_job, &survey_job].into_iter().for_each(Job::succeed);
+            job.succeed();
+            scan_job.succeed();
+            survey_job.succeed();
         }
         if !is_wanted || unsealed_leader(&cluster).is_none() {
             seen.clear();
@@ -79,9 +86,14 @@ async fn examine_health(
     seen: &BTreeSet<String>,
 ) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    let Ok(mut all) = routes::of_nodes(service, cluster).await.map_err(|failure| job.fail(failure)) else {
-        return found;
+    let mut all = match routes::check_nodes(service, cluster).await {
+        Ok(findings) => findings,
+        Err(failure) => {
+            job.fail(failure);
+            return found;
+        }
     };
+
     let plan = |ctx: &mut Context<'_>| {
         let mounts = MountTable::load_shared(ctx.view, ctx.barrier)?;
         all.extend(examine_work(ctx, &mounts, cluster.backup.as_ref())?);
@@ -106,7 +118,7 @@ async fn examine_contents(job: &Job, cluster: &Cluster) -> Duration {
     let plan = |ctx: &mut Context<'_>| {
         let mounts = MountTable::load_shared(ctx.view, ctx.barrier)?;
         let began = Instant::now();
-        let found = routes::of_contents(ctx, &Acl::root(), &Acl::root().into(), &mounts);
+        let found = routes::check_contents(ctx, &Acl::root(), &Acl::root().into(), &mounts);
         took = began.elapsed();
         findings::plan(ctx, Scope::Contents, &found?, |_| true)
     };
@@ -131,7 +143,7 @@ async fn announce(
 /// Sends the finding of a lost majority directly, and returns whether a receiver accepted it. Without a
 /// majority there is no leader and no queue, so each remaining node must do this itself.
 async fn announce_outage(cluster: &Cluster, settings: &Settings) -> bool {
-    let finding = routes::of_lost_majority(cluster, &cluster.members()).await;
+    let finding = routes::check_majority(cluster, &cluster.members()).await;
     let Some((finding, unsealed)) = finding.zip(cluster.seal.unsealed()) else { return false };
     let message = cluster.plan(&unsealed, |ctx| findings::message(ctx, &finding.code, &[&finding]));
     let sending = send_unqueued(cluster, &unsealed, settings, Topic::Findings, &message);

@@ -42,48 +42,52 @@ pub const ALL: [Warning; 10] = [
     Warning {
         code: "no-space",
         summary: "the cluster refuses some writes for lack of disk space",
-        find: of_shortage,
+        find: check_disk_space,
     },
     Warning {
         code: "audit-dropped",
         summary: "this node has deleted audit records early, for lack of disk space",
-        find: of_dropped_audit_files,
+        find: check_dropped_audit_files,
     },
     Warning {
         code: "diverged",
         summary: "this node's data has diverged from another node's",
-        find: of_divergence,
+        find: check_divergence,
     },
     Warning {
         code: "files-deleted",
         summary: "files of this node's data directory were deleted",
-        find: of_files,
+        find: check_files,
     },
-    Warning { code: "node-copy", summary: "a copy of a node has tried to take part", find: of_duplicates },
+    Warning { code: "node-copy", summary: "a copy of a node has tried to take part", find: check_duplicates },
     Warning {
         code: "connections",
         summary: "this node has reached its limit of connections",
-        find: of_connections,
+        find: check_connections,
     },
-    Warning { code: "login-flood", summary: "one client logs in again and again", find: of_logins },
+    Warning { code: "login-flood", summary: "one client logs in again and again", find: check_logins },
     Warning {
         code: "clock-jump",
         summary: "the cluster's time and the clocks are or were far apart",
-        find: of_clocks,
+        find: check_clocks,
     },
     Warning {
         code: "lost-writes",
         summary: "this node keeps writes that a promotion or a restore may have lost",
-        find: of_superseded_data,
+        find: check_superseded_data,
     },
-    Warning { code: "dns", summary: "this node cannot resolve the name of a member", find: of_names },
+    Warning {
+        code: "dns",
+        summary: "this node cannot resolve the name of a member",
+        find: check_member_names,
+    },
 ];
 
 fn finding(problem: String, remedy: &str) -> Finding {
     Finding::new("", problem, remedy)
 }
 
-fn of_shortage(_: &Node, cluster: &Cluster) -> Vec<Finding> {
+fn check_disk_space(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     let Some(shortage) = cluster.shortage() else { return Vec::new() };
     if shortage == Shortage::Full(Unit::Inodes) {
         let remedy = format!(
@@ -103,7 +107,7 @@ fn of_shortage(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     ]
 }
 
-fn of_dropped_audit_files(node: &Node, _: &Cluster) -> Vec<Finding> {
+fn check_dropped_audit_files(node: &Node, _: &Cluster) -> Vec<Finding> {
     let mut findings = Vec::new();
     for log in node.audit().limited_logs() {
         if log.gave_way_at.is_some_and(|at| at.elapsed() < AUDIT_DROPPED_TIME) {
@@ -122,7 +126,7 @@ fn of_dropped_audit_files(node: &Node, _: &Cluster) -> Vec<Finding> {
 pub fn what_grows(cluster: &Cluster) -> String {
     let stored = (cluster.reader.state_files_bytes() + cluster.reader.log_size().bytes()) / MIB;
     let describe = |volume: &Volume| {
-        format!("{} MiB to {} by {}", volume.bytes as u64 / MIB, volume.writer.mount, who(volume))
+        format!("{} MiB to {} by {}", volume.bytes as u64 / MIB, volume.writer.mount, describe_caller(volume))
     };
     let volumes = cluster.writers.list();
     let heaviest: Vec<_> =
@@ -136,7 +140,7 @@ pub fn what_grows(cluster: &Cluster) -> String {
     }
 }
 
-fn who(volume: &Volume) -> String {
+fn describe_caller(volume: &Volume) -> String {
     let caller = &volume.writer.caller;
     match (caller.client.display_name.as_str(), caller.client.accessor.as_str()) {
         ("", "") => caller.label.clone(),
@@ -145,11 +149,13 @@ fn who(volume: &Volume) -> String {
     }
 }
 
-fn of_logins(_: &Node, cluster: &Cluster) -> Vec<Finding> {
-    let of_flood = |volume: &Volume| {
+fn check_logins(_: &Node, cluster: &Cluster) -> Vec<Finding> {
+    let flood_finding = |volume: &Volume| {
         let mount = &volume.writer.mount;
-        let problem =
-            format!("Thousands of logins at {mount} come from {}, and each stores a token", who(volume));
+        let problem = format!(
+            "Thousands of logins at {mount} come from {}, and each stores a token",
+            describe_caller(volume)
+        );
         let command = format!("conclave write sys/quotas/rate-limit/logins path={} rate=10", quoted(mount));
         finding(problem, "Let the client keep its token, give its role token_type=batch, or limit its rate")
             .with_command(command)
@@ -159,11 +165,11 @@ fn of_logins(_: &Node, cluster: &Cluster) -> Vec<Finding> {
         .list()
         .iter()
         .filter(|volume| volume.writer.is_login && volume.writes >= LOGINS_MAX)
-        .map(of_flood)
+        .map(flood_finding)
         .collect()
 }
 
-fn of_divergence(_: &Node, cluster: &Cluster) -> Vec<Finding> {
+fn check_divergence(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     let mut findings = Vec::new();
     let differing = cluster.differing.lock().clone();
     for other in differing.into_iter().filter_map(|node_id| cluster.node(node_id)) {
@@ -178,7 +184,7 @@ fn of_divergence(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     findings
 }
 
-fn of_files(_: &Node, cluster: &Cluster) -> Vec<Finding> {
+fn check_files(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     let restored = cluster.files.restored().map(|file| {
         let problem =
             format!("{} was deleted or emptied, and the node has saved its data again", file.display());
@@ -197,7 +203,7 @@ fn of_files(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     restored.into_iter().chain(failure).collect()
 }
 
-fn of_duplicates(_: &Node, cluster: &Cluster) -> Vec<Finding> {
+fn check_duplicates(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     let mut problems = std::collections::BTreeSet::new();
     for copy in cluster.raft().roster().incarnations.duplicates() {
         let name = cluster.membership.name(copy.node_id);
@@ -212,7 +218,7 @@ fn of_duplicates(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     problems.into_iter().map(|problem| finding(problem, remedy)).collect()
 }
 
-fn of_connections(node: &Node, _: &Cluster) -> Vec<Finding> {
+fn check_connections(node: &Node, _: &Cluster) -> Vec<Finding> {
     let Some((address, count)) = node.connections.crowded_by() else { return Vec::new() };
     let limit = node.connections.limit();
     let problem = format!(
@@ -221,7 +227,7 @@ fn of_connections(node: &Node, _: &Cluster) -> Vec<Finding> {
     vec![finding(problem, "Let that client reuse or close its connections")]
 }
 
-fn of_clocks(_: &Node, cluster: &Cluster) -> Vec<Finding> {
+fn check_clocks(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     if !cluster.knows_time() {
         return Vec::new();
     }
@@ -229,7 +235,7 @@ fn of_clocks(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     if let Some(ahead_ms) = cluster.clocks_ahead_ms() {
         let problem = format!(
             "The clocks are {} ahead of the cluster's time: they are wrong, or all nodes were off. Nothing was purged by them yet",
-            rounded(ahead_ms)
+            format_roughly(ahead_ms)
         );
         let remedy = "If they are wrong, set them now: that repairs everything. Only if they are right, accept them. That cannot be \
                       undone, and happens by itself within a day";
@@ -241,7 +247,7 @@ fn of_clocks(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     if behind_ms > AHEAD_MS_MAX {
         let problem = format!(
             "The cluster's time is {} ahead of the clocks, and so are the dates that it shows",
-            rounded(behind_ms)
+            format_roughly(behind_ms)
         );
         let remedy = "If the clocks are wrong, set them. Otherwise it runs slower until it is right, which takes five times as long";
         return vec![finding(problem, remedy)];
@@ -251,14 +257,14 @@ fn of_clocks(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     let Some(ended_ms) = jump.ended_ms else { return Vec::new() };
     let problem = format!(
         "The clocks were {} ahead until {}. The cluster's time did not follow, and nothing was purged",
-        rounded(jump.ahead_ms),
+        format_roughly(jump.ahead_ms),
         time_text(ended_ms)
     );
     let remedy = "Check the time servers, and the dates of certificates that were issued meanwhile. Then clear this finding";
     vec![finding(problem, remedy).with_command(ACCEPT_COMMAND)]
 }
 
-fn rounded(duration_ms: u64) -> String {
+fn format_roughly(duration_ms: u64) -> String {
     match (duration_ms + 30_000) / 60_000 {
         minutes @ ..120 => format!("{minutes} minutes"),
         minutes @ 120..2_880 => format!("{} hours", minutes / 60),
@@ -266,7 +272,7 @@ fn rounded(duration_ms: u64) -> String {
     }
 }
 
-fn of_superseded_data(_: &Node, cluster: &Cluster) -> Vec<Finding> {
+fn check_superseded_data(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     if cluster.files.with_lost_writes.lock().is_empty() {
         return Vec::new();
     }
@@ -275,7 +281,7 @@ fn of_superseded_data(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     vec![finding(problem.to_owned(), remedy).with_command("conclave operator lost")]
 }
 
-fn of_names(_: &Node, cluster: &Cluster) -> Vec<Finding> {
+fn check_member_names(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     let names = cluster.book.names();
     let addresses = cluster.members().into_iter().map(|member| member.node.cluster_addr);
     let describe = |address| {

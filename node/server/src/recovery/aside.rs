@@ -20,7 +20,7 @@ const NOTE_FILE: &str = "NOTE";
 /// How many folders of damaged data are kept for an operator to examine. Older ones are deleted.
 const DAMAGED_KEPT_MAX: usize = 2;
 
-/// Says how a folder is treated.
+/// A file in each folder that says how the node treats the folder's data.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Note {
     /// Damaged data is never opened, because that would discard what an operator could still repair. The
@@ -32,7 +32,8 @@ pub struct Note {
 }
 
 impl Note {
-    pub fn of(data_dir: &Path, name: &str) -> Self {
+    /// Reads the note of the folder `name`. If there is none, the folder's name decides.
+    pub fn load(data_dir: &Path, name: &str) -> Self {
         let content = std::fs::read(data_dir.join(name).join(NOTE_FILE)).unwrap_or_default();
         let is_damaged = name.starts_with(EARLIER_DAMAGED_PREFIX);
         serde_json::from_slice(&content).unwrap_or(Self { is_damaged, is_automatic: is_damaged })
@@ -50,7 +51,7 @@ pub fn set_aside(data_dir: &Path, name: &str, note: Note) -> Result<(), StartErr
     durable::write(&folder.join(NOTE_FILE), &content).map_err(StartError::Rejoining)?;
 
     let is_expendable = |other: &String| {
-        let note = Note::of(data_dir, other);
+        let note = Note::load(data_dir, other);
         note.is_damaged && note.is_automatic
     };
     let damaged = folders(data_dir).map_err(StartError::Rejoining)?.into_iter().filter(is_expendable);

@@ -38,7 +38,8 @@ pub struct Loss {
     epoch: (u64, u64, u64),
     #[serde(default)]
     cause: StoredCause,
-    /// Releases up to 0.5.0 neither write nor read this. They tell the causes apart by the folder's name.
+    /// The cause in full detail. Releases up to 0.5.0 neither write nor read this field: they tell the causes apart
+    /// by the folder's name.
     #[serde(default)]
     exact_cause: Option<Cause>,
 }
@@ -204,7 +205,7 @@ impl Loss {
 /// before it takes part.
 ///
 /// # Errors
-/// Those of [`Store::open`]. Damage is an error only if the node cannot rejoin by itself.
+/// The errors of [`Store::open`]. Damage is an error only if the node cannot rejoin by itself.
 pub(crate) fn open_storage(
     data_dir: &Path,
     open: impl Fn() -> Result<Box<Opened>, StorageError>,
@@ -228,9 +229,10 @@ pub(crate) fn open_storage(
                 marker::remove(&data_dir.join(LOSS_FILE)).map_err(StartError::Rejoining)?;
                 return Ok((data, None));
             }
-            Err(StartError::Storage(error)) if error.is_damage() => {
-                pending.map_or_else(|| declare(data_dir, error), Ok)?
-            }
+            Err(StartError::Storage(error)) if error.is_damage() => match pending {
+                Some(loss) => loss,
+                None => declare_damage(data_dir, error)?,
+            },
             Err(error) => return Err(error),
         },
     };
@@ -242,6 +244,7 @@ pub(crate) fn open_storage(
     Ok((Data::Open(open()?), Some(loss)))
 }
 
+/// Opens the storage, and reports a former member's empty log as damage.
 fn open_checked(
     data_dir: &Path,
     open: impl Fn() -> Result<Box<Opened>, StorageError>,
@@ -281,7 +284,7 @@ fn has_another_id(data_dir: &Path, loss: &Loss) -> Result<bool, StartError> {
 
 /// Records damaged data as a loss, if other members can readmit this node. Otherwise returns the damage as an
 /// error.
-fn declare(data_dir: &Path, error: StorageError) -> Result<Loss, StartError> {
+fn declare_damage(data_dir: &Path, error: StorageError) -> Result<Loss, StartError> {
     let identity = IdentityStore::peek(data_dir)?;
     let Some(peer) = identity.and_then(|identity| identity.peer()) else { return Err(error.into()) };
     if !may_rejoin(data_dir, peer.node_id)? {

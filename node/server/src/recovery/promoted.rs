@@ -40,25 +40,29 @@ pub async fn settle(cluster: &Cluster) -> Result<(), Failure> {
     Err(Failure::Overloaded("the promotion is still being completed: try again in a moment".to_owned()))
 }
 
+/// Plans the transaction that settles the present epoch: it reserves Raft IDs, records the cut, puts the cluster
+/// on hold, and rotates the keyring. Returns `None` if the epoch is settled already.
 fn plan(cluster: &Cluster, ctx: &mut Context<'_>, unsealed: &Unsealed) -> Result<Option<Txn>, Error> {
-    let (epoch, mut cuts) = (cluster.epoch_number(), Cuts::load(ctx.view)?);
+    let epoch = cluster.epoch_number();
+    let mut cuts = Cuts::load(ctx.view)?;
     if cuts.epoch() >= epoch {
         return Ok(None);
     }
 
     let (mut registry, mut txn) = Registry::load(ctx)?;
-    registry
-        .skip_ids_below((epoch * RANGES_PER_EPOCH + ctx.rng.next_u64() % RANGES_PER_EPOCH) * IDS_PER_RANGE);
+    let range = epoch * RANGES_PER_EPOCH + ctx.rng.next_u64() % RANGES_PER_EPOCH;
+    registry.skip_ids_below(range * IDS_PER_RANGE);
     registry.put(ctx, &mut txn)?;
 
     // The founder's log may end with entries of a ballot that was never settled.
     let history = cluster.epochs().promotion().and_then(|promotion| promotion.history).unwrap_or_default();
-    let promoted = history.ends.iter().find(|end| number_of(end.term) <= cuts.epoch()).map(|end| end.index);
+    let promoted_cut =
+        history.ends.iter().find(|end| number_of(end.term) <= cuts.epoch()).map(|end| end.index);
     // The recovery of a stopped node begins an epoch only if that node was in the middle of a promotion.
     let recovery = cluster.epochs().record().recovery;
-    let offline = cluster.recoveries.last().map(|recovery| recovery.last_index);
-    let recovered = recovery.map(|recovery| recovery.cut_index).or(offline);
-    cuts.add(&mut txn, epoch, promoted.or(recovered).unwrap_or(0));
+    let offline_cut = cluster.recoveries.last().map(|recovery| recovery.last_index);
+    let recovered_cut = recovery.map(|recovery| recovery.cut_index).or(offline_cut);
+    cuts.add(&mut txn, epoch, promoted_cut.or(recovered_cut).unwrap_or(0));
 
     let earlier = Hold::load(ctx.view, ctx.barrier)?;
     txn.require(plain_key(Kind::Hold), earlier.as_ref().map_or(0, |hold| hold.revision));

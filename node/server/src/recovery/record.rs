@@ -16,8 +16,8 @@ pub const RECOVERIES_FILE: &str = "recoveries.jsonl";
 
 /// Logs this directory's recoveries, when the node starts.
 pub fn log(data_dir: &Path) {
-    let Ok(noted) = std::fs::read_to_string(data_dir.join(RECOVERIES_FILE)) else { return };
-    for recovery in noted.lines() {
+    let Ok(text) = std::fs::read_to_string(data_dir.join(RECOVERIES_FILE)) else { return };
+    for recovery in text.lines() {
         tracing::warn!(
             recovery,
             "this node's cluster was recovered without its quorum: writes may have been lost"
@@ -27,7 +27,7 @@ pub fn log(data_dir: &Path) {
 
 /// The ids of the members that recoveries of this directory have left out.
 pub fn excluded_ids(data_dir: &Path) -> Vec<u64> {
-    let recoveries = noted(data_dir).into_iter();
+    let recoveries = read_all(data_dir).into_iter();
     let excluded =
         recoveries.flat_map(|recovery| recovery["excluded"].as_array().cloned().unwrap_or_default());
     excluded.filter_map(|member| member["node_id"].as_u64()).collect()
@@ -35,10 +35,10 @@ pub fn excluded_ids(data_dir: &Path) -> Vec<u64> {
 
 /// Returns the members that the last recovery has left out.
 pub fn last_excluded(data_dir: &Path) -> Vec<(u64, Node)> {
-    let Some(recovery) = noted(data_dir).pop() else { return Vec::new() };
+    let Some(recovery) = read_all(data_dir).pop() else { return Vec::new() };
     let parse = |member: &Value| {
         let text = |field: &str| Some(member[field].as_str()?.to_owned());
-        // The note of an earlier release has no pin, so that member's key could not be judged.
+        // The note of an earlier release has no pin, so that member's key cannot be checked, and it is skipped.
         let node = Node {
             name: text("node")?,
             cluster_addr: text("cluster_addr")?,
@@ -52,23 +52,24 @@ pub fn last_excluded(data_dir: &Path) -> Vec<(u64, Node)> {
 
 /// Where the recoveries of this directory have cut the cluster's history.
 pub fn list(data_dir: &Path) -> Vec<Recovery> {
-    let parse = |noted: &Value| {
-        Some(Recovery { last_index: noted["last_index"].as_u64()?, at_ms: moment_ms_of(&noted["time"])? })
+    let parse = |entry: &Value| {
+        Some(Recovery { last_index: entry["last_index"].as_u64()?, at_ms: moment_ms_of(&entry["time"])? })
     };
-    noted(data_dir).iter().filter_map(parse).collect()
+    read_all(data_dir).iter().filter_map(parse).collect()
 }
 
-fn noted(data_dir: &Path) -> Vec<Value> {
-    let noted = std::fs::read_to_string(data_dir.join(RECOVERIES_FILE)).unwrap_or_default();
-    noted.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+fn read_all(data_dir: &Path) -> Vec<Value> {
+    let text = std::fs::read_to_string(data_dir.join(RECOVERIES_FILE)).unwrap_or_default();
+    text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
+/// Appends the `report` of a recovery to the file, with the present time, and syncs it.
 pub fn note(data_dir: &Path, report: &Value) -> std::io::Result<()> {
-    let mut noted = report.clone();
-    noted["time"] = time_text(wall_clock_ms()).into();
+    let mut entry = report.clone();
+    entry["time"] = time_text(wall_clock_ms()).into();
     let path = data_dir.join(RECOVERIES_FILE);
     let mut file = std::fs::OpenOptions::new().create(true).append(true).open(&path)?;
-    writeln!(file, "{noted}")?;
+    writeln!(file, "{entry}")?;
     file.sync_all()?;
     durable::sync_parent(&path)
 }

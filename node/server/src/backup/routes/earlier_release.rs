@@ -34,6 +34,7 @@ pub async fn merge_after_earlier_release(cluster: &Cluster) -> Result<(), Failur
         let plan = |earlier: &dyn View| {
             cluster.plan(&unsealed, |ctx| {
                 let mut txn = merger.next_batch(ctx, earlier)?;
+                // The merge writes to the slot in use, so it must not overwrite a concurrent change.
                 for write in txn.writes.clone() {
                     let revision = ctx.view.stamp(&write.key)?.map_or(0, |stamp| stamp.revision);
                     txn.require(write.key, revision);

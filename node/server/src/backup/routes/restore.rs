@@ -56,9 +56,12 @@ const PATH: &str = "sys/storage/raft/snapshot";
 const COPIES: u64 = 2;
 /// How long a member may take to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// For how long a member that does not answer is asked again, and the pause before that.
+/// For how long a member that does not answer is asked again.
 const MEMBER_PATIENCE: Duration = Duration::from_secs(10);
+/// The pause before such a member is asked again.
 const MEMBER_PAUSE: Duration = Duration::from_millis(200);
+/// How far a backup's time may be ahead of the cluster's without a warning.
+const CLOCK_LEAD_MS_MAX: u64 = 3_600_000;
 
 const OTHER_KEYS: &str = "The backup has other keys than this cluster, so nothing of the present state is merged or kept: \
     its keys and secrets are lost, unless you have saved a backup of it. What was revoked, replaced or destroyed after the backup \
@@ -85,7 +88,7 @@ pub async fn restore(
     let query = call.query.fields();
     let RestoreQuery { options, report } = RestoreQuery::parse(&query)?;
     let is_dry_run = variant == Variant::DryRun;
-    let mut mode = mode_of(&options);
+    let mut mode = requested_mode(&options);
     mode.is_dry_run |= is_dry_run;
     let is_reported = report || mode.is_dry_run;
     let is_forced = variant == Variant::Forced || (is_dry_run && RestoreDryRunQuery::parse(&query)?.force);
@@ -107,7 +110,7 @@ pub async fn restore(
     let unsealed = newest_keys(cluster)?;
     let is_own = is_own(&contents, &unsealed);
     if !is_own {
-        check_foreign(&contents, is_forced)?;
+        check_other_keys(&contents, is_forced)?;
         // In strict mode, nodes that restart before the restored cluster is unsealed could not open the CA's
         // key, and so none would reach another.
         if KeySettings::load(cluster)?.is_strict {
@@ -126,7 +129,9 @@ pub async fn restore(
 
     let mut job = Job::new(cluster, call, mode)?;
     cluster.plan(&unsealed, |ctx| job.place_backup(ctx, &contents, is_own))?;
-    job.warnings.extend(upload::old_root_key_warning(&contents, &unsealed).filter(|_| is_own));
+    if is_own && let Some(warning) = upload::old_root_key_warning(&contents, &unsealed) {
+        job.warnings.push(warning);
+    }
 
     let report = if mode.is_dry_run {
         let predict = || {
@@ -146,6 +151,7 @@ pub async fn restore(
     Ok(if is_reported { Answer::data(&report, Shape::Envelope) } else { Answer::no_content() })
 }
 
+/// Brings back the state that the last restore replaced.
 pub async fn undo(
     cluster: &Arc<Cluster>,
     call: &Call,
@@ -159,7 +165,7 @@ pub async fn undo(
     }
     check_may_restore(cluster, call).await?;
 
-    let mut job = Job::new(cluster, call, mode_of(&RestoreOptions::parse(&options)?))?;
+    let mut job = Job::new(cluster, call, requested_mode(&RestoreOptions::parse(&options)?))?;
     job.mode.is_undo = true;
     job.mode.older_until = job.marker.revision;
     let kept = cluster.view_now(kept_state)?.ok_or_else(|| {
@@ -206,15 +212,18 @@ pub fn drop_kept_state(ctx: &Context<'_>) -> Result<Plan<KeptStateDeletion>, Err
     Ok(Plan { txn, reply: Reply::of(&KeptStateDeletion { dropped: kept.is_some() }) })
 }
 
+/// Returns the record which shows that the spare slot holds the state from before the last restore, unless
+/// that record has expired.
 fn kept_state(view: &dyn View, now_ms: u64) -> Result<Option<Record>, Error> {
     Ok(view.get(&kept_state_key())?.filter(|kept| kept.expires_at_ms > now_ms))
 }
 
+/// Returns the time of the last restore, which is the content of the kept state's record.
 fn restored_ms(kept: &Record) -> u64 {
     kept.sealed.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
-fn mode_of(options: &RestoreOptions) -> Mode {
+fn requested_mode(options: &RestoreOptions) -> Mode {
     Mode { is_exact: options.exact, is_dry_run: options.dry_run, ..Mode::default() }
 }
 
@@ -227,16 +236,12 @@ async fn check_may_restore(cluster: &Cluster, call: &Call) -> Result<(), Failure
     .await
 }
 
+/// What a job restores.
 enum Source {
     /// An uploaded backup. `is_own` says whether this cluster's keys open it.
-    Backup {
-        file: File,
-        contents: Box<Contents>,
-        is_own: bool,
-    },
-    Kept {
-        revision: u64,
-    },
+    Backup { file: File, contents: Box<Contents>, is_own: bool },
+    /// The state that the last restore replaced. `revision` is the revision of the kept state's record.
+    Kept { revision: u64 },
 }
 
 /// One restore or undo.
@@ -283,41 +288,20 @@ impl Job {
     fn place_backup(&mut self, ctx: &Context<'_>, contents: &Contents, is_own: bool) -> Result<(), Error> {
         let meta = &contents.meta;
         self.mode.backup_ms = meta.time_ms;
-        if meta.time_ms > ctx.now_ms + 3_600_000 {
+        if meta.time_ms > ctx.now_ms + CLOCK_LEAD_MS_MAX {
             self.warnings.push(
                 "The backup's time is ahead of this cluster's. Its tokens, secret IDs and leases last that much longer here, and \
                  its deleted versions may be readable: revoke and delete them again",
             );
         }
 
-        // The seal count is the record that counts encryptions. If it is no newer than the backup but differs
-        // from the backup's, the nodes were started from older copies of their disks, which leaves no other
-        // trace.
-        let contradicts = |count: Record| {
-            count.revision <= meta.index
-                && contents.seal_count.as_ref().is_some_and(|theirs| count.sealed != *theirs)
-        };
-        let is_apart = self.is_foreign(contents)
-            || meta.index
-                > self
-                    .cluster
-                    .raft_metrics()
-                    .last_log_index
-                    .unwrap_or(0)
-                    .max(self.cluster.reader.applied_index())
-            || self.lineage.has_lost(meta.index, meta.time_ms)
-            || ctx.view.get(&plain_key(Kind::SealCount))?.is_some_and(contradicts);
+        self.mode.is_known = self.knows_history_after(ctx, contents)?;
 
-        // A superseded site may have gone on making backups after the promotion. Their times do not show that
-        // they are outside this history, so compare their epoch and index with the cuts.
-        let is_cut_off =
-            !self.is_foreign(contents) && Cuts::load(ctx.view)?.exclude(meta.epoch.unwrap_or(0), meta.index);
-        self.mode.is_known = self.marker.is_whole()
-            && !is_cut_off
-            && (!is_apart || self.lineage.has_restored(&meta.cluster_id, meta.time_ms));
-
+        // If the present state began as an older backup, its records from before that restore must not
+        // count as newer than this backup.
         let is_refresh = !self.mode.is_known && self.lineage.restored_ms.contains_key(&meta.cluster_id);
-        if is_refresh || self.lineage.exact_ms.is_some_and(|exact_ms| exact_ms < meta.time_ms) {
+        let is_after_exact_restore = self.lineage.exact_ms.is_some_and(|exact_ms| exact_ms < meta.time_ms);
+        if is_refresh || is_after_exact_restore {
             self.mode.older_until = self.marker.revision;
         }
 
@@ -327,12 +311,51 @@ impl Job {
         } else if !self.mode.is_known {
             self.warnings.push(NOT_DESCENDED);
         }
-        self.warnings.extend(kept_state(ctx.view, ctx.now_ms)?.map(|_| REPLACES_KEPT));
+        if kept_state(ctx.view, ctx.now_ms)?.is_some() {
+            self.warnings.push(REPLACES_KEPT);
+        }
 
         // Record this restore in the lineage.
         self.lineage.add_restored(meta.cluster_id.clone(), meta.time_ms);
         self.lineage.exact_ms = self.mode.is_exact.then_some(meta.time_ms);
         Ok(())
+    }
+
+    /// Returns whether the present state descends from the backup, and so shows what happened after it.
+    fn knows_history_after(&self, ctx: &Context<'_>, contents: &Contents) -> Result<bool, Error> {
+        let meta = &contents.meta;
+        let is_apart = self.is_apart(ctx, contents)?;
+
+        // A superseded site may have gone on making backups after the promotion. Their times do not show that
+        // they are outside this history, so compare their epoch and index with the cuts.
+        let is_cut_off =
+            !self.is_foreign(contents) && Cuts::load(ctx.view)?.exclude(meta.epoch.unwrap_or(0), meta.index);
+        if is_cut_off || !self.marker.is_whole() {
+            return Ok(false);
+        }
+
+        Ok(!is_apart || self.lineage.has_restored(&meta.cluster_id, meta.time_ms))
+    }
+
+    /// Returns whether the backup shows a state that this cluster's log has not passed through.
+    fn is_apart(&self, ctx: &Context<'_>, contents: &Contents) -> Result<bool, Error> {
+        if self.is_foreign(contents) {
+            return Ok(true);
+        }
+
+        let meta = &contents.meta;
+        let last_log_index = self.cluster.raft_metrics().last_log_index.unwrap_or(0);
+        let is_ahead = meta.index > last_log_index.max(self.cluster.reader.applied_index());
+        if is_ahead || self.lineage.has_lost(meta.index, meta.time_ms) {
+            return Ok(true);
+        }
+
+        // The seal count is the record that counts encryptions. If it is no newer than the backup but differs
+        // from the backup's, the nodes were started from older copies of their disks, which leaves no other
+        // trace.
+        let Some(count) = ctx.view.get(&plain_key(Kind::SealCount))? else { return Ok(false) };
+        let differs = contents.seal_count.as_ref().is_some_and(|theirs| count.sealed != *theirs);
+        Ok(count.revision <= meta.index && differs)
     }
 
     fn merger(&self, restored: &dyn View) -> Result<Merger, Failure> {
@@ -360,7 +383,8 @@ impl Job {
     /// disconnects.
     async fn spawn(mut self, source: Source) -> Result<RestoreReport, Failure> {
         let restored = tokio::spawn(async move {
-            let (request_id, Mode { is_exact, is_undo, .. }) = (self.request_id.clone(), self.mode);
+            let request_id = self.request_id.clone();
+            let Mode { is_exact, is_undo, .. } = self.mode;
             tracing::warn!(request_id, is_exact, is_undo, "restoring a backup");
             let restored = self.run(source).await;
             match &restored {
@@ -395,19 +419,24 @@ impl Job {
         self.finish(report)
     }
 
+    /// Fills the spare slot, unless it holds the kept state, and switches to it. Returns the report of the merge,
+    /// or `None` if the backup has other keys, so that nothing was merged.
     async fn stage_and_switch(
         &mut self,
         staging: &mut Staging<'_>,
         source: Source,
     ) -> Result<Option<Report>, Failure> {
         let mut is_foreign = false;
-        let mut handed_over = None;
+        let mut with_other_keys = None;
         if let Source::Backup { file, contents, is_own } = source {
             staging.fill(file, is_own).await?;
             is_foreign = self.is_foreign(&contents);
-            handed_over = (!is_own).then_some(contents);
+            if !is_own {
+                with_other_keys = Some(contents);
+            }
         }
 
+        // The new lineage also names the backups from which the restored state descends.
         let theirs = self.cluster.view_of(staging.target(), Lineage::load)?;
         if self.mode.is_undo {
             self.lineage.exact_ms = theirs.exact_ms.or(self.mode.is_exact.then_some(self.mode.backup_ms));
@@ -416,9 +445,11 @@ impl Job {
             self.lineage.add_restored(cluster_id, time_ms);
         }
 
-        if let Some(contents) = handed_over {
-            return staging.hand_over(&contents, &self.lineage, is_foreign).await.map(|()| None);
+        if let Some(contents) = with_other_keys {
+            staging.hand_over(&contents, &self.lineage, is_foreign).await?;
+            return Ok(None);
         }
+
         let mut merger = run_blocking(|| self.cluster.view_of(staging.target(), |view| self.merger(view)))?;
         staging.merge_and_switch(&mut merger, &self.lineage, is_foreign).await?;
         Ok(Some(merger.report))
@@ -428,10 +459,12 @@ impl Job {
     fn finish(&self, merged: Option<Report>) -> Result<RestoreReport, Failure> {
         let cluster = &self.cluster;
         let is_merged = merged.is_some();
-        let until_ms = match self.mode.is_dry_run {
-            _ if !is_merged => None,
-            true => cluster.plan(&*newest_keys(cluster)?, |ctx| kept_until_ms(ctx))?,
-            false => cluster.view_now(kept_state)?.map(|kept| kept.expires_at_ms),
+        let until_ms = if !is_merged {
+            None
+        } else if self.mode.is_dry_run {
+            cluster.plan(&*newest_keys(cluster)?, |ctx| kept_until_ms(ctx))?
+        } else {
+            cluster.view_now(kept_state)?.map(|kept| kept.expires_at_ms)
         };
 
         let mut report = merged.unwrap_or_default();
@@ -454,7 +487,7 @@ fn is_still_authorized(cluster: &Cluster, call: &Call) -> bool {
 
 /// Refuses a backup that this cluster's keys do not open, if it can be restored only where it was made, or if
 /// the restore is not forced.
-fn check_foreign(contents: &Contents, is_forced: bool) -> Result<(), Failure> {
+fn check_other_keys(contents: &Contents, is_forced: bool) -> Result<(), Failure> {
     let made_by =
         format!("the backup was created by the cluster {}, or modified since", contents.cluster_id());
     if !contents.restores_anywhere() {

@@ -18,11 +18,13 @@ const PIECES_WAITING_MAX: usize = 8;
 const PIECE_BYTES: usize = 64 * 1024;
 
 pub async fn save(service: &Service, cluster: &Arc<Cluster>) -> Result<Answer, Failure> {
-    let (reader, scratch) = (Arc::clone(cluster), service.node().config.data_dir.clone());
-    let draft = tokio::task::spawn_blocking(move || reader.draft_backup(&scratch)).await;
+    let cluster = Arc::clone(cluster);
+    let scratch = service.node().config.data_dir.clone();
+    let draft = tokio::task::spawn_blocking(move || cluster.draft_backup(&scratch)).await;
     answer_with(draft.map_err(Failure::internal)?)
 }
 
+/// Returns an answer that streams the backup, or the failure that corresponds to the draft's error.
 pub fn answer_with(draft: Result<Draft, DraftError>) -> Result<Answer, Failure> {
     let draft = draft.map_err(|error| match error {
         DraftError::Sealed => Failure::Sealed,
@@ -53,6 +55,7 @@ fn send(draft: Draft, sender: mpsc::Sender<Result<Bytes, io::Error>>) {
     }
 }
 
+/// A writer that passes its bytes to the answer's body, and blocks while the client is behind.
 struct Pieces(mpsc::Sender<Result<Bytes, io::Error>>);
 
 impl Write for Pieces {

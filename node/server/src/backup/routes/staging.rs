@@ -65,9 +65,10 @@ pub(super) struct Staging<'a> {
     marker: RestoreMarker,
     /// This restore's ID, which the note contains.
     id: [u8; 16],
-    /// The note's revision, and when it was written.
-    noted: u64,
-    noted_at: Instant,
+    /// The revision of the note, as this restore last wrote it.
+    note_revision: u64,
+    /// When the note was last written.
+    note_written_at: Instant,
     /// Collects the keys that change in the slot in use.
     changed: Arc<ChangedKeys>,
 }
@@ -85,9 +86,16 @@ impl<'a> Staging<'a> {
             Slot::First => |key| slot::has_slots(key) && !slot::is_second(key),
             Slot::Second => slot::is_second,
         });
-        let noted = cluster.view(|view| view.stamp(&slot::note_key()))?.map_or(0, |note| note.revision);
-        let mut staging =
-            Self { cluster, marker, id: rand::random(), noted, noted_at: Instant::now(), changed };
+        let note_revision =
+            cluster.view(|view| view.stamp(&slot::note_key()))?.map_or(0, |note| note.revision);
+        let mut staging = Self {
+            cluster,
+            marker,
+            id: rand::random(),
+            note_revision,
+            note_written_at: Instant::now(),
+            changed,
+        };
 
         let mut txn = Txn::default();
         txn.delete(PAUSE_KEY);
@@ -132,7 +140,11 @@ impl<'a> Staging<'a> {
         reading.await.map_err(Failure::internal)?.map_err(unreadable)?;
 
         // Delete what the slot still has beyond the backup's last record.
-        while let Some(rest) = Some(overwrite(&mut VecDeque::new())?).filter(|rest| !rest.is_empty()) {
+        loop {
+            let rest = overwrite(&mut VecDeque::new())?;
+            if rest.is_empty() {
+                break;
+            }
             self.write(rest).await?;
         }
         hit(Point::RestoreDeleted);
@@ -158,21 +170,18 @@ impl<'a> Staging<'a> {
             }
 
             // Pause the writes, and merge the last changes.
+            let pause_ms = (PAUSE_MS << attempt).min(PAUSE_MS_MAX);
             let mut pause = Txn::default();
-            pause.put_until(
-                PAUSE_KEY,
-                self.id.to_vec(),
-                self.now_ms() + (PAUSE_MS << attempt).min(PAUSE_MS_MAX),
-            );
+            pause.put_until(PAUSE_KEY, self.id.to_vec(), self.now_ms() + pause_ms);
             self.write(pause).await?;
-            let paused = self.noted;
+            let pause_revision = self.note_revision;
             self.merge_changes(merger).await?;
 
             // The switch applies only if the pause has lasted until then.
             let mut txn = self
                 .cluster
                 .plan(&*newest_keys(self.cluster)?, |ctx| self.plan_keeping_keys(ctx, is_foreign))?;
-            txn.require(PAUSE_KEY, paused);
+            txn.require(PAUSE_KEY, pause_revision);
             txn.delete(PAUSE_KEY);
             if self.try_switch(txn, lineage).await? {
                 return Ok(());
@@ -199,13 +208,16 @@ impl<'a> Staging<'a> {
         Err(kept_changing())
     }
 
+    /// Commits the switch together with the new lineage. Returns `false` if it conflicted while this restore
+    /// still owns the note, so that it can be planned again.
     async fn try_switch(&mut self, mut txn: Txn, lineage: &Lineage) -> Result<bool, Failure> {
-        let mut own = Txn::default();
-        lineage.put(&mut own);
-        txn.append(self.target().place(own));
+        let mut put_lineage = Txn::default();
+        lineage.put(&mut put_lineage);
+        txn.append(self.target().place(put_lineage));
+
         hit(Point::RestoreFinish);
         match self.commit(txn).await {
-            Err(Failure::Overloaded(_)) if self.own_note()?.is_some() => Ok(false),
+            Err(Failure::Overloaded(_)) if self.own_note_revision()?.is_some() => Ok(false),
             done => done.map(|()| true),
         }
     }
@@ -220,12 +232,13 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// Merges the keys that have changed since the last call, and returns their number.
+    /// Merges the keys that have changed since the last call. Returns their number, or `usize::MAX` if it is not
+    /// known which keys have changed.
     async fn merge_changes(&mut self, merger: &mut Merger) -> Result<usize, Failure> {
         // A log entry is visible a moment before its keys are collected, so wait until the collection has
         // reached the note.
-        while self.cluster.reader.changes().end().index < self.noted {
-            if self.noted_at.elapsed() > RENEWAL {
+        while self.cluster.reader.changes().end().index < self.note_revision {
+            if self.note_written_at.elapsed() > RENEWAL {
                 return Err(kept_changing());
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -246,7 +259,7 @@ impl<'a> Staging<'a> {
     pub(super) async fn end(self, has_switched: bool) {
         let key = slot::note_key();
         let mut txn = Txn::default();
-        txn.require(key.clone(), self.noted);
+        txn.require(key.clone(), self.note_revision);
         txn.delete(key);
         txn.delete(PAUSE_KEY);
         if !has_switched {
@@ -278,6 +291,7 @@ impl<'a> Staging<'a> {
         }
     }
 
+    /// Plans the switch to a state that this cluster's keys open. The keyring and the seal move to the new slot.
     fn plan_keeping_keys(&self, ctx: &mut Context<'_>, is_foreign: bool) -> Result<Txn, Error> {
         let mut txn = self.plan_marker(RestoreMarker::content(self.target(), None));
         if is_foreign {
@@ -322,11 +336,11 @@ impl<'a> Staging<'a> {
         let recipient =
             contents.recipient.as_ref().ok_or_else(|| Error::invalid("the backup names no key"))?;
 
-        let mut left = Txn::default();
+        let mut own_records = Txn::default();
         let handover =
-            Handover::plan(ctx, &config, recipient, contents.signed.clone(), !is_foreign, &mut left)?;
+            Handover::plan(ctx, &config, recipient, contents.signed.clone(), !is_foreign, &mut own_records)?;
         let mut txn = self.plan_marker(RestoreMarker::content(self.target(), Some(&handover)));
-        txn.append(left);
+        txn.append(own_records);
         Ok(txn)
     }
 
@@ -341,11 +355,11 @@ impl<'a> Staging<'a> {
     /// Commits a piece before the switch. Such a piece changes nothing that is served, so an unknown outcome
     /// is reported as "nothing was changed".
     async fn write(&mut self, txn: Txn) -> Result<(), Failure> {
-        if txn.is_empty() && self.noted_at.elapsed() < RENEWAL {
+        if txn.is_empty() && self.note_written_at.elapsed() < RENEWAL {
             return Ok(());
         }
         self.commit(txn).await.map_err(nothing_changed)?;
-        self.noted_at = Instant::now();
+        self.note_written_at = Instant::now();
         Ok(())
     }
 
@@ -353,32 +367,35 @@ impl<'a> Staging<'a> {
     /// note's revision shows whether it was applied.
     async fn commit(&mut self, mut txn: Txn) -> Result<(), Failure> {
         let key = slot::note_key();
-        txn.require(key.clone(), self.noted);
+        txn.require(key.clone(), self.note_revision);
         txn.require(plain_key(Kind::RestoreMarker), self.marker.revision);
         let given_up_ms = self.now_ms() + GIVEN_UP_MS;
         txn.put_until(key, self.id.to_vec(), given_up_ms);
 
-        let mut may_be_made = false;
+        let mut may_have_committed = false;
         for _ in 0..TRIES_MAX {
             match self.cluster.propose_stored(txn.clone()).await {
                 Ok(Outcome::Applied { revision }) => {
-                    self.noted = revision;
+                    self.note_revision = revision;
                     return Ok(());
                 }
-                Ok(Outcome::Conflict { .. }) => match self.own_note()?.filter(|noted| *noted > self.noted) {
-                    Some(noted) => {
-                        self.noted = noted;
-                        return Ok(());
+                // A newer note of this restore means that an earlier attempt was applied.
+                Ok(Outcome::Conflict { .. }) => {
+                    match self.own_note_revision()?.filter(|revision| *revision > self.note_revision) {
+                        Some(revision) => {
+                            self.note_revision = revision;
+                            return Ok(());
+                        }
+                        None => break,
                     }
-                    None => break,
-                },
-                Err(Failure::Unknown) => may_be_made = true,
-                Err(failure) if !may_be_made => return Err(failure),
+                }
+                Err(Failure::Unknown) => may_have_committed = true,
+                Err(failure) if !may_have_committed => return Err(failure),
                 Err(_) => break,
             }
         }
 
-        if may_be_made {
+        if may_have_committed {
             return Err(Failure::Unknown);
         }
         Err(Failure::Overloaded(
@@ -389,7 +406,7 @@ impl<'a> Staging<'a> {
     }
 
     /// Returns the revision of the note, if the note still belongs to this restore.
-    fn own_note(&self) -> Result<Option<u64>, Failure> {
+    fn own_note_revision(&self) -> Result<Option<u64>, Failure> {
         let note = self.cluster.view(|view| view.get(&slot::note_key()))?;
         Ok(note.filter(|note| note.sealed[..] == self.id).map(|note| note.revision))
     }
@@ -424,6 +441,7 @@ fn kept_changing() -> Failure {
     )
 }
 
+/// Reports an unknown outcome as "nothing was changed", which is true of every step before the switch.
 pub(super) fn nothing_changed(failure: Failure) -> Failure {
     match failure {
         Failure::Unknown => Failure::Overloaded(
@@ -435,6 +453,7 @@ pub(super) fn nothing_changed(failure: Failure) -> Failure {
     }
 }
 
+/// Reads the backup, and sends the records that come back in pieces of about `PIECE_BYTES`. Blocks the thread.
 fn send_pieces(file: File, is_own: bool, sender: &mpsc::Sender<VecDeque<Record>>) -> Result<(), FormatError> {
     let send =
         |piece| sender.blocking_send(piece).map_err(|_| std::io::Error::other("the restore has ended"));

@@ -35,7 +35,7 @@ pub(crate) const ROUTES: &[Route] = &[
         .on(Any, &|ctx, _| super::drop_kept_state(ctx))
         .sudo(),
     route(Sys, &[List], "sys/storage/raft/snapshot-auto/config", "List all backup schedules.")
-        .on(Any, &|ctx, request| api::list(ctx, configured(request)))
+        .on(Any, &|ctx, request| api::list(ctx, configured_schedule(request)))
         .sudo(),
     route(
         Sys,
@@ -43,7 +43,7 @@ pub(crate) const ROUTES: &[Route] = &[
         "sys/storage/raft/snapshot-auto/config/{name}",
         "Read a backup schedule, without its credentials.",
     )
-    .on(Any, &|ctx, request| api::read(ctx, request.captured, configured(request)))
+    .on(Any, &|ctx, request| api::read(ctx, request.captured, configured_schedule(request)))
     .sudo(),
     route(
         Sys,
@@ -60,7 +60,7 @@ pub(crate) const ROUTES: &[Route] = &[
         "sys/storage/raft/snapshot-auto/config/{name}",
         "Delete a backup schedule, but not its backups.",
     )
-    .on(Any, &|ctx, request| api::delete(ctx, request.captured, configured(request)))
+    .on(Any, &|ctx, request| api::delete(ctx, request.captured, configured_schedule(request)))
     .sudo(),
     route(
         Sys,
@@ -68,7 +68,7 @@ pub(crate) const ROUTES: &[Route] = &[
         "sys/storage/raft/snapshot-auto/start/{name}",
         "Start a schedule's next backup now.",
     )
-    .on(Any, &|ctx, request| api::start(ctx, request.captured, configured(request)))
+    .on(Any, &|ctx, request| api::start(ctx, request.captured, configured_schedule(request)))
     .sudo(),
     route(
         Sys,
@@ -76,7 +76,7 @@ pub(crate) const ROUTES: &[Route] = &[
         "sys/storage/raft/snapshot-auto/status/{name}",
         "Read the status of a schedule's backups.",
     )
-    .on(Any, &|ctx, request| api::read_status(ctx, request.captured, configured(request))),
+    .on(Any, &|ctx, request| api::read_status(ctx, request.captured, configured_schedule(request))),
     route(
         Sys,
         &[Write],
@@ -92,6 +92,6 @@ const UNDO: &str = "sys/storage/raft/snapshot-undo";
 const PART_PATH: &[Field] = &[text("path", "The mount, secret, folder or object in the backup.")];
 
 /// Returns the schedule in this node's configuration, if it has one.
-fn configured<'a>(request: &Permitted<'a>) -> Option<&'a Schedule> {
+fn configured_schedule<'a>(request: &Permitted<'a>) -> Option<&'a Schedule> {
     request.decision.cluster.backup.as_ref()
 }

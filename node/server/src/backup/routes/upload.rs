@@ -18,8 +18,9 @@ use crate::seal::Unsealed;
 
 /// The size of the largest file that is accepted.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
-/// The longest pause of an upload. `WRITE_BYTES` is how much is written to the disk at a time.
+/// The longest time for which an upload may send nothing.
 const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// How much is written to the disk at a time.
 const WRITE_BYTES: usize = 256 * 1024;
 
 /// Receives the request's body as a file and verifies it. The file is returned rewound to its beginning.
@@ -70,6 +71,7 @@ pub(super) fn is_own(contents: &Contents, unsealed: &Unsealed) -> bool {
     unsealed.backup_barrier(contents.keyring.as_deref()).is_some_and(|barrier| contents.is_by(&barrier))
 }
 
+/// Returns a warning if the backup was made under a root key that has since been replaced.
 pub(super) fn old_root_key_warning(contents: &Contents, unsealed: &Unsealed) -> Option<&'static str> {
     let theirs = unsealed.backup_barrier(contents.keyring.as_deref())?;
     (theirs.keyring().root_key_term() != unsealed.barrier.keyring().root_key_term()).then_some(

@@ -26,8 +26,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The most backups that a node makes at once. Each needs disk space for a copy of the state.
 const AT_ONCE_MAX: usize = 2;
 const CLAIM: Duration = Duration::from_millis(CLAIM_MS);
-/// How often a claim is renewed, and how long before the claim expires a node gives up if it cannot renew it.
+/// How often a claim is renewed.
 const RENEWAL: Duration = Duration::from_secs(15);
+/// How long before its claim expires a node gives up, if it cannot renew the claim.
 const RESERVE: Duration = Duration::from_secs(10);
 /// How long one backup may take.
 const RUN_MAX: Duration = Duration::from_secs(6 * 3600);
@@ -54,8 +55,8 @@ pub async fn run(starting: jobs::Job, node: Arc<Node>, cluster: Arc<Cluster>) {
             if running.len() >= AT_ONCE_MAX || running.contains_key(&name) {
                 continue;
             }
-            let starts = seen.insert(name.clone());
-            match claim(&node, &cluster, &name, &schedule, starts).await {
+            let is_first_look = seen.insert(name.clone());
+            match claim(&node, &cluster, &name, &schedule, is_first_look).await {
                 Ok(Some(run)) => {
                     let job = make(Arc::clone(&node), Arc::clone(&cluster), name.clone(), schedule, run);
                     running.insert(name, AbortOnDropHandle::new(tokio::spawn(job)));
@@ -74,7 +75,7 @@ async fn knows_time(cluster: &Cluster) -> bool {
     cluster.knows_time() || cluster.read_index.catch_up(Instant::now() + BARRIER_TIMEOUT).await.is_ok()
 }
 
-/// The schedules in the replicated state, and that of this node's configuration.
+/// Returns the schedules in the replicated state, and the schedule in this node's configuration.
 fn schedules(cluster: &Cluster) -> Result<Vec<(String, Schedule)>, Error> {
     cluster.refresh_keys()?;
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Vec::new()) };
@@ -85,7 +86,7 @@ fn schedules(cluster: &Cluster) -> Result<Vec<(String, Schedule)>, Error> {
 
 /// Plans a change of a backup's status and proposes it. Returns `None` if there is nothing to change or the
 /// node is sealed.
-async fn change<T>(
+async fn change_status<T>(
     cluster: &Cluster,
     plan: impl FnOnce(&mut Context<'_>) -> Result<Option<(Txn, T)>, Error>,
 ) -> Result<Option<(Result<txn::Outcome, ProposeError>, T)>, Error> {
@@ -100,14 +101,15 @@ async fn claim(
     cluster: &Cluster,
     name: &str,
     schedule: &Schedule,
-    starts: bool,
+    is_first_look: bool,
 ) -> Result<Option<Run>, Error> {
     let leads = cluster.leader() == Some(cluster.node_id);
-    let candidate = Candidate { node_id: cluster.node_id, name: &node.config.node_name, leads, starts };
+    let candidate =
+        Candidate { node_id: cluster.node_id, name: &node.config.node_name, leads, starts: is_first_look };
     let series = Job::series(cluster, name, schedule);
     let url = |at_ms| Job::url(schedule, &series.name_at(at_ms));
 
-    let claimed = change(cluster, |ctx| {
+    let claimed = change_status(cluster, |ctx| {
         // A copy of a cluster may have its original's configuration file, and with it the same bucket.
         if hold::is_copy(ctx)? || !cluster.is_settled(ctx.view)? {
             return Ok(None);
@@ -127,8 +129,11 @@ async fn claim(
 }
 
 async fn is_claimed(cluster: &Cluster, name: &str, run_id: u64) -> Result<bool, Error> {
-    let is_current = cluster.read_index.catch_up(Instant::now() + BARRIER_TIMEOUT).await.is_ok();
-    let Some(unsealed) = cluster.seal.unsealed().filter(|_| is_current) else { return Ok(false) };
+    if cluster.read_index.catch_up(Instant::now() + BARRIER_TIMEOUT).await.is_err() {
+        return Ok(false);
+    }
+
+    let Some(unsealed) = cluster.seal.unsealed() else { return Ok(false) };
     let (status, _) = cluster.view(|view| status::load(view, &unsealed.barrier, name))?;
     Ok(status.and_then(|status| status.run).is_some_and(|run| run.id == run_id))
 }
@@ -155,7 +160,7 @@ async fn make(node: Arc<Node>, cluster: Arc<Cluster>, name: String, schedule: Sc
         }
     }
 
-    note(&cluster, &name, &schedule, &run, &outcome, held_until).await;
+    record_outcome(&cluster, &name, &schedule, &run, &outcome, held_until).await;
 }
 
 /// Runs the backup on a thread of its own, and keeps renewing this node's claim meanwhile.
@@ -216,7 +221,8 @@ async fn supervise(
 
         let renewed_at = Instant::now();
         let renewed =
-            change(cluster, |ctx| Ok(status::plan_renewal(ctx, name, run.id)?.map(|txn| (txn, ())))).await;
+            change_status(cluster, |ctx| Ok(status::plan_renewal(ctx, name, run.id)?.map(|txn| (txn, ()))))
+                .await;
         match renewed {
             Ok(Some((Ok(txn::Outcome::Applied { .. }), ()))) => *held_until = renewed_at + CLAIM,
             // The schedule was changed, or another node has taken over.
@@ -231,7 +237,7 @@ async fn supervise(
 
 /// Records the result of a backup in the replicated state, and retries for as long as this node's claim
 /// lasts.
-async fn note(
+async fn record_outcome(
     cluster: &Cluster,
     name: &str,
     schedule: &Schedule,
@@ -240,10 +246,10 @@ async fn note(
     held_until: Instant,
 ) {
     while Instant::now() < held_until {
-        let noted = change(cluster, |ctx| {
+        let recorded = change_status(cluster, |ctx| {
             Ok(status::plan_end(ctx, name, schedule, run.id, outcome)?.map(|txn| (txn, ())))
         });
-        match noted.await {
+        match recorded.await {
             Ok(None | Some((Ok(txn::Outcome::Applied { .. }), ()))) => return,
             Ok(Some(_)) => {}
             Err(error) => tracing::error!(%error, schedule = name, "the result of a backup cannot be saved"),

@@ -57,7 +57,7 @@ impl Sweep {
 
         record_recoveries(cluster, &marker).await?;
         for _ in 0..PIECES_PER_ROUND_MAX {
-            let Some(piece) = self.next(cluster, &marker)? else { break };
+            let Some(piece) = self.next_piece(cluster, &marker)? else { break };
             if let Outcome::Conflict { .. } = cluster.propose_stored(piece).await? {
                 self.from.clear();
                 break;
@@ -67,12 +67,13 @@ impl Sweep {
     }
 
     /// Plans the next transaction of deletions. Returns `None` if the spare slot is empty or still needed.
-    fn next(&mut self, cluster: &Cluster, marker: &RestoreMarker) -> Result<Option<Txn>, Error> {
+    fn next_piece(&mut self, cluster: &Cluster, marker: &RestoreMarker) -> Result<Option<Txn>, Error> {
         let guards = [slot::note_key(), kept_state_key()];
         for key in &guards {
             if !marker.is_whole() || cluster.optimistic_now(|view, _| view.stamp(key))?.is_some() {
                 // A restore is filling the spare slot, or may be undone with it.
-                (self.from, self.found_empty) = (Vec::new(), None);
+                self.from.clear();
+                self.found_empty = None;
                 return Ok(None);
             }
         }
@@ -80,16 +81,21 @@ impl Sweep {
             return Ok(None);
         }
 
-        let (spare, nothing) = (marker.slot.other(), &mut VecDeque::new());
+        // Overwriting the slot with no records deletes all that it has.
+        let spare = marker.slot.other();
+        let nothing = &mut VecDeque::new();
         let mut txn = cluster
             .view_of(spare, |view| slot::overwrite(spare, view, &mut self.from, nothing, PIECE_DELETES))?;
         if txn.is_empty() {
-            (self.from, self.found_empty) = (Vec::new(), Some(Instant::now()));
+            self.from.clear();
+            self.found_empty = Some(Instant::now());
             return Ok(None);
         }
 
         txn.require(plain_key(Kind::RestoreMarker), marker.revision);
-        guards.into_iter().for_each(|key| txn.require(key, 0));
+        for key in guards {
+            txn.require(key, 0);
+        }
         Ok(Some(txn))
     }
 }
@@ -102,11 +108,11 @@ async fn record_recoveries(cluster: &Cluster, marker: &RestoreMarker) -> Result<
     }
 
     let (lineage, format) = cluster.optimistic_now(|view, _| (Lineage::load(view), view.format()));
-    let (mut lineage, mut txn) = (lineage?, Txn::default());
-    if format >= format::HISTORY
-        && !cluster.recoveries.iter().all(|recovery| lineage.recoveries.contains(recovery))
-    {
+    let mut lineage = lineage?;
+    let are_all_recorded = cluster.recoveries.iter().all(|recovery| lineage.recoveries.contains(recovery));
+    if format >= format::HISTORY && !are_all_recorded {
         lineage.recoveries.extend(&cluster.recoveries);
+        let mut txn = Txn::default();
         lineage.put(&mut txn);
         cluster.propose_stored(marker.map_txn(txn)).await?;
     }

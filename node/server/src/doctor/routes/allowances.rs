@@ -55,7 +55,7 @@ struct FolderDisk {
 
 impl FolderDisk {
     /// Measures the disk that `folder` is on or would be created on. Returns `None` if that fails.
-    fn of(folder: &Path, node: &Node, cluster: &Cluster) -> Option<Self> {
+    fn measure(folder: &Path, node: &Node, cluster: &Cluster) -> Option<Self> {
         let folder = std::path::absolute(folder).ok()?;
         let existing = folder.ancestors().find(|path| path.exists())?;
         let device = existing.metadata().ok()?.dev();
@@ -77,10 +77,10 @@ pub fn examine(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> 
         return Ok(vec![Finding::new("incomplete", problem, "Check their folders on the node's machine")]);
     };
 
-    let of_audit = node.audit().limited_logs().into_iter().filter_map(of_audit_log);
+    let audit_allowances = node.audit().limited_logs().into_iter().filter_map(audit_log_allowance);
     let mut by_disk = BTreeMap::<u64, (i64, Vec<Allowance>)>::new();
-    for allowance in of_audit.chain(of_backups(cluster)?) {
-        if let Some(disk) = FolderDisk::of(&allowance.folder, node, cluster) {
+    for allowance in audit_allowances.chain(backup_allowances(cluster)?) {
+        if let Some(disk) = FolderDisk::measure(&allowance.folder, node, cluster) {
             by_disk.entry(disk.device).or_insert((disk.spare, Vec::new())).1.push(allowance);
         }
     }
@@ -93,7 +93,9 @@ pub fn examine(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> 
                       and local_max_space of a schedule. Otherwise audit records are deleted early, and backups fail";
         let mut finding = Finding::new("disk-allowance", problem, remedy);
 
-        for device in enabled.iter().filter(|device| allowances.iter().any(|one| one.is_of(device))) {
+        for device in
+            enabled.iter().filter(|device| allowances.iter().any(|allowance| allowance.belongs_to(device)))
+        {
             finding.commands.extend(enable_again(node, cluster, device));
         }
         findings.push(finding);
@@ -103,9 +105,9 @@ pub fn examine(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> 
 
 /// Returns a warning if the files of a device that was just enabled do not fit their disk at some member.
 pub fn warning_for(node: &Node, cluster: &Cluster, device: &Enabled) -> Option<String> {
-    let all: Vec<_> = node.audit().limited_logs().into_iter().filter_map(of_audit_log).collect();
-    let disk_of = |allowance: &Allowance| FolderDisk::of(&allowance.folder, node, cluster);
-    let disk = disk_of(all.iter().find(|allowance| allowance.is_of(device))?)?;
+    let all: Vec<_> = node.audit().limited_logs().into_iter().filter_map(audit_log_allowance).collect();
+    let disk_of = |allowance: &Allowance| FolderDisk::measure(&allowance.folder, node, cluster);
+    let disk = disk_of(all.iter().find(|allowance| allowance.belongs_to(device))?)?;
 
     let is_on_disk = |other: &Allowance| disk_of(other).is_some_and(|other| other.device == disk.device);
     let on_disk: Vec<_> = all.into_iter().filter(is_on_disk).collect();
@@ -115,7 +117,7 @@ pub fn warning_for(node: &Node, cluster: &Cluster, device: &Enabled) -> Option<S
 }
 
 impl Allowance {
-    fn is_of(&self, device: &Enabled) -> bool {
+    fn belongs_to(&self, device: &Enabled) -> bool {
         matches!(&self.owner, Owner::AuditDevice(name) if *name == device.name)
     }
 }
@@ -141,7 +143,7 @@ fn excess(allowances: &[Allowance], spare: i64) -> Option<String> {
 }
 
 /// Returns the allowance of an audit log, or `None` if it rotates only by age, so that its size is unknown.
-fn of_audit_log(log: LimitedLog) -> Option<Allowance> {
+fn audit_log_allowance(log: LimitedLog) -> Option<Allowance> {
     Some(Allowance {
         bytes: log.bytes_max?,
         used: bytes_of_log(&log.path),
@@ -152,7 +154,7 @@ fn of_audit_log(log: LimitedLog) -> Option<Allowance> {
 
 /// Returns the allowances of the schedules whose last backup this node has written to a folder. That node
 /// makes the next backups too.
-fn of_backups(cluster: &Cluster) -> Result<Vec<Allowance>, Failure> {
+fn backup_allowances(cluster: &Cluster) -> Result<Vec<Allowance>, Failure> {
     let made_here = plan::read_state(cluster, |ctx| {
         let mut schedules = Schedules::load(ctx.view, ctx.barrier)?.by_name;
         schedules.extend(cluster.backup.clone().map(|schedule| (CONFIGURED.to_owned(), schedule)));
@@ -217,7 +219,7 @@ pub fn enable_again(node: &Node, cluster: &Cluster, device: &Enabled) -> [String
 /// Formats the options of a file device as command arguments, with limits that fit the file's disk.
 pub fn with_rotation(node: &Node, cluster: &Cluster, mut options: Options) -> String {
     let path = node.config.audit.folder.join(file_path(&options).unwrap_or_default());
-    let disk = path.parent().and_then(|folder| FolderDisk::of(folder, node, cluster));
+    let disk = path.parent().and_then(|folder| FolderDisk::measure(folder, node, cluster));
     let room = disk.map_or(u64::MAX, |disk| {
         bytes_of_log(&path).saturating_add_signed(spare_at_all_members(&disk, cluster))
     });

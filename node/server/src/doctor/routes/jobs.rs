@@ -32,7 +32,11 @@ impl JobSurvey {
         let leader = cluster.leader().map(|leader| cluster.membership.name(leader));
         for (node, answer) in ask_members(service, cluster, &Question::Jobs, ANSWER_TIMEOUT).await {
             match answer.ok().and_then(|answer| serde_json::from_value::<Vec<JobStatus>>(answer).ok()) {
-                Some(statuses) => statuses.into_iter().for_each(|status| survey.add(&node, status)),
+                Some(statuses) => {
+                    for status in statuses {
+                        survey.add(&node, status);
+                    }
+                }
                 // Other findings say why a member does not answer.
                 None if leader.as_ref() == Some(&node) => survey.silent.extend([node, LEADER.to_owned()]),
                 None => survey.silent.push(node),

@@ -60,7 +60,7 @@ struct Findings {
 
 impl Findings {
     /// Adds a node's finding. A finding that several nodes share is listed once, with all their names.
-    fn add_of(&mut self, node: &str, finding: Finding) {
+    fn add_for_node(&mut self, node: &str, finding: Finding) {
         let is_same =
             |known: &&mut Finding| known.problem == finding.problem && known.commands == finding.commands;
         match self.findings.iter_mut().find(is_same) {
@@ -81,19 +81,19 @@ pub async fn answer(
     }
 
     // This checks the caller's rights, so it comes before any member is asked.
-    let of_state = service.read(cluster, route, call).await?;
-    if of_state.status != 200 {
-        return Ok(of_state);
+    let state_answer = service.read(cluster, route, call).await?;
+    if state_answer.status != 200 {
+        return Ok(state_answer);
     }
 
-    let index = of_state.index;
-    let stale_for = of_state.stale_for;
-    let reply = of_state.into_reply()?;
+    let index = state_answer.index;
+    let stale_for = state_answer.stale_for;
+    let reply = state_answer.into_reply()?;
     let data = reply.data.as_deref().map_or(&[][..], Vec::as_slice);
-    let of_state: Findings = serde_json::from_slice(data).map_err(Failure::internal)?;
+    let from_state: Findings = serde_json::from_slice(data).map_err(Failure::internal)?;
 
-    let (of_nodes, jobs) = tokio::join!(of_nodes(service, cluster), JobSurvey::take(service, cluster));
-    let findings = [of_nodes?, jobs.failing.into_values().collect(), of_state.findings].concat();
+    let (from_nodes, jobs) = tokio::join!(check_nodes(service, cluster), JobSurvey::take(service, cluster));
+    let findings = [from_nodes?, jobs.failing.into_values().collect(), from_state.findings].concat();
     let all = DoctorReport {
         findings: Some(findings.into_iter().map(described).collect()),
         notes: vec![node_keys::note(cluster, &KeySettings::load(cluster)?)],
@@ -102,14 +102,14 @@ pub async fn answer(
 }
 
 /// Returns the findings from the replicated state. This part of the answer is decided like any other read.
-pub fn of_state(
+pub fn check_state(
     ctx: &Context<'_>,
     cluster: &Cluster,
     caller: &Identified,
     mounts: &MountTable,
 ) -> Result<Reply, Error> {
     let mut findings = examine_work(ctx, mounts, cluster.backup.as_ref())?;
-    findings.extend(of_contents(
+    findings.extend(check_contents(
         ctx,
         caller.identity.acl(),
         &caller_of(ctx, caller, mounts, Origin::default())?,
@@ -119,7 +119,7 @@ pub fn of_state(
 }
 
 /// Scans secrets, tokens, roles and projects.
-pub fn of_contents(
+pub fn check_contents(
     ctx: &Context<'_>,
     acl: &Acl,
     caller: &Caller,
@@ -140,31 +140,37 @@ pub fn of_contents(
     Ok(findings)
 }
 
-pub async fn of_nodes(service: &Arc<Service>, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
-    let mut findings = of_members(service, cluster).await.findings;
+pub async fn check_nodes(service: &Arc<Service>, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
+    let mut findings = check_members(service, cluster).await.findings;
     let settings = KeySettings::load(cluster)?;
     node_keys::withhold_key_shares(cluster, &settings, &mut findings);
     findings.extend(node_keys::examine(cluster, &settings));
     Ok(findings)
 }
 
-async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
+async fn check_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
     let members = cluster.members();
     let voters = members.iter().filter(|member| member.role != Role::Learner).count();
-    let mut all = Findings { findings: Vec::from_iter(of_voters(voters)) };
-    all.findings.extend(of_lost_majority(cluster, &members).await);
+    let mut all = Findings { findings: Vec::from_iter(check_voter_count(voters)) };
+    all.findings.extend(check_majority(cluster, &members).await);
     all.findings.extend(placement::examine(cluster));
 
     for (name, answer) in ask_members(service, cluster, &Question::Doctor, ANSWER_TIMEOUT).await {
         let Some(member) = members.iter().find(|member| member.node.name == name) else { continue };
         match answer.and_then(|answer| Findings::deserialize(answer).map_err(|error| error.to_string())) {
-            Ok(own) => own.findings.into_iter().for_each(|finding| all.add_of(&name, finding)),
-            Err(reason) => all.add_of(&name, unanswered(service.node(), cluster, member, &reason).await),
+            Ok(own) => {
+                for finding in own.findings {
+                    all.add_for_node(&name, finding);
+                }
+            }
+            Err(reason) => {
+                all.add_for_node(&name, silent_member_finding(service.node(), cluster, member, &reason).await)
+            }
         }
         // These warnings are not taken from the member's own examination, because that may need its disk.
         for warning in cluster.warnings_of(member.node_id) {
             let problem = format!("The node has a {}", warning.message);
-            all.add_of(&name, Finding::new(&warning.code.replace('_', "-"), problem, warning.remedy));
+            all.add_for_node(&name, Finding::new(&warning.code.replace('_', "-"), problem, warning.remedy));
         }
     }
 
@@ -179,7 +185,7 @@ async fn of_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
     all
 }
 
-fn of_voters(voters: usize) -> Option<Finding> {
+fn check_voter_count(voters: usize) -> Option<Finding> {
     let problem = match voters {
         1 => "The cluster has one voter: it stops when that node does".to_owned(),
         _ if voters.is_multiple_of(2) => {
@@ -197,10 +203,12 @@ fn of_voters(voters: usize) -> Option<Finding> {
 
 /// Returns the finding for a member that did not examine itself. The last contact may be seconds old, so the
 /// member is asked for its status again.
-async fn unanswered(node: &Node, cluster: &Cluster, member: &Member, reason: &str) -> Finding {
+async fn silent_member_finding(node: &Node, cluster: &Cluster, member: &Member, reason: &str) -> Finding {
     let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
-    let (status, waiting) =
-        tokio::join!(cluster.status_of(member.node_id, deadline), recover::of_waiting_member(node, member));
+    let (status, waiting) = tokio::join!(
+        cluster.status_of(member.node_id, deadline),
+        recover::waiting_member_finding(node, member)
+    );
     if let Some(finding) = waiting {
         return finding;
     }
@@ -238,25 +246,25 @@ pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
 
     // Catch up first, so that an audit device that was enabled a moment ago counts. A failure is ignored,
     // since a node without a leader has a finding for that.
-    let (_unconfirmed, of_seals) =
+    let (_unconfirmed, seal_findings) =
         tokio::join!(service.try_read_index(&cluster), crate::seal::routes::seals::examine(&cluster));
     service.adopt_audit_devices().await;
 
     let node = Arc::clone(service.node());
     // This runs on a blocking thread, because it reads certificates from files.
     let examine = move || {
-        let mut findings = of_condition(&node, &cluster);
-        findings.extend(of_seals);
-        findings.extend(of_audit(&node, &cluster).map_err(|failure| failure.messages().concat())?);
+        let mut findings = check_condition(&node, &cluster);
+        findings.extend(seal_findings);
+        findings.extend(check_audit(&node, &cluster).map_err(|failure| failure.messages().concat())?);
         findings.extend(allowances::examine(&node, &cluster).map_err(|failure| failure.messages().concat())?);
-        findings.extend(of_certificates(&node));
-        findings.extend(cluster.queues.heavy.list().iter().map(of_heavy_caller));
+        findings.extend(check_certificates(&node));
+        findings.extend(cluster.queues.heavy.list().iter().map(heavy_caller_finding));
         Ok(json!(Findings { findings }))
     };
     tokio::task::spawn_blocking(examine).await.map_err(|error| error.to_string())?
 }
 
-fn of_kept_format(max: u32, present: u32) -> Finding {
+fn kept_format_finding(max: u32, present: u32) -> Finding {
     let problem = if present > max {
         format!(
             "max_storage_format is {max}, but the data has format {present} already: a release that needs {max} refuses it"
@@ -273,7 +281,7 @@ fn of_kept_format(max: u32, present: u32) -> Finding {
     )
 }
 
-fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
+fn check_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     let not_serving = |problem: health::Problem| {
         let problem = format!("The node does not serve: {}", problem.message());
         Finding::new("not-serving", problem, "Remove the cause, which its log names. It then serves again")
@@ -281,8 +289,10 @@ fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     let mut findings: Vec<_> = health::problems(node).into_iter().map(not_serving).collect();
     findings.extend(resources::examine(node, cluster));
     findings.extend(crate::doctor::warnings::ALL.iter().flat_map(|warning| warning.findings(node, cluster)));
-    findings.extend(of_remote_audit(node, cluster));
-    findings.extend(node.config.max_storage_format.map(|max| of_kept_format(max, cluster.storage_format())));
+    findings.extend(check_remote_audit(node, cluster));
+    if let Some(max) = node.config.max_storage_format {
+        findings.push(kept_format_finding(max, cluster.storage_format()));
+    }
 
     let offset_ms = cluster.contacts.clock_ahead_ms().unsigned_abs();
     if offset_ms > CLOCK_OFFSET_MS_MAX {
@@ -295,7 +305,7 @@ fn of_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
 
 /// Reports a remote audit device that is the only required one. One working required device is enough for a
 /// request, so two collectors are not a single point of failure.
-fn of_remote_audit(node: &Node, cluster: &Cluster) -> Option<Finding> {
+fn check_remote_audit(node: &Node, cluster: &Cluster) -> Option<Finding> {
     let devices = node.audit().devices()?;
     let required: Vec<_> = devices.iter().filter(|(.., is_required)| *is_required).collect();
     let [(name, "socket" | "http" | "syslog", _)] = required.as_slice() else { return None };
@@ -309,8 +319,11 @@ fn of_remote_audit(node: &Node, cluster: &Cluster) -> Option<Finding> {
 }
 
 /// Reports a lost majority, and how far the log of each member that answers reaches.
-pub async fn of_lost_majority(cluster: &Cluster, members: &[Member]) -> Option<Finding> {
-    let problem = health::without_leader(cluster).filter(|_| health::lacks_majority(cluster))?;
+pub async fn check_majority(cluster: &Cluster, members: &[Member]) -> Option<Finding> {
+    let problem = health::without_leader(cluster)?;
+    if !health::lacks_majority(cluster) {
+        return None;
+    }
 
     let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
     let describe = async |member: &Member| {
@@ -331,7 +344,7 @@ pub async fn of_lost_majority(cluster: &Cluster, members: &[Member]) -> Option<F
     Some(finding.with_command("conclave operator recover").with_command("conclave operator recover -apply"))
 }
 
-fn of_heavy_caller(heavy: &HeavyCaller) -> Finding {
+fn heavy_caller_finding(heavy: &HeavyCaller) -> Finding {
     let client = &heavy.caller.client;
     let requests = heavy.resource.requests();
     let name = if client.display_name.is_empty() { "no valid token" } else { &client.display_name };
@@ -347,7 +360,7 @@ fn of_heavy_caller(heavy: &HeavyCaller) -> Finding {
     Finding::new("heavy-caller", problem, remedy).with_command(command)
 }
 
-fn of_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
+fn check_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
     if node.audit().devices().is_none() {
         let problem = "There is no audit device: nobody can tell who has read or changed a secret";
         let options = BTreeMap::from([("file_path".to_owned(), "audit.jsonl".to_owned())]);
@@ -377,7 +390,7 @@ fn of_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
     Ok(findings)
 }
 
-fn of_certificates(node: &Node) -> Vec<Finding> {
+fn check_certificates(node: &Node) -> Vec<Finding> {
     let mut findings = Vec::new();
     // Check the certificate in use, which may not be the one in the files.
     if let Some(warning) = node.api_certificates().iter().find_map(|certificate| certificate.warning()) {
@@ -387,16 +400,16 @@ fn of_certificates(node: &Node) -> Vec<Finding> {
         findings.push(finding.with_command("conclave server --check --config FILE"));
     }
 
-    let of_expiry = |(purpose, end): (&str, std::time::SystemTime)| {
+    let check_expiry = |(purpose, end): (&str, std::time::SystemTime)| {
         let end_ms = end.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-        of_own_certificate(purpose, end_ms, wall_clock_ms())
+        check_own_certificate(purpose, end_ms, wall_clock_ms())
     };
-    findings.extend(node.certificate_expiries().into_iter().filter_map(of_expiry));
+    findings.extend(node.certificate_expiries().into_iter().filter_map(check_expiry));
     findings
 }
 
 /// Reports a certificate that the cluster has issued, if it expires soon.
-fn of_own_certificate(purpose: &str, end_ms: u64, now_ms: u64) -> Option<Finding> {
+fn check_own_certificate(purpose: &str, end_ms: u64, now_ms: u64) -> Option<Finding> {
     let (whose, remedy) = match (purpose, end_ms.saturating_sub(now_ms)) {
         ("node", ..NODE_CERTIFICATE_MS) => (
             "The node's",
@@ -418,16 +431,16 @@ mod tests {
     #[test]
     fn only_an_odd_number_of_voters_above_one_is_no_finding() {
         assert_eq!(
-            [1, 2, 3, 4, 5].map(|voters| of_voters(voters).is_some()),
+            [1, 2, 3, 4, 5].map(|voters| check_voter_count(voters).is_some()),
             [true, true, false, true, false]
         );
     }
 
     #[test]
     fn a_nodes_certificate_is_a_finding_only_after_its_renewal_was_due() {
-        let is_finding = |purpose, days: u64| of_own_certificate(purpose, days * DAY_MS, 0).is_some();
+        let is_finding = |purpose, days: u64| check_own_certificate(purpose, days * DAY_MS, 0).is_some();
         assert!(is_finding("node", 6) && !is_finding("node", 10));
         assert!(is_finding("authority", 89) && !is_finding("authority", 90));
-        assert!(of_own_certificate("node", 0, DAY_MS).is_some(), "it has expired");
+        assert!(check_own_certificate("node", 0, DAY_MS).is_some(), "it has expired");
     }
 }

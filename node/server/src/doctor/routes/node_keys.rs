@@ -15,7 +15,7 @@ const KEY_AGE_MS_MAX: u64 = 2 * 86_400_000;
 pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
     let members = cluster.members();
     let mut findings =
-        Vec::from_iter(members.iter().filter_map(|member| of_member(cluster, settings, member)));
+        Vec::from_iter(members.iter().filter_map(|member| check_member_key(cluster, settings, member)));
 
     if settings.authorities.trusts_both() {
         let problem = "The nodes still trust the CA that is being replaced, and unseal no peer meanwhile";
@@ -38,8 +38,9 @@ pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
     findings
 }
 
-/// Reports a member whose key is worth more to a copy of its disk than it should be.
-fn of_member(cluster: &Cluster, settings: &KeySettings, member: &Member) -> Option<Finding> {
+/// Reports a member whose key would let a copy of its disk act as that member: a key that is on the disk in spite
+/// of strict mode, or one that is overdue for replacement.
+fn check_member_key(cluster: &Cluster, settings: &KeySettings, member: &Member) -> Option<Finding> {
     let name = &member.node.name;
     let finding = match settings.disk_key(member) {
         Some(DiskKey::Moved { former_api_addr }) => {
@@ -68,6 +69,7 @@ fn of_member(cluster: &Cluster, settings: &KeySettings, member: &Member) -> Opti
             Finding::new("node-key", problem, remedy(cluster, member))
         }
     };
+
     Some(Finding { nodes: vec![name.clone()], ..finding })
 }
 

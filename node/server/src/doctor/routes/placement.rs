@@ -8,7 +8,7 @@ use crate::membership::autopilot::Settings;
 
 pub fn examine(cluster: &Cluster) -> Vec<Finding> {
     let zones = cluster.zones();
-    let mut findings: Vec<_> = zones.iter().filter_map(|zone| of_loss(zone, &zones)).collect();
+    let mut findings: Vec<_> = zones.iter().filter_map(|zone| check_zone_loss(zone, &zones)).collect();
 
     let unplaced = cluster.members().into_iter().filter(|member| member.node.zone.is_empty());
     let nodes: Vec<_> = unplaced.map(|member| member.node.name).collect();
@@ -18,9 +18,9 @@ pub fn examine(cluster: &Cluster) -> Vec<Finding> {
         findings.push(Finding { nodes, ..Finding::new("zone-missing", problem, remedy) });
     }
 
-    findings.extend(of_spelling(&zones));
+    findings.extend(check_spelling(&zones));
     findings.extend(match Settings::of(cluster) {
-        Ok(settings) => of_leader_zone(&settings.leader_zone, &zones),
+        Ok(settings) => check_leader_zone(&settings.leader_zone, &zones),
         Err(error) => Some(Finding::new(
             "incomplete",
             format!("The leader zone was not examined: {error}"),
@@ -32,16 +32,24 @@ pub fn examine(cluster: &Cluster) -> Vec<Finding> {
 
 /// Reports a zone whose loss the cluster would not survive. A layout with two sites is a choice, so it has a
 /// code of its own: ignoring that code hides no problem of another layout.
-fn of_loss(zone: &Zone, all: &[Zone]) -> Option<Finding> {
+fn check_zone_loss(zone: &Zone, all: &[Zone]) -> Option<Finding> {
     if zone.survives_loss {
         return None;
     }
 
     let problem = format!("The cluster would not survive the loss of zone {}", zone.name);
-    let second = all.iter().filter(|other| other.name != zone.name && other.voters.is_empty());
     let has_all_votes = all.iter().all(|other| other.name == zone.name || other.voters.is_empty());
     let has_majority = |other: &Zone| other.working > other.non_voters.len() / 2;
-    Some(match second.max_by_key(|other| (has_majority(other), other.working)).filter(|_| has_all_votes) {
+
+    // If this zone has all the votes, find the zone that is best suited for a promotion.
+    let second_site = if has_all_votes {
+        let others = all.iter().filter(|other| other.name != zone.name);
+        others.max_by_key(|other| (has_majority(other), other.working))
+    } else {
+        None
+    };
+
+    Some(match second_site {
         Some(second) if !has_majority(second) => Finding::new(
             "zone-loss",
             format!("{problem}: too few nodes of zone {} answer for a promotion", second.name),
@@ -63,8 +71,9 @@ fn of_loss(zone: &Zone, all: &[Zone]) -> Option<Finding> {
 
 /// Reports two zones whose names differ only in case or punctuation. One site under two names would pass for
 /// two sites that fail independently.
-fn of_spelling(zones: &[Zone]) -> Option<Finding> {
-    let letters = |zone: &Zone| zone.name.to_lowercase().replace(|sign: char| !sign.is_alphanumeric(), "");
+fn check_spelling(zones: &[Zone]) -> Option<Finding> {
+    let letters =
+        |zone: &Zone| zone.name.to_lowercase().replace(|character: char| !character.is_alphanumeric(), "");
     zones.iter().enumerate().find_map(|(at, zone)| {
         let twin = zones[..at].iter().find(|other| letters(other) == letters(zone))?;
         let problem = format!("The zones {} and {} count as two, but look like one", twin.name, zone.name);
@@ -76,7 +85,7 @@ fn of_spelling(zones: &[Zone]) -> Option<Finding> {
     })
 }
 
-fn of_leader_zone(wanted: &str, zones: &[Zone]) -> Option<Finding> {
+fn check_leader_zone(wanted: &str, zones: &[Zone]) -> Option<Finding> {
     let voting = || zones.iter().filter(|zone| !zone.voters.is_empty());
     if wanted.is_empty() || voting().any(|zone| zone.name == wanted) {
         return None;
@@ -99,7 +108,7 @@ mod tests {
     #[test]
     fn a_second_site_is_told_from_voters_that_are_badly_spread() {
         let codes = |all: &[Zone]| -> Vec<_> {
-            all.iter().filter_map(|zone| Some(of_loss(zone, all)?.code)).collect()
+            all.iter().filter_map(|zone| Some(check_zone_loss(zone, all)?.code)).collect()
         };
         assert_eq!(codes(&[zone("a", 3, false), zone("b", 0, true)]), ["two-sites"]);
         assert_eq!(codes(&[zone("a", 2, false), zone("b", 1, true), zone("c", 0, true)]), ["zone-loss"]);
@@ -109,14 +118,15 @@ mod tests {
 
     #[test]
     fn names_that_differ_only_in_case_and_signs_are_a_finding() {
-        let is_finding = |other| of_spelling(&[zone("eu-west-1", 1, true), zone(other, 1, true)]).is_some();
+        let is_finding =
+            |other| check_spelling(&[zone("eu-west-1", 1, true), zone(other, 1, true)]).is_some();
         assert!(is_finding("EU_west1") && !is_finding("eu-west-2"));
     }
 
     #[test]
     fn the_leader_zone_needs_a_voter() {
         let zones = [zone("a", 0, true), zone("b", 3, false)];
-        assert!(of_leader_zone("", &zones).or(of_leader_zone("b", &zones)).is_none());
-        assert!(of_leader_zone("a", &zones).unwrap().commands[0].ends_with("-leader-zone=b"));
+        assert!(check_leader_zone("", &zones).or(check_leader_zone("b", &zones)).is_none());
+        assert!(check_leader_zone("a", &zones).unwrap().commands[0].ends_with("-leader-zone=b"));
     }
 }

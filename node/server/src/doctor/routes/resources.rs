@@ -27,18 +27,18 @@ pub fn examine(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     let audit_folder =
         Some(node.audit().folder().in_use()).filter(|folder| !matches!(folder.try_exists(), Ok(false)));
     let findings = [
-        unmeasured("data_dir", &node.disk, &node.config.data_dir),
-        audit_folder.and_then(|folder| unmeasured("audit_dir", &node.audit_disk, &folder)),
-        of_disk("data_dir", &node.disk, data),
-        of_disk("audit_dir", &node.audit_disk, audit),
-        cluster.files.hindrance().map(|error| of_hindrance(&error)),
-        of_open_files(node),
+        check_measurable("data_dir", &node.disk, &node.config.data_dir),
+        audit_folder.and_then(|folder| check_measurable("audit_dir", &node.audit_disk, &folder)),
+        check_disk("data_dir", &node.disk, data),
+        check_disk("audit_dir", &node.audit_disk, audit),
+        cluster.files.hindrance().map(|error| hindrance_finding(&error)),
+        check_open_files(node),
     ];
     findings.into_iter().flatten().collect()
 }
 
 /// Reports a disk that cannot be measured. Measures it again, since its last good measurement may be old.
-fn unmeasured(setting: &str, disk: &Disk, folder: &Path) -> Option<Finding> {
+fn check_measurable(setting: &str, disk: &Disk, folder: &Path) -> Option<Finding> {
     let reason = match disk.measure(folder) {
         Ok(Some(_)) => return None,
         Ok(None) => "its file system reports no size".to_owned(),
@@ -49,12 +49,12 @@ fn unmeasured(setting: &str, disk: &Disk, folder: &Path) -> Option<Finding> {
 }
 
 /// Reports the first supply of a disk that is short. `content` describes what takes the disk's bytes.
-fn of_disk(setting: &str, disk: &Disk, content: impl Fn() -> String) -> Option<Finding> {
+fn check_disk(setting: &str, disk: &Disk, content: impl Fn() -> String) -> Option<Finding> {
     let time_left = |supply: Supply| disk.trend(supply.unit).time_until_full();
-    disk.supplies().find_map(|supply| of_supply(setting, supply, time_left(supply), &content))
+    disk.supplies().find_map(|supply| check_supply(setting, supply, time_left(supply), &content))
 }
 
-fn of_supply(
+fn check_supply(
     setting: &str,
     supply: Supply,
     time_left: Option<Duration>,
@@ -81,7 +81,7 @@ fn of_supply(
     Some(Finding::new("disk", format!("The disk of {setting} has {left}"), remedy))
 }
 
-fn of_hindrance(error: &str) -> Finding {
+fn hindrance_finding(error: &str) -> Finding {
     let problem = format!("The node cannot check or flush its files in data_dir: {error}");
     let remedy = "Check that folder's permissions, and the bytes, inodes and quotas of its disk. The node tries again \
                   by itself";
@@ -93,8 +93,12 @@ fn bytes_in(folder: &Path) -> u64 {
     files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
 }
 
-fn of_open_files(node: &Node) -> Option<Finding> {
-    let files = Some(open_files_max()).filter(|files| *files < OPEN_FILES_ADVISED)?;
+fn check_open_files(node: &Node) -> Option<Finding> {
+    let files = open_files_max();
+    if files >= OPEN_FILES_ADVISED {
+        return None;
+    }
+
     let problem =
         format!("The node may open only {files} files, so it takes {} connections", node.connections.limit());
     let remedy =
@@ -109,17 +113,21 @@ mod tests {
     #[test]
     fn a_disk_that_can_no_longer_be_measured_is_a_finding() {
         let disk = Disk::default();
-        assert!(unmeasured("data_dir", &disk, &std::env::temp_dir()).is_none());
-        assert_eq!(unmeasured("data_dir", &disk, Path::new("/nonexistent")).unwrap().code, "incomplete");
+        assert!(check_measurable("data_dir", &disk, &std::env::temp_dir()).is_none());
+        assert_eq!(
+            check_measurable("data_dir", &disk, Path::new("/nonexistent")).unwrap().code,
+            "incomplete"
+        );
     }
 
     #[test]
     fn a_disk_is_a_finding_with_less_than_a_tenth_or_a_week_left() {
         let problem = |free_mib: u64, time_left| {
             let bytes = Supply { unit: Unit::Bytes, free: free_mib * MIB, size: 1_000 * MIB };
-            of_supply("data_dir", bytes, time_left, || "It grows".to_owned()).map(|finding| finding.problem)
+            check_supply("data_dir", bytes, time_left, || "It grows".to_owned())
+                .map(|finding| finding.problem)
         };
-        assert!(of_disk("data_dir", &Disk::default(), String::new).is_none());
+        assert!(check_disk("data_dir", &Disk::default(), String::new).is_none());
         assert_eq!(problem(100, Some(TIME_UNTIL_FULL_MIN)), None);
         assert_eq!(problem(99, None).unwrap(), "The disk of data_dir has 99 of 1000 MiB free. It grows");
         assert!(problem(500, Some(TIME_UNTIL_FULL_MIN / 7)).unwrap().contains("is full in 24 hours"));

@@ -10,7 +10,7 @@ use crate::pipeline::route::row::{Route, Special, route};
 pub(crate) const ROUTES: &[Route] =
     &[route(Sys, &[Read], "sys/doctor", "Find what would hurt, with the remedies.")
         .on(Any, &|ctx, request| {
-            super::of_state(ctx, request.decision.cluster, request.caller, request.mounts)
+            super::check_state(ctx, request.decision.cluster, request.caller, request.mounts)
         })
         .middleware(|service, cluster, route, call| Box::pin(super::answer(service, cluster, route, call)))
         .special(Special::ListsMembers)

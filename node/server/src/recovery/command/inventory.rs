@@ -62,9 +62,11 @@ impl<'a> StoppedNode<'a> {
             Err(error) => return Err(format!("{} cannot be examined: {error}", source.display())),
         };
 
+        // In a folder that was set aside, the node may have an earlier ID, so its name counts too.
         let known_as = store.membership().nodes().find_map(|(id, node)| {
-            (*id == self.peer.node_id || (folder.is_some() && node.name == self.identity.name()))
-                .then_some(*id)
+            let is_this_node =
+                *id == self.peer.node_id || (folder.is_some() && node.name == self.identity.name());
+            is_this_node.then_some(*id)
         });
         let removed = || "this node was no longer a member when it stopped: recover another node".to_owned();
         Ok(known_as.map(|known_as| (store, known_as)).ok_or_else(removed))
@@ -101,14 +103,14 @@ impl<'a> StoppedNode<'a> {
             (None, Some(loss)) if loss.is_outdated() => Standing::Outdated,
             (None, Some(loss)) if !loss.may_be_repaired(self.data_dir) => Standing::NeedsRecovery,
             (None, _) if problem.is_none() => Standing::Starts,
-            (Some(name), _) if !Note::of(self.data_dir, name).is_damaged => Standing::Abandoned,
+            (Some(name), _) if !Note::load(self.data_dir, name).is_damaged => Standing::Abandoned,
             _ => Standing::NeedsRecovery,
         };
         let set = DataSet {
             node: self.identity.name().to_owned(),
             data_dir: self.data_dir.display().to_string(),
             folder,
-            extent: summary.as_ref().map(extent_of),
+            extent: summary.as_ref().map(data_extent),
             problem,
         };
         Ok(Examined { set, summary, standing })
@@ -140,7 +142,7 @@ enum Standing {
     Abandoned,
 }
 
-fn extent_of(summary: &DataSummary) -> DataExtent {
+fn data_extent(summary: &DataSummary) -> DataExtent {
     let last = summary.last.unwrap_or_default();
     DataExtent { last_term: last.term, last_index: last.index, last_write: shown(summary.time_ms) }
 }
@@ -165,29 +167,29 @@ pub fn examine(data_dirs: &[PathBuf]) -> Result<Value, String> {
         }
 
         let sets = node.data_sets()?;
-        findings.extend(of_unusable_data(&node, &sets));
+        findings.extend(check_unusable_data(&node, &sets));
         nodes.push(sets);
     }
 
     let candidates: Vec<_> = nodes.iter().filter_map(|sets| best(sets)).collect();
-    findings.extend(of_two_histories(&candidates));
+    findings.extend(check_two_histories(&candidates));
 
     // Choose the newest data, preferring any that belongs to the present history.
     let chosen = candidates.iter().max_by_key(|(examined, summary)| {
         (examined.standing != Standing::Abandoned, recovery::recency(summary), examined.set.problem.is_none())
     });
-    findings.extend(chosen.and_then(|(examined, _)| of_older_data(&examined.set)));
+    findings.extend(chosen.and_then(|(examined, _)| check_older_data(&examined.set)));
 
     // Running nodes choose among themselves, and keep the other data. So a stopped node is recovered only if
     // it cannot run with its data.
     let can_start = chosen
         .is_some_and(|(examined, _)| matches!(examined.standing, Standing::Starts | Standing::Outdated));
     let mut recovery = None;
-    if let Some((examined, summary)) = chosen.filter(|_| !can_start) {
+    if !can_start && let Some((examined, summary)) = chosen {
         let is_examined = |name: &String| nodes.iter().flatten().any(|other| other.set.node == *name);
         let voters = summary.voters.last().map(|voters| voters.names.clone()).unwrap_or_default();
         let unexamined: Vec<_> = voters.into_iter().filter(|name| !is_examined(name)).collect();
-        let command = command(&examined.set, unexamined.is_empty());
+        let command = recovery_command(&examined.set, unexamined.is_empty());
         recovery = Some(RecoveryAdvice { node: examined.set.node.clone(), command, unexamined });
     }
 
@@ -196,7 +198,7 @@ pub fn examine(data_dirs: &[PathBuf]) -> Result<Value, String> {
     Ok(DataInventory { findings, data, can_start, recovery }.to_json())
 }
 
-fn of_unusable_data(node: &StoppedNode<'_>, sets: &[Examined]) -> Option<Finding> {
+fn check_unusable_data(node: &StoppedNode<'_>, sets: &[Examined]) -> Option<Finding> {
     let loss = node.loss.as_ref().filter(|loss| !loss.may_be_repaired(node.data_dir));
     let reason = loss.map(|loss| loss.reason().to_owned()).or_else(|| sets.first()?.set.problem.clone())?;
     let remedy = "If you can put the files back as they were, do so. Then start the node: if a majority of the nodes \
@@ -207,15 +209,15 @@ fn of_unusable_data(node: &StoppedNode<'_>, sets: &[Examined]) -> Option<Finding
 }
 
 /// Reports the first two nodes that have each committed writes which the other lacks.
-fn of_two_histories(candidates: &[(&Examined, &DataSummary)]) -> Option<Finding> {
+fn check_two_histories(candidates: &[(&Examined, &DataSummary)]) -> Option<Finding> {
     let mut pairs = candidates.iter().flat_map(|one| candidates.iter().map(move |other| (one, other)));
     let ((_, one), (_, other)) = pairs.find(|((_, one), (_, other))| {
         recovery::lacks_last_write(one, other) && recovery::lacks_last_write(other, one)
     })?;
 
     let describe = |history: &DataSummary| {
-        let has_it = candidates.iter().filter(|(_, summary)| !recovery::lacks_last_write(summary, history));
-        let names: Vec<_> = has_it.map(|(examined, _)| examined.set.node.as_str()).collect();
+        let holders = candidates.iter().filter(|(_, summary)| !recovery::lacks_last_write(summary, history));
+        let names: Vec<_> = holders.map(|(examined, _)| examined.set.node.as_str()).collect();
         format!(
             "{} wrote until entry {} ({})",
             names.join(" and "),
@@ -237,7 +239,7 @@ fn of_two_histories(candidates: &[(&Examined, &DataSummary)]) -> Option<Finding>
     Some(Finding::new("two-histories", problem, remedy).with_command("conclave operator lost"))
 }
 
-fn of_older_data(set: &DataSet) -> Option<Finding> {
+fn check_older_data(set: &DataSet) -> Option<Finding> {
     let folder = set.folder.as_ref()?;
     let problem = format!(
         "Only {folder} is left, which was set aside earlier. A recovery from it loses all later writes, and revives what was revoked since"
@@ -250,7 +252,8 @@ fn of_older_data(set: &DataSet) -> Option<Finding> {
     Some(Finding { nodes: vec![set.node.clone()], ..finding })
 }
 
-fn command(set: &DataSet, applies: bool) -> String {
+/// Returns the command that recovers the cluster from `set`. Without `applies`, that command only reports.
+fn recovery_command(set: &DataSet, applies: bool) -> String {
     // Run the command as the directory's owner, because the node could not write to files that another user
     // has created.
     let owner = std::fs::metadata(&set.data_dir).ok().map(|folder| folder.uid());

@@ -58,7 +58,7 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool, force: bool) -> Res
     // Without `from`, the data in use is replaced only by its repaired copy.
     let is_data_in_use_damaged =
         from.is_none() || !matches!(stopped.open(None)?, Ok((store, _)) if store.damage().is_none());
-    let (remains, known_as) = match stopped.open(from)? {
+    let (remaining_data, known_as) = match stopped.open(from)? {
         Ok(opened) => opened,
         Err(reason) if from.is_some() => return Err(reason),
         // Data that was set aside is only suggested, never chosen, because it may be months old.
@@ -77,15 +77,17 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool, force: bool) -> Res
     // Older or repaired data may not know the latest members or their ids, so the peer book is consulted too
     // in those cases.
     let mut excluded = PeerBook::members_at(data_dir).map_err(|error| error.to_string())?;
-    excluded.retain(|_, _| from.is_some() || remains.damage().is_some());
-    for (id, node) in remains.membership().nodes() {
+    if from.is_none() && remaining_data.damage().is_none() {
+        excluded.clear();
+    }
+    for (id, node) in remaining_data.membership().nodes() {
         excluded.entry(*id).or_insert_with(|| node.clone());
     }
     let excluded: Vec<_> =
         excluded.into_iter().filter(|(id, _)| ![known_as, own.node_id].contains(id)).collect();
 
     let names = PeerBook::names_at(data_dir).map_err(|error| error.to_string())?;
-    let answering = answering(identity.clone(), &names, &excluded)?;
+    let answering = answering_members(identity.clone(), &names, &excluded)?;
     if !answering.is_empty() {
         return Err(format!(
             "{} still answers: the cluster is not lost. Start the remaining nodes: a cluster with a majority \
@@ -95,7 +97,7 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool, force: bool) -> Res
         ));
     }
 
-    let last = remains.last();
+    let last = remaining_data.last();
     let describe = |(node_id, node): (u64, Node)| ExcludedMember {
         node_id,
         node: node.name,
@@ -108,10 +110,10 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool, force: bool) -> Res
         cluster_id: own.cluster_id.to_string(),
         last_term: last.map_or(0, |last| last.committed_leader_id().term),
         last_index: last.map_or(0, |last| last.index()),
-        applied_index: remains.applied_index(),
+        applied_index: remaining_data.applied_index(),
         excluded: excluded.into_iter().map(describe).collect(),
         from: from.map(str::to_owned),
-        damage: remains.damage().map(str::to_owned),
+        damage: remaining_data.damage().map(str::to_owned),
         recovered: apply,
     };
 
@@ -121,11 +123,11 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool, force: bool) -> Res
             .map_err(|error| format!("cannot write {RECOVERIES_FILE}: {error}"))?;
 
         drop(stopped);
-        let forced = if from.is_none() && remains.damage().is_none() {
-            drop(remains);
+        let forced = if from.is_none() && remaining_data.damage().is_none() {
+            drop(remaining_data);
             recover_in_place(data_dir, own.node_id)
         } else {
-            recover_from_copy(data_dir, remains, own.node_id, known_as, is_data_in_use_damaged)
+            recover_from_copy(data_dir, remaining_data, own.node_id, known_as, is_data_in_use_damaged)
         };
         let forced = forced.map_err(|error| error.to_string())?;
         epoch::settle_recovery(data_dir, forced).map_err(|error| error.to_string())?;
@@ -171,7 +173,11 @@ fn recover_from_copy(
 
 /// Returns the names and addresses of the `members` that complete a TLS handshake with their own
 /// certificates, and have not withdrawn.
-fn answering(identity: Identity, names: &Names, members: &[(u64, Node)]) -> Result<Vec<String>, String> {
+fn answering_members(
+    identity: Identity,
+    names: &Names,
+    members: &[(u64, Node)],
+) -> Result<Vec<String>, String> {
     let tls = LiveTls::new(identity).map_err(|error| error.to_string())?;
     let runtime = Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
 

@@ -51,11 +51,11 @@ pub fn run(own: &OwnNode) -> Result<Value, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| error.to_string())?;
     let attempt = |key| runtime.block_on(recover(own, &config, &key));
-    let recovered = attempt(ProofKey::of_data(identity.key())).or_else(|reason| {
+    let recovered = attempt(ProofKey::for_node_key(identity.key())).or_else(|reason| {
         match IdentityStore::peek(&config.data_dir) {
             // The node has replaced its key meanwhile.
             Ok(Some(now)) if now.certificate_pem() != identity.certificate_pem() => {
-                attempt(ProofKey::of_data(now.key()))
+                attempt(ProofKey::for_node_key(now.key()))
             }
             _ => Err(reason),
         }
@@ -66,9 +66,9 @@ pub fn run(own: &OwnNode) -> Result<Value, String> {
     recovered
 }
 
-async fn recover(own: &OwnNode, config: &Config, of_data: &ProofKey) -> Result<Value, String> {
-    let (node, Challenge { nonce, offers }) = fetch_challenge(own, config, of_data).await?;
-    let key = of_data.and_seal(&unwrap(&config.seals, &offers).await?);
+async fn recover(own: &OwnNode, config: &Config, data_key: &ProofKey) -> Result<Value, String> {
+    let (node, Challenge { nonce, offers }) = fetch_challenge(own, config, data_key).await?;
+    let key = data_key.and_seal(&unwrap_secret(&config.seals, &offers).await?);
 
     if let Some(mut request) = own.promotion.clone() {
         let proof = key.prove(&promotion_text(&request), nonce);
@@ -89,7 +89,7 @@ async fn recover(own: &OwnNode, config: &Config, of_data: &ProofKey) -> Result<V
 async fn fetch_challenge(
     own: &OwnNode,
     config: &Config,
-    of_data: &ProofKey,
+    data_key: &ProofKey,
 ) -> Result<(Target, Challenge), String> {
     let mut addresses = if own.tries_listener { listener_urls(config) } else { Vec::new() };
     addresses.extend(own.addresses.iter().cloned());
@@ -101,7 +101,7 @@ async fn fetch_challenge(
         let mut node = Target::at(&address).map_err(|error| format!("-address: {error}"))?;
         node.tls.certificate = own.client_cert.clone().map(Pem::File);
         node.tls.key = own.client_key.clone().map(Pem::File);
-        match post(&node, CHALLENGE_PATH, &of_data.prove(purpose, random_text())).await {
+        match post(&node, CHALLENGE_PATH, &data_key.prove(purpose, random_text())).await {
             Ok(challenge) => return Ok((node, challenge)),
             Err(reason) => reasons.push_str(&format!("{reason}\n")),
         }
@@ -136,7 +136,7 @@ async fn post<T: DeserializeOwned>(node: &Target, path: &str, proof: &Proof) -> 
 }
 
 /// Unwraps the node's secret with the first seal that works. All offers are tried concurrently.
-async fn unwrap(seals: &[Seal], offers: &[Offer]) -> Result<Secret<[u8; 32]>, String> {
+async fn unwrap_secret(seals: &[Seal], offers: &[Offer]) -> Result<Secret<[u8; 32]>, String> {
     let attempts = offers.iter().map(|offer| async move {
         let name = &offer.seal;
         let seal = seals.iter().find(|seal| seal.name() == name.as_str());

@@ -64,8 +64,9 @@ pub async fn readmit(
         return Err(crate::raft::replaced_key());
     }
 
-    let granted = commit(cluster, || plan(cluster, &unsealed, caller, &request)).await.map_err(refusal)?;
-    let Granted { response, name, former_ids } = granted;
+    let readmission =
+        commit(cluster, || plan(cluster, &unsealed, caller, &request)).await.map_err(refusal)?;
+    let Readmission { response, name, former_ids } = readmission;
     let node_id = response.node_id;
     tracing::info!(former = caller, node_id, name, "readmitting a node that lost its data");
     let address = Address {
@@ -88,7 +89,7 @@ fn has_former_key(cluster: &Cluster, registry: &Registry, caller: u64, request: 
 }
 
 /// The answer to a node that lost its data.
-struct Granted {
+struct Readmission {
     response: RejoinResponse,
     name: String,
     /// The node's former IDs, under which it must not act any more.
@@ -100,7 +101,7 @@ fn plan(
     unsealed: &Unsealed,
     caller: u64,
     request: &RejoinRequest,
-) -> Result<(Txn, Granted), Failure> {
+) -> Result<(Txn, Readmission), Failure> {
     cluster.plan(unsealed, |ctx| {
         let (mut registry, mut txn) = Registry::load(ctx)?;
         let present = registry.present_id(caller);
@@ -138,7 +139,7 @@ fn plan(
             .map_err(|error| Failure::invalid(error.to_string()))?;
         let ca_pem = ca.trusted_by_peers();
         let response = RejoinResponse { node_id, certificate_pem, ca_pem, leader: None };
-        Ok((txn, Granted { response, name, former_ids: registry.former_ids(node_id) }))
+        Ok((txn, Readmission { response, name, former_ids: registry.former_ids(node_id) }))
     })
 }
 

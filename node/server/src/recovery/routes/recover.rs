@@ -64,7 +64,7 @@ fn remaining_data(report: &DataReport) -> Option<RemainingData> {
 }
 
 /// Returns `doctor`'s finding for a member that runs and waits to be readmitted.
-pub async fn of_waiting_member(node: &Node, member: &Member) -> Option<Finding> {
+pub async fn waiting_member_finding(node: &Node, member: &Member) -> Option<Finding> {
     let report = node.compare(&member.node.cluster_addr, ANSWER_TIMEOUT).await?.report;
     if report.name != member.node.name || !has_withdrawn(&report) || report.waits_for.is_empty() {
         return None;

@@ -64,10 +64,11 @@ pub struct EncryptedRootToken {
     encrypted_token: String,
 }
 
+/// The key of the MACs with which a caller proves that it has the node's data, and then its seal as well.
 pub struct ProofKey(SharedKey);
 
 impl ProofKey {
-    pub fn of_data(key: &NodeKey) -> Self {
+    pub fn for_node_key(key: &NodeKey) -> Self {
         let pem = if planted::is(Bug::RootWithoutData) { "" } else { key.pem().expose().as_str() };
         Self(SharedKey(Secret::new(Sha256::new().chain_update(CONTEXT).chain_update(pem).finalize().into())))
     }
@@ -83,7 +84,10 @@ impl ProofKey {
     }
 
     fn check(&self, path: &str, proof: &Proof) -> Result<(), Failure> {
-        self.0.verifies(Role::Caller, &[path, &proof.nonce], &proof.mac).then_some(()).ok_or(Failure::Denied)
+        if !self.0.verifies(Role::Caller, &[path, &proof.nonce], &proof.mac) {
+            return Err(Failure::Denied);
+        }
+        Ok(())
     }
 
     fn token_key(&self) -> Zeroizing<[u8; 32]> {
@@ -113,7 +117,7 @@ pub async fn challenge(
     payload: LazyPayload<'_, Proof>,
 ) -> Result<Answer<Bare<Object>>, Failure> {
     let node = service.node();
-    let key = ProofKey::of_data(node.tls.identity().key());
+    let key = ProofKey::for_node_key(node.tls.identity().key());
     let proof = parse(payload)?;
     let is_promotion = key.check(PROMOTION_PATH, &proof).is_ok();
     if !is_promotion {
@@ -173,9 +177,13 @@ pub(super) fn check_promotion(
     request: &Map<String, Value>,
 ) -> Result<(), Failure> {
     let proof = Proof::deserialize(proof).map_err(|_| Failure::Denied)?;
-    let key = ProofKey::of_data(node.tls.identity().key()).and_seal(&promotion_secret(node, &proof.nonce));
+    let key =
+        ProofKey::for_node_key(node.tls.identity().key()).and_seal(&promotion_secret(node, &proof.nonce));
     key.check(&promotion_text(request), &proof)?;
-    node.formation.prover.use_nonce(&proof.nonce).then_some(()).ok_or(Failure::Denied)
+    if !node.formation.prover.use_nonce(&proof.nonce) {
+        return Err(Failure::Denied);
+    }
+    Ok(())
 }
 
 /// Checks the proof and answers with an encrypted root token. As for every action of a node, the request is
@@ -188,7 +196,7 @@ pub async fn token(
     let node = service.node();
     let proof = parse(payload)?;
     let prover = &node.formation.prover;
-    let key = ProofKey::of_data(node.tls.identity().key()).and_seal(&prover.secret_of(&proof.nonce));
+    let key = ProofKey::for_node_key(node.tls.identity().key()).and_seal(&prover.secret_of(&proof.nonce));
     key.check(TOKEN_PATH, &proof)?;
     if !prover.use_nonce(&proof.nonce) && !planted::is(Bug::RootRecoveryReplayed) {
         return Err(Failure::Denied);

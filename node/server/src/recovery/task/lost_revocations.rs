@@ -24,8 +24,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The longest pause after consecutive failures. It is long because each attempt reads both states.
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most revocations from one comparison, and the most comparisons in one attempt.
+/// The most revocations that are taken from one comparison.
 const REVOCATIONS_MAX: usize = 20_000;
+/// The most comparisons in one attempt.
 const COMPARISONS_MAX: usize = 8;
 /// Marks a folder as done, so that a restart does not disable an entity again that was enabled meanwhile.
 const DONE_FILE: &str = "REVOCATIONS-REPEATED";
@@ -56,7 +57,9 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
 
         for folder in folders {
             match examine(&service, &cluster, &folder).await {
-                Ok(()) => _ = done.insert(folder),
+                Ok(()) => {
+                    done.insert(folder);
+                }
                 Err(error) => {
                     job.fail(error);
                     cluster.files.with_lost_writes.lock().insert(folder);
@@ -70,7 +73,7 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
 
 async fn examine(service: &Service, cluster: &Cluster, name: &str) -> Result<(), Failure> {
     let data_dir = &service.node().config.data_dir;
-    let note = run_blocking(|| Note::of(data_dir, name));
+    let note = run_blocking(|| Note::load(data_dir, name));
     if note.is_damaged {
         return Ok(());
     }
@@ -92,6 +95,7 @@ async fn examine(service: &Service, cluster: &Cluster, name: &str) -> Result<(),
     if is_recent { repeat_all(service, cluster, name).await } else { Ok(()) }
 }
 
+/// Repeats the folder's revocations until a comparison finds none, and then marks the folder as done.
 async fn repeat_all(service: &Service, cluster: &Cluster, folder: &str) -> Result<(), Failure> {
     let mark = service.node().config.data_dir.join(folder).join(DONE_FILE);
     if run_blocking(|| mark.exists()) {
@@ -102,11 +106,12 @@ async fn repeat_all(service: &Service, cluster: &Cluster, folder: &str) -> Resul
         let mut count = 0;
         for revocation in lost::revocations(service, cluster, folder, REVOCATIONS_MAX).await? {
             let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
-            match run_blocking(|| {
+            let planned = run_blocking(|| {
                 cluster.plan(&unsealed, |ctx| {
                     revocation.plan(ctx, RECORD_TYPES, METHODS, conclave_teams::GRANT_TYPES)
                 })
-            }) {
+            });
+            match planned {
                 Ok(txn) if txn.is_empty() => {}
                 Ok(txn) => {
                     // After a conflict, the next comparison finds the revocation again.

@@ -37,7 +37,7 @@ use crate::routes::TABLE;
 use crate::routes::objects::place_of;
 
 /// The maximum number of object paths, and of warnings, in an answer.
-const NAMED_MAX: usize = 1_000;
+const LISTED_MAX: usize = 1_000;
 /// The maximum number of attempts at a step that conflicts, or whose outcome is not known.
 const TRIES_MAX: usize = 20;
 
@@ -67,11 +67,13 @@ pub async fn restore_part(
 
     // Find the part in the backup's own mount table, and extract only its records.
     let scratch = || tempfile::tempfile_in(data_dir).map_err(Failure::internal);
-    let mounts = run_blocking(|| mounts_of(&contents, &unsealed.barrier, scratch()?))?;
+    let mounts = run_blocking(|| read_mount_table(&contents, &unsealed.barrier, scratch()?))?;
     let (realm, below) = Realm::of(RECORD_TYPES, &mounts, path);
     let barrier = &unsealed.barrier;
-    let mut wanted =
-        realm.mount.map_or_else(|| realm.prefixes(barrier, below), |mount| prefixes(barrier, mount));
+    let mut wanted = match realm.mount {
+        Some(mount) => prefixes(barrier, mount),
+        None => realm.prefixes(barrier, below),
+    };
     if wanted.is_empty() {
         return Err(Failure::invalid(format!(
             "the backup has no mount at {path}, and no policy, group or role has such a path"
@@ -83,7 +85,7 @@ pub async fn restore_part(
     if wanted.contains(&plain_key(Kind::Project)) {
         wanted.push(plain_key(Kind::Group));
     }
-    let records = run_blocking(|| records_of(file, &wanted, scratch()?))?;
+    let records = run_blocking(|| extract_records(file, &wanted, scratch()?))?;
 
     let mount = realm.mount.unwrap_or(mounts.token_mount());
     let part =
@@ -109,7 +111,7 @@ pub async fn restore_part(
     Ok(Answer::of(Reply { warnings, ..reply }, Shape::Envelope, None))
 }
 
-fn mounts_of(contents: &Contents, barrier: &Barrier, scratch: File) -> Result<MountTable, Failure> {
+fn read_mount_table(contents: &Contents, barrier: &Barrier, scratch: File) -> Result<MountTable, Failure> {
     let table = contents.mounts.clone().map(|sealed| Record {
         key: plain_key(Kind::Mounts),
         expires_at_ms: 0,
@@ -131,7 +133,7 @@ fn prefixes(barrier: &Barrier, mount: &Mount) -> Vec<Vec<u8>> {
     prefixes
 }
 
-fn records_of(file: File, prefixes: &[Vec<u8>], scratch: File) -> Result<Excerpt, Failure> {
+fn extract_records(file: File, prefixes: &[Vec<u8>], scratch: File) -> Result<Excerpt, Failure> {
     let is_wanted = |record: &Record| prefixes.iter().any(|prefix| record.key.starts_with(prefix));
     Excerpt::collect(scratch, |keep| {
         backup::read(BufReader::new(file), &mut |record| {
@@ -158,12 +160,14 @@ struct Part<'a> {
     service: &'a Service,
     cluster: &'a Cluster,
     call: &'a Call,
-    /// The backup's mount table. `mount` is the mount that the part is in, or the token mount for the
-    /// cluster's own objects.
+    /// The backup's mount table.
     mounts: &'a MountTable,
+    /// The backup's mount that the part is in, or the token mount for the cluster's own objects.
     mount: &'a Mount,
     records: Excerpt,
+    /// The path of the part in the backup.
     path: &'a str,
+    /// The path that the part is restored to.
     to: &'a str,
     is_dry_run: bool,
     /// Whether credentials and grants that have ended come back too.
@@ -171,6 +175,7 @@ struct Part<'a> {
 }
 
 impl Part<'_> {
+    /// Restores the path `below` within the mount, or the whole mount if `below` is empty.
     async fn restore(&self, below: &str) -> Result<RestoredPart, Failure> {
         let is_mount = below.is_empty();
         let method = plan::as_caller(&TABLE, self.cluster, self.call, |ctx, caller, table| {
@@ -179,7 +184,7 @@ impl Part<'_> {
             let is_object = self.mount.is_kv()
                 && realm.is_object_path(below)
                 && realm.resolve(&on_view(ctx, &self.records), below)?.is_some();
-            self.method(caller, table, is_mount, is_object)
+            self.choose_method(caller, table, is_mount, is_object)
         });
         match method.await? {
             Method::Objects(uuid) => self.restore_objects(Some(&uuid), below).await,
@@ -189,7 +194,8 @@ impl Part<'_> {
         }
     }
 
-    fn method(
+    /// Decides how the part comes back, given the cluster's present mount `table`.
+    fn choose_method(
         &self,
         caller: &Identified,
         table: &MountTable,
@@ -198,7 +204,8 @@ impl Part<'_> {
     ) -> Result<Method, Error> {
         let record = &self.mount.record;
         let shown = self.mount.path();
-        if is_object || !self.mount.is_kv() && (!is_mount || self.to == self.path) {
+        let is_mount_to_other_path = is_mount && self.to != self.path;
+        if is_object || (!self.mount.is_kv() && !is_mount_to_other_path) {
             if table.iter().any(|live| live.uuid() == record.uuid) {
                 return Ok(Method::Objects(record.uuid.clone()));
             } else if !is_mount {
@@ -248,23 +255,27 @@ impl Part<'_> {
         let mut from = None::<String>;
         loop {
             let step = self.commit(|ctx, caller, table| {
-                let mount =
-                    uuid.map(|uuid| table.iter().find(|live| live.uuid() == uuid).ok_or_else(superseded));
-                let realm = Realm { types: RECORD_TYPES, table, mount: mount.transpose()? };
+                let mount = match uuid {
+                    Some(uuid) => {
+                        Some(table.iter().find(|live| live.uuid() == uuid).ok_or_else(superseded_error)?)
+                    }
+                    None => None,
+                };
+                let realm = Realm { types: RECORD_TYPES, table, mount };
                 let rights = caller_of(ctx, caller, table, self.call.origin())?;
                 let undo = Undo { realm, caller: &rights, author: requester(caller, ""), place_of };
                 let mut batch = undo.restore_from(ctx, &self.records, below, from.as_deref())?;
 
                 let mut txn = std::mem::take(&mut batch.txn);
-                let passed = self.pass_gate(ctx, &mut txn, caller, table, &realm.full_path(below))?;
+                let gate_report = self.pass_gate(ctx, &mut txn, caller, table, &realm.full_path(below))?;
                 // A project's approvals are brought back by the gate alone, so the batch has no path for
                 // them.
                 if batch.paths.is_empty() && !txn.is_empty() {
                     batch.paths.push(realm.full_path(below));
                     batch.skipped = 0;
                 }
-                batch.paths.retain(|path| !passed.withheld.contains(path));
-                batch.warnings.extend(passed.warnings);
+                batch.paths.retain(|path| !gate_report.withheld.contains(path));
+                batch.warnings.extend(gate_report.warnings);
 
                 let review = Review { acl: rights.acl(), mounts: table, methods: METHODS };
                 if !txn.is_empty()
@@ -281,18 +292,19 @@ impl Part<'_> {
                     ));
                 }
 
-                Ok((if self.is_dry_run { Txn::default() } else { txn }, (realm.full_path(below), batch)))
+                if self.is_dry_run {
+                    txn = Txn::default();
+                }
+                Ok((txn, (realm.full_path(below), batch)))
             });
             let (to, batch) = step.await?;
 
             restored.objects += batch.paths.len();
             restored.unchanged += batch.skipped;
-            for (named, more) in
-                [(&mut restored.paths, batch.paths), (&mut restored.warnings, batch.warnings)]
-            {
-                named.extend(more);
-                named.truncate(NAMED_MAX);
-            }
+            restored.paths.extend(batch.paths);
+            restored.paths.truncate(LISTED_MAX);
+            restored.warnings.extend(batch.warnings);
+            restored.warnings.truncate(LISTED_MAX);
 
             from = batch.next;
             if from.is_none() {
@@ -352,7 +364,8 @@ impl Part<'_> {
         })
     }
 
-    /// Checks all secrets, mounts `new_mount`, and copies them.
+    /// Checks that all secrets can be copied, creates a mount at `new_mount` if that is given, and copies the
+    /// secrets in batches.
     async fn copy_secrets(&self, new_mount: Option<String>) -> Result<RestoredPart, Failure> {
         let empty = |path: &String, now_ms| trash::empty_like(&self.mount.record, path.clone(), now_ms);
         let restored = plan::as_caller(&TABLE, self.cluster, self.call, |ctx, caller, table| {
@@ -391,9 +404,9 @@ impl Part<'_> {
         loop {
             let batch = self.commit(|ctx, caller, table| {
                 let rights = caller_of(ctx, caller, table, self.call.origin())?;
-                let batch = self
-                    .transfer(ctx, table, (caller, &rights), Location::find(table, self.to)?)?
-                    .next_batch(ctx, from.as_deref())?;
+                let target = Location::find(table, self.to)?;
+                let transfer = self.transfer(ctx, table, (caller, &rights), target)?;
+                let batch = transfer.next_batch(ctx, from.as_deref())?;
                 Ok((batch.txn, batch.next))
             });
             let next: Option<Vec<u8>> = batch.await?;
@@ -434,6 +447,6 @@ impl Part<'_> {
     }
 }
 
-fn superseded() -> Error {
+fn superseded_error() -> Error {
     Error::invalid("another request has restored or purged this mount meanwhile: see 'conclave trash list'")
 }

@@ -15,16 +15,16 @@ use conclave_kernel::{Context, Error, Mount, MountTable, View, stored, view};
 use conclave_proto::log::Txn;
 use conclave_system::mount::{purged, trash};
 
-use super::{Method, Part, prefixes, superseded, upload};
+use super::{Method, Part, prefixes, superseded_error, upload};
 use crate::failure::Failure;
 use crate::pipeline::access::requester;
 use crate::pipeline::plan;
 use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
 use crate::routes::TABLE;
 
-/// The approximate size of the records in one transaction. `PIECE_ENTRIES` is its number of entries from the
-/// index of due work.
+/// The approximate size of the records in one transaction.
 const PIECE_BYTES: usize = 256 * 1024;
+/// The number of entries from the index of due work that one transaction handles.
 const PIECE_ENTRIES: usize = 512;
 /// The wait for the deletion of the mount's old records lasts at most `PAUSES_MAX` of these pauses.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -60,7 +60,7 @@ impl Part<'_> {
         let mut stay_ended =
             plan::as_caller(&TABLE, self.cluster, self.call, |ctx, _, _| self.count_ended(ctx)).await?;
 
-        let mut of_gate = Vec::new();
+        let mut gate_warnings = Vec::new();
         if !self.is_dry_run {
             let begun_ms = self.begin_mount().await?;
             self.write_records(begun_ms).await?;
@@ -72,7 +72,7 @@ impl Part<'_> {
             }
 
             // Only this last write makes the mount visible.
-            of_gate = self
+            gate_warnings = self
                 .commit(|ctx, caller, table| {
                     if table.iter().any(|live| live.uuid() == self.mount.uuid()) {
                         return Ok((Txn::default(), Vec::new()));
@@ -81,8 +81,8 @@ impl Part<'_> {
                     let path =
                         trash::check_target(caller.identity.acl(), table, &self.mount.record, Some(&path))?;
                     let mut txn = trash::plan_restore(ctx, table, &self.mount.record, path)?;
-                    let passed = self.pass_gate(ctx, &mut txn, caller, table, "")?;
-                    Ok((txn, passed.warnings))
+                    let gate_report = self.pass_gate(ctx, &mut txn, caller, table, "")?;
+                    Ok((txn, gate_report.warnings))
                 })
                 .await?;
         }
@@ -92,15 +92,18 @@ impl Part<'_> {
             secrets: plain + versioned,
             versions: plain + versions,
             is_mount: true,
-            warnings: [self.mount_warnings(&stay_ended), of_gate].concat(),
+            warnings: [self.mount_warnings(&stay_ended), gate_warnings].concat(),
             stay_ended: stay_ended.into_iter().map(|(name, count)| (name.to_owned(), count)).collect(),
             ..RestoredPart::default()
         })
     }
 
     fn mount_warnings(&self, stay_ended: &BTreeMap<&str, usize>) -> Vec<String> {
+        if self.mount.is_kv() {
+            return Vec::new();
+        }
+
         let mut warnings = vec![match self.is_exact {
-            _ if self.mount.is_kv() => return Vec::new(),
             true => "The mount is as it was in the backup: passwords, secret IDs and certificates that were replaced or revoked \
                      since are valid again. Its leases and tokens stay revoked".to_owned(),
             false => "The mount's settings, roles, keys and issuers are as they were in the backup: it is not known which were \
@@ -117,6 +120,8 @@ impl Part<'_> {
         warnings
     }
 
+    /// Returns whether `record` is a credential that must not come back, because it may have been changed or
+    /// revoked after the backup.
     fn has_ended(
         &self,
         ctx: &Context<'_>,
@@ -129,6 +134,7 @@ impl Part<'_> {
         Ok(can_end && !self.is_exact && !purged::was_valid(ctx, self.mount, key, record)?)
     }
 
+    /// Counts the backup's unexpired credentials that do not come back, by the name of their type.
     fn count_ended(&self, ctx: &Context<'_>) -> Result<BTreeMap<&'static str, usize>, Error> {
         let index = RECORD_TYPES.index(ctx.barrier, [self.mount]);
         let mut counts = BTreeMap::new();
@@ -192,6 +198,7 @@ impl Part<'_> {
         .await
     }
 
+    /// Commits the batches that `step` plans, until it reports that none is left.
     async fn in_batches(&self, begun_ms: u64, step: BatchFn<'_>) -> Result<(), Failure> {
         let mut from = None::<Vec<u8>>;
         loop {
@@ -211,22 +218,22 @@ impl Part<'_> {
         let record: &MountRecord = &self.mount.record;
         for _ in 0..PAUSES_MAX {
             let begun = self.commit(|ctx, caller, table| {
-                if !matches!(self.method(caller, table, true, false)?, Method::SameMount(_)) {
-                    return Err(superseded());
+                if !matches!(self.choose_method(caller, table, true, false)?, Method::SameMount(_)) {
+                    return Err(superseded_error());
                 }
-                // The entry is from an earlier attempt, perhaps with another backup, whose records must not
-                // mix with these.
+                // An entry in the trash is from an earlier attempt, perhaps with another backup, whose records must
+                // not mix with those of this attempt.
                 if let Some(earlier) = table.trashed.iter().find(|trashed| trashed.record.uuid == record.uuid)
                 {
                     return Ok((trash::plan_drop(ctx, table, &[earlier])?, None));
                 }
+                // Wait while the mount's old records are being deleted.
                 if table.dropped.contains(&record.uuid) {
                     return Ok((Txn::default(), None));
                 }
-                Ok((
-                    trash::plan_incomplete(ctx, table, record, &requester(caller, "").name())?,
-                    Some(ctx.now_ms),
-                ))
+
+                let txn = trash::plan_incomplete(ctx, table, record, &requester(caller, "").name())?;
+                Ok((txn, Some(ctx.now_ms)))
             });
             match begun.await? {
                 Some(begun_ms) => return Ok(begun_ms),
@@ -243,12 +250,16 @@ impl Part<'_> {
     /// Returns a transaction that applies only while the mount's entry in the trash belongs to this restore.
     fn guard(&self, ctx: &Context<'_>, table: &MountTable, begun_ms: u64) -> Result<Txn, Error> {
         let entry = table.trashed.iter().find(|trashed| trashed.record.uuid == self.mount.uuid());
-        entry.filter(|entry| entry.is_incomplete && entry.deleted_ms == begun_ms).ok_or_else(superseded)?;
+        if !entry.is_some_and(|entry| entry.is_incomplete && entry.deleted_ms == begun_ms) {
+            return Err(superseded_error());
+        }
+
         let mut txn = Txn::default();
         txn.require(MountTable::record_key(ctx.barrier), table.revision());
         Ok(txn)
     }
 
+    /// Copies the mount's records from the backup, except those that have expired or ended.
     async fn write_records(&self, begun_ms: u64) -> Result<(), Failure> {
         for prefix in prefixes(&upload::newest_keys(self.cluster)?.barrier, self.mount) {
             let mut from = Some(prefix.clone());
@@ -283,12 +294,17 @@ impl Part<'_> {
         let mut after: Option<Vec<u8>> = None;
         loop {
             let piece = self.commit(|ctx, _, table| {
-                let (mut txn, view): (_, &dyn View) = (self.guard(ctx, table, begun_ms)?, &self.records);
+                let mut txn = self.guard(ctx, table, begun_ms)?;
+
+                // Read the backup as at the end of time, so that all of its work counts as due.
+                let view: &dyn View = &self.records;
                 let Context { barrier, agreed_ms, .. } = *ctx;
                 let backup = Context { view, barrier, now_ms: u64::MAX, agreed_ms, rng: &mut *ctx.rng };
                 let mut entries = due::entries(&backup, after.as_deref(), PIECE_ENTRIES)?;
                 for entry in &entries {
-                    if matches!(&entry.item, Item::Record { mount_uuid, .. } if mount_uuid == self.mount.uuid()) {
+                    if let Item::Record { mount_uuid, .. } = &entry.item
+                        && mount_uuid == self.mount.uuid()
+                    {
                         due::park(ctx, &mut txn, entry, self.mount.uuid())?;
                     }
                 }

@@ -28,13 +28,16 @@ impl Folder {
         Self { path, series, max_bytes, part: None }
     }
 
+    /// Returns the name and size of each regular file in the folder.
     fn files(&self) -> io::Result<Vec<(String, u64)>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.path).map_err(|error| self.explain("read", error))? {
             let entry = entry?;
             // A file that was deleted meanwhile takes no space.
             let Ok(metadata) = entry.metadata() else { continue };
-            if let (true, Ok(name)) = (metadata.is_file(), entry.file_name().into_string()) {
+            if metadata.is_file()
+                && let Ok(name) = entry.file_name().into_string()
+            {
                 files.push((name, metadata.len()));
             }
         }
@@ -81,7 +84,7 @@ impl Store for Folder {
         let part = part.map_err(|error| self.explain("write to", error))?;
 
         let left = if self.max_bytes == 0 { u64::MAX } else { self.max_bytes.saturating_sub(used) };
-        let mut out = BufWriter::new(Bounded { file: part.as_file(), left, max_bytes: self.max_bytes });
+        let mut out = BufWriter::new(LimitedFile { file: part.as_file(), left, max_bytes: self.max_bytes });
         let filled = fill(&mut out).and_then(|()| out.flush());
         drop(out);
         let filled = filled.and_then(|()| part.as_file().sync_all());
@@ -128,13 +131,13 @@ fn nothing_written() -> io::Error {
 }
 
 /// A file that stops accepting data at the folder's size limit.
-struct Bounded<'f> {
+struct LimitedFile<'f> {
     file: &'f File,
     left: u64,
     max_bytes: u64,
 }
 
-impl Write for Bounded<'_> {
+impl Write for LimitedFile<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.left = self.left.checked_sub(bytes.len() as u64).ok_or_else(|| {
             io::Error::other(format!(

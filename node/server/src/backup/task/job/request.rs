@@ -79,7 +79,7 @@ impl Bucket {
     /// does not know the upload.
     pub fn execute(&self, method: &Method, doing: &str, request: &Request<'_>) -> io::Result<Answer> {
         let limit = if request.is_slow { SLOW_LIMIT } else { LIMIT };
-        let unsigned = self.unsigned(method, request).limit(limit).retries(0);
+        let unsigned = self.unsigned_request(method, request).limit(limit).retries(0);
         let mut backoff = Backoff::new(RETRIES, PAUSE, limit * (RETRIES + 1));
 
         let outcome = loop {
@@ -105,7 +105,7 @@ impl Bucket {
 
         match outcome {
             Ok(response) if response.is_success() => Ok(response),
-            Ok(response) => Err(refused(doing, &response)),
+            Ok(response) => Err(refusal_error(doing, &response)),
             Err(error) => {
                 let message = format!("the request to the store to {doing} failed: {error}");
                 Err(io::Error::new(io::ErrorKind::NotConnected, message))
@@ -113,16 +113,17 @@ impl Bucket {
         }
     }
 
-    fn unsigned(&self, method: &Method, request: &Request<'_>) -> http::Request {
+    fn unsigned_request(&self, method: &Method, request: &Request<'_>) -> http::Request {
         let mut path = self.url.path().trim_end_matches('/').to_owned();
         for segment in request.key.split('/').filter(|segment| !segment.is_empty()) {
             path.push('/');
             path.push_str(&encode(segment));
         }
 
-        let (mut url, query) = (self.url.clone(), aws_signature::query(request.query));
+        let query = aws_signature::query(request.query);
+        let mut url = self.url.clone();
         url.set_path(&path);
-        url.set_query(Some(query.as_str()).filter(|query| !query.is_empty()));
+        url.set_query(if query.is_empty() { None } else { Some(&query) });
 
         let unsigned = http::Request::new("the server", method.clone(), url)
             .body(request.body.to_vec())
@@ -133,7 +134,7 @@ impl Bucket {
 
 /// Turns the store's refusal into an error with a remedy. Only the response's error code is shown, because
 /// the rest may contain the signature or the signed text.
-fn refused(doing: &str, response: &Answer) -> io::Error {
+fn refusal_error(doing: &str, response: &Answer) -> io::Error {
     let code = http::code(first_text(&response.body, "Code")).unwrap_or_default();
     let hint = match (code.as_str(), response.status) {
         ("NoSuchBucket", _) => "the bucket does not exist: create it, or correct aws_s3_bucket",
@@ -180,7 +181,7 @@ mod tests {
     fn a_refusal_says_what_to_do_and_repeats_nothing_secret() {
         let told = |status, body: &str| {
             let response = Answer::new(status, body);
-            refused("write a backup", &response).to_string()
+            refusal_error("write a backup", &response).to_string()
         };
         let body = "<?xml version=\"1.0\"?><Error><Code>SignatureDoesNotMatch</Code><StringToSign>canary</StringToSign></Error>";
         let refusal = told(403, body);

@@ -20,7 +20,7 @@ use crate::cluster::Cluster;
 /// Copies of the state that must fit: the draft, the backup, and one in reserve.
 const COPIES_ON_ONE_DISK: u64 = 3;
 /// Characters of the cluster ID that are part of the file names.
-const CLUSTER_SIGNS: usize = 8;
+const CLUSTER_ID_CHARS: usize = 8;
 
 /// Cancels a backup that this node should no longer make.
 #[derive(Clone, Default)]
@@ -56,7 +56,7 @@ pub struct Job {
 impl Job {
     pub fn series(cluster: &Cluster, name: &str, schedule: &Schedule) -> Series {
         let cluster_id = cluster.cluster_id.to_string();
-        Series::new(&schedule.file_prefix, cluster_id.get(..CLUSTER_SIGNS).unwrap_or(&cluster_id), name)
+        Series::new(&schedule.file_prefix, cluster_id.get(..CLUSTER_ID_CHARS).unwrap_or(&cluster_id), name)
     }
 
     /// The URL of a schedule's file `name`.
@@ -78,7 +78,8 @@ impl Job {
     }
 
     fn store(&self) -> io::Result<Box<dyn Store>> {
-        let (path, series) = (self.schedule.path_prefix.as_str(), self.series.clone());
+        let path = self.schedule.path_prefix.as_str();
+        let series = self.series.clone();
         Ok(match &self.schedule.place {
             Destination::Local { max_bytes } => Box::new(Folder::new(path.into(), series, *max_bytes)),
             Destination::S3(s3) => Box::new(Objects::new(s3, path, series, self.runtime.clone())?),
@@ -92,7 +93,8 @@ impl Job {
         }
 
         let draft = self.cluster.draft_backup(&self.scratch)?;
-        let (meta, name) = (draft.meta().clone(), self.series.name_at(self.began_ms));
+        let meta = draft.meta().clone();
+        let name = self.series.name_at(self.began_ms);
         let mut draft = Some(draft);
         let bytes = store.write(&name, &mut |out| {
             let draft = draft.take().ok_or_else(|| io::Error::other("a backup is written once"))?;

@@ -42,7 +42,8 @@ struct UploadedObject {
 impl Objects {
     pub fn new(settings: &S3, path_prefix: &str, series: Series, runtime: Handle) -> io::Result<Self> {
         let folder = if path_prefix.is_empty() { String::new() } else { format!("{path_prefix}/") };
-        let (bucket, encryption) = (Bucket::new(settings, runtime)?, settings.encryption.clone());
+        let bucket = Bucket::new(settings, runtime)?;
+        let encryption = settings.encryption.clone();
         Ok(Self { bucket, encryption, folder, series, written: None })
     }
 
@@ -120,11 +121,12 @@ impl Store for Objects {
 
     fn names(&mut self) -> io::Result<Vec<String>> {
         let start = format!("{}{}", self.folder, self.series.prefix());
-        let (mut names, mut next) = (Vec::new(), String::new());
+        let mut names = Vec::new();
+        let mut continuation_token = String::new();
         for _ in 0..PAGES_MAX {
             let mut query = vec![("list-type", "2"), ("prefix", &start), ("max-keys", NAMES_AT_ONCE)];
-            if !next.is_empty() {
-                query.push(("continuation-token", &next));
+            if !continuation_token.is_empty() {
+                query.push(("continuation-token", &continuation_token));
             }
             let request = Request { query: &query, ..Request::default() };
             let body = self.bucket.execute(&Method::GET, "list backups", &request)?.body;
@@ -132,7 +134,7 @@ impl Store for Objects {
             let found = texts(&body, "Key");
             names.extend(found.iter().filter_map(|key| key.strip_prefix(&self.folder).map(str::to_owned)));
             match first_text(&body, "NextContinuationToken") {
-                Some(token) if !token.is_empty() => next = token,
+                Some(token) if !token.is_empty() => continuation_token = token,
                 _ => break,
             }
         }
@@ -166,13 +168,13 @@ impl<'o> Upload<'o> {
 
     /// Returns the headers that ask for the configured server-side encryption.
     fn encryption(&self) -> Vec<(&str, &str)> {
-        const BY: &str = "x-amz-server-side-encryption";
+        const ENCRYPTION_HEADER: &str = "x-amz-server-side-encryption";
         match &self.objects.encryption {
             Encryption::BucketDefault => Vec::new(),
-            Encryption::Aes256 => vec![(BY, "AES256")],
-            Encryption::Kms(key) if key.is_empty() => vec![(BY, "aws:kms")],
+            Encryption::Aes256 => vec![(ENCRYPTION_HEADER, "AES256")],
+            Encryption::Kms(key) if key.is_empty() => vec![(ENCRYPTION_HEADER, "aws:kms")],
             Encryption::Kms(key) => {
-                vec![(BY, "aws:kms"), ("x-amz-server-side-encryption-aws-kms-key-id", key)]
+                vec![(ENCRYPTION_HEADER, "aws:kms"), ("x-amz-server-side-encryption-aws-kms-key-id", key)]
             }
         }
     }
@@ -217,7 +219,8 @@ impl<'o> Upload<'o> {
         let mut body =
             String::from("<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">");
         for (index, etag) in self.etags.iter().enumerate() {
-            let (number, etag) = (index + 1, etag.replace('&', "&amp;").replace('<', "&lt;"));
+            let number = index + 1;
+            let etag = etag.replace('&', "&amp;").replace('<', "&lt;");
             body.push_str(&format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>"));
         }
         body.push_str("</CompleteMultipartUpload>");

@@ -31,13 +31,13 @@ const IN_USE_WAIT: Duration = Duration::from_secs(10);
 /// Returns the names of the folders that can be compared, the oldest first.
 pub fn names(data_dir: &Path) -> Result<Vec<String>, Failure> {
     let mut names = aside::folders(data_dir).map_err(Failure::internal)?;
-    names.retain(|name| !Note::of(data_dir, name).is_damaged);
+    names.retain(|name| !Note::load(data_dir, name).is_damaged);
     names.reverse();
     Ok(names)
 }
 
 /// Returns the path of a folder. `name` comes from a client, so it must be one of [`names`].
-fn path_of(data_dir: &Path, name: &str) -> Result<PathBuf, Failure> {
+fn checked_path(data_dir: &Path, name: &str) -> Result<PathBuf, Failure> {
     if !names(data_dir)?.iter().any(|known| known == name) {
         return Err(Failure::invalid(
             "this node has no such folder: sys/cluster/lost says which node has which",
@@ -47,7 +47,7 @@ fn path_of(data_dir: &Path, name: &str) -> Result<PathBuf, Failure> {
 }
 
 pub fn delete(data_dir: &Path, name: &str) -> Result<(), Failure> {
-    let path = path_of(data_dir, name)?;
+    let path = checked_path(data_dir, name)?;
     when_free(|| aside::delete(&path))
 }
 
@@ -60,12 +60,12 @@ fn when_free<T>(open: impl Fn() -> Result<T, StorageError>) -> Result<T, Failure
             Err(StorageError::InUse(_)) if began.elapsed() < IN_USE_WAIT => {
                 std::thread::sleep(IN_USE_WAIT / 200)
             }
-            opened => return opened.map_err(of_storage),
+            opened => return opened.map_err(storage_failure),
         }
     }
 }
 
-fn of_storage(error: StorageError) -> Failure {
+fn storage_failure(error: StorageError) -> Failure {
     match error {
         StorageError::InUse(_) => Failure::Overloaded(
             "another request is reading this folder: try again when it is done".to_owned(),
@@ -81,7 +81,7 @@ fn unusable(why: impl Display) -> Failure {
 }
 
 pub struct Folder {
-    /// Only `drop` takes it.
+    /// The folder's storage. It is `None` only while the folder is dropped.
     store: Option<SupersededStore>,
     pub marker: RestoreMarker,
     /// `term`, `index` and `time_ms` describe the last entry of the folder's log.
@@ -98,7 +98,7 @@ pub struct Folder {
 
 impl Folder {
     pub fn open(node: &Node, cluster: &Cluster, name: &str) -> Result<Self, Failure> {
-        let path = path_of(&node.config.data_dir, name)?;
+        let path = checked_path(&node.config.data_dir, name)?;
         let departure = epoch::departure_at(&path).map_err(unusable)?.unwrap_or_default();
         let disk = node.environment.as_ref().map(|given| &given.disk);
         let store = when_free(|| SupersededStore::open(&path, disk.cloned()))?;
@@ -109,7 +109,7 @@ impl Folder {
 
         // A promotion has noted its cut. Otherwise the cut is found anew each time, because the cluster's own
         // history may have been replaced since.
-        let old = history::timeline_of(store.reader(), &store.log()).map_err(of_storage)?;
+        let old = history::timeline_of(store.reader(), &store.log()).map_err(storage_failure)?;
         let cut_index = match &departure.promotion {
             Some(_) => departure.shared_index,
             None => find_cut(&store, &old, cluster)?,
@@ -122,7 +122,7 @@ impl Folder {
 
         Ok(Self {
             marker,
-            term: store.last().map_err(of_storage)?.map_or(0, |last| last.committed_leader_id().term),
+            term: store.last().map_err(storage_failure)?.map_or(0, |last| last.committed_leader_id().term),
             index: store.reader().applied_index(),
             time_ms: store.reader().applied_time_ms(),
             cut_index,
@@ -147,7 +147,8 @@ impl Folder {
             has_write |= history::has_write(&entry);
             Ok(())
         });
-        read.map(|()| !has_write).map_err(of_storage)
+        read.map_err(storage_failure)?;
+        Ok(!has_write)
     }
 
     pub fn store(&self) -> &SupersededStore {
@@ -172,9 +173,8 @@ impl Folder {
     pub fn cut(&self) -> Result<(Cut, bool), ViewError> {
         let mut cut = Cut { index: self.cut_index, time_ms: self.cut_ms, ..Cut::default() };
         let read = self.store().each_entry(self.cut_index + 1, |entry| {
-            let (index, EntryPayload::Normal(batch)) = (entry.log_id.index(), &entry.payload) else {
-                return Ok(());
-            };
+            let EntryPayload::Normal(batch) = &entry.payload else { return Ok(()) };
+            let index = entry.log_id.index();
             cut.times_ms.insert(index, batch.time_ms());
             let deleted =
                 batch.txns().iter().flat_map(|txn| &txn.writes).filter(|write| write.value.is_none());
@@ -208,7 +208,7 @@ fn find_cut(store: &SupersededStore, old: &Timeline, cluster: &Cluster) -> Resul
 fn time_at(log: &LogReader, index: u64) -> Result<Option<u64>, Failure> {
     const SEARCHED_MAX: usize = 16;
     for index in (0..=index).rev().take(SEARCHED_MAX) {
-        if let Some(entry) = log.entry(index).map_err(of_storage)?
+        if let Some(entry) = log.entry(index).map_err(storage_failure)?
             && let EntryPayload::Normal(batch) = entry.payload
         {
             return Ok(Some(batch.time_ms()));

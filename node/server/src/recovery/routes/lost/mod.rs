@@ -58,9 +58,9 @@ pub async fn overview(service: &Arc<Service>, cluster: &Cluster) -> Result<Answe
     let mut unanswered = Vec::new();
     for (node, answer) in ask_members(service, cluster, &Question::SupersededFolders, ANSWER_TIMEOUT).await {
         let api_addr = cluster.find_member(&node).map(|member| member.node.api_addr);
-        match answer
-            .and_then(|found| Vec::<LostFolderSummary>::from_json(&found).map_err(|error| error.to_string()))
-        {
+        let parse =
+            |found: Value| Vec::<LostFolderSummary>::from_json(&found).map_err(|error| error.to_string());
+        match answer.and_then(parse) {
             Ok(found) => folders.extend(found.into_iter().map(|summary| LostFolder {
                 node: node.clone(),
                 api_addr: api_addr.clone(),
@@ -175,10 +175,13 @@ pub async fn changes(
     });
 
     let (data, has_all_deletions) = listed.await?;
-    let warnings =
-        [(!has_all_deletions, LOG_IS_SHORT), (folder.marker.revision > folder.cut_index, RESTORED_THERE)];
-    let warnings =
-        warnings.iter().filter(|(applies, _)| *applies).map(|(_, text)| (*text).to_owned()).collect();
+    let mut warnings = Vec::new();
+    if !has_all_deletions {
+        warnings.push(LOG_IS_SHORT.to_owned());
+    }
+    if folder.marker.revision > folder.cut_index {
+        warnings.push(RESTORED_THERE.to_owned());
+    }
     Ok(Answer::of(Reply { warnings, ..Reply::of(&data) }, Shape::Envelope, None))
 }
 
@@ -239,7 +242,7 @@ pub async fn save(service: &Service, cluster: &Cluster, call: &Call, name: &str)
         let moment = Moment { epoch: NO_EPOCH, index: folder.index, time_ms: folder.time_ms };
         let scratch = &service.node().config.data_dir;
         Ok(cluster.draft_with(|barrier| {
-            Draft::of(
+            Draft::from_records(
                 folder.store().reader(),
                 Arc::clone(&barrier),
                 cluster.cluster_id.to_string(),
@@ -302,9 +305,8 @@ async fn open(service: &Service, cluster: &Cluster, name: &str) -> Result<(Folde
 
     let cluster_id = unsealed.barrier.cluster_id();
     let config = folder.view(seal::load_config)?.filter(|(config, _)| config.cluster_id == *cluster_id);
-    let (Some((config, _)), Some(wrapped)) =
-        (config, folder.view(|view| view.get(&plain_key(Kind::Keyring)))?)
-    else {
+    let wrapped = folder.view(|view| view.get(&plain_key(Kind::Keyring)))?;
+    let Some(((config, _), wrapped)) = config.zip(wrapped) else {
         return Err(Failure::invalid(
             "the data that was set aside has no keys in common with this cluster: one of the sites has restored another cluster's backup",
         ));

@@ -6,20 +6,20 @@ use conclave_system::doctor::quoted;
 use crate::node::comparison::Advice;
 use crate::raft::comparison::recovery::{Survey, Verdict, has_withdrawn, serves};
 
-pub fn of(survey: &Survey, verdict: &Verdict<'_>) -> Option<Advice> {
+pub fn for_verdict(survey: &Survey, verdict: &Verdict<'_>) -> Option<Advice> {
     match verdict {
-        Verdict::NeedsOperator => Some(of_lost_majority(survey, &survey.unknown_voters())),
+        Verdict::NeedsOperator => Some(for_lost_majority(survey, &survey.unknown_voters())),
         // A node from before a change of the members may not know the proposer, and then never makes way.
         // It blocks the recovery for as long as it could elect a leader with the silent voters.
         Verdict::Propose(None) if !survey.silent_voters().is_empty() => {
-            Some(of_lost_majority(survey, &survey.silent_voters()))
+            Some(for_lost_majority(survey, &survey.silent_voters()))
         }
-        Verdict::Rejoin(_) => of_sealed_cluster(survey),
+        Verdict::Rejoin(_) => for_sealed_cluster(survey),
         Verdict::Continue | Verdict::MakeWay(_) | Verdict::Propose(_) | Verdict::Recover { .. } => None,
     }
 }
 
-fn of_lost_majority(survey: &Survey, unknown: &[&str]) -> Advice {
+fn for_lost_majority(survey: &Survey, unknown: &[&str]) -> Advice {
     let Some(newest) = survey.newest() else {
         return Advice {
             waits_for: "for a node with usable data. Start the other nodes. If none has any, stop them all, and run this".to_owned(),
@@ -61,7 +61,7 @@ fn of_lost_majority(survey: &Survey, unknown: &[&str]) -> Advice {
 }
 
 /// Advises to unseal the cluster that this node wants to join, since only an unsealed leader readmits it.
-fn of_sealed_cluster(survey: &Survey) -> Option<Advice> {
+fn for_sealed_cluster(survey: &Survey) -> Option<Advice> {
     let mut serving = survey.reports().filter(|report| serves(report));
     let first = serving.next()?;
     if !first.is_sealed || serving.any(|other| !other.is_sealed) {

@@ -215,7 +215,7 @@ async fn act_on<'a>(node: &Node, survey: &'a Survey) -> Verdict<'a> {
     }
 
     node.comparisons.set_proposal(matches!(verdict, Verdict::Propose(_)));
-    *node.comparisons.advice.lock() = advice::of(survey, &verdict);
+    *node.comparisons.advice.lock() = advice::for_verdict(survey, &verdict);
     verdict
 }
 
@@ -239,7 +239,7 @@ async fn can_unseal(node: &Node, survey: &Survey, serving: &DataReport) -> bool 
     }
 
     let roster = roster_without_data(recovery::epoch(serving));
-    let Ok(peers) = peers_of(node, survey.own.node_id, &roster) else { return false };
+    let Ok(peers) = peer_client(node, survey.own.node_id, &roster) else { return false };
     let cluster_addr = node.comparisons.seen_at().remove(&serving.name).unwrap_or_default();
     roster.hint(serving.node_id, &Address { cluster_addr, ..Address::default() });
     let answer = peers.unseal(serving.node_id, Instant::now() + ANSWER_TIMEOUT).await;
@@ -309,7 +309,7 @@ fn roster_without_data(epoch: Epoch) -> Arc<Roster> {
     roster
 }
 
-fn peers_of(node: &Node, node_id: u64, roster: &Arc<Roster>) -> Result<Peers, StartError> {
+fn peer_client(node: &Node, node_id: u64, roster: &Arc<Roster>) -> Result<Peers, StartError> {
     let data_dir = &node.config.data_dir;
     let names = PeerBook::names_at(data_dir).map_err(StartError::Rejoining)?;
     let here = Handle::current();
@@ -331,7 +331,7 @@ async fn ask_members(
 ) -> Result<Result<RejoinResponse, String>, StartError> {
     let data_dir = &node.config.data_dir;
     let own = node.tls.identity();
-    let peers = peers_of(node, loss.node_id(), roster)?;
+    let peers = peer_client(node, loss.node_id(), roster)?;
 
     let Address { api_addr, cluster_addr, .. } = node.address();
     let request = RejoinRequest {
