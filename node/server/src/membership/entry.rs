@@ -20,6 +20,7 @@ use crate::membership::config::Target;
 const ENTRY_FILE: &str = "listed-as";
 
 pub struct OwnEntry {
+    /// Whether this node takes its addresses from its entry, as it does if it has the file.
     follows_list: bool,
     entry: Mutex<Option<Target>>,
     pub changed: Notify,
@@ -61,7 +62,8 @@ impl OwnEntry {
     }
 
     pub(crate) fn address(&self, config: &Config) -> Address {
-        let (entry, formation) = (self.entry.lock(), &config.formation);
+        let entry = self.entry.lock();
+        let formation = &config.formation;
         Address {
             name: config.node_name.clone(),
             zone: config.zone.clone(),
@@ -89,7 +91,9 @@ pub(crate) fn certificate_names<'a>(
     entries: impl Iterator<Item = &'a Target>,
 ) -> Vec<String> {
     let mut names = vec![config.api_host().to_owned(), "localhost".to_owned(), "127.0.0.1".to_owned()];
-    names.extend(entries.filter(|_| config.formation.gives_api_addr).map(|entry| entry.host().to_owned()));
+    if config.formation.gives_api_addr {
+        names.extend(entries.map(|entry| entry.host().to_owned()));
+    }
     let bound = config.listeners.iter().map(|listener| listener.address.ip());
     names.extend(bound.filter(|address| !address.is_unspecified()).map(|address| address.to_string()));
     names.extend(config.tls_names.iter().cloned());

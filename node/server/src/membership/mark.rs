@@ -70,8 +70,8 @@ impl<'a> Mark<'a> {
         expected: u16,
     ) -> Result<Option<Value>, String> {
         let name = self.name;
-        let all = format!("/api/v1/namespaces/{}/configmaps", self.kubernetes.namespace());
-        let path = if method == Method::POST { all } else { format!("{all}/{name}") };
+        let collection = format!("/api/v1/namespaces/{}/configmaps", self.kubernetes.namespace());
+        let path = if method == Method::POST { collection } else { format!("{collection}/{name}") };
         match self.kubernetes.request(method.clone(), &path, body).await {
             Ok((200..300, answer)) => Ok(Some(answer)),
             Ok((status, _)) if status == expected => Ok(None),

@@ -52,7 +52,7 @@ pub struct Findings {
     pub own_url: Option<String>,
     /// The number of listed nodes that belong to another cluster.
     pub foreign_peers: usize,
-    /// A listed node has proven that it is a member of a cluster with this node's seal.
+    /// Whether a listed node has proven that it is a member of a cluster with this node's seal.
     pub has_seen_cluster: bool,
 }
 
@@ -81,15 +81,15 @@ impl FormationState {
         self.findings.lock().waiting.clone()
     }
 
-    /// Runs `look` on the join that waits for key shares, if there is one. A join that began under an
+    /// Runs `action` on the join that waits for key shares, if there is one. A join that began under an
     /// identity other than `own` is discarded.
     pub fn with_pending<T>(
         &self,
         own: Option<PeerIdentity>,
-        look: impl FnOnce(&mut PendingJoin) -> T,
+        action: impl FnOnce(&mut PendingJoin) -> T,
     ) -> Option<T> {
         let mut pending = self.pending.lock();
         pending.take_if(|pending| pending.former != own);
-        pending.as_mut().map(look)
+        pending.as_mut().map(action)
     }
 }

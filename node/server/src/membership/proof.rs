@@ -86,8 +86,8 @@ pub struct Prover {
     offers: Mutex<BTreeMap<String, Arc<OfferSlot>>>,
     /// The unwrapped offers of the nodes that this node calls. They are kept apart from those of callers, so
     /// that strangers who call cannot keep this node from talking to the listed nodes.
-    of_callees: Mutex<Unwrapped>,
-    of_callers: Mutex<Unwrapped>,
+    callee_offers: Mutex<Unwrapped>,
+    caller_offers: Mutex<Unwrapped>,
 }
 
 struct Attempt<T> {
@@ -101,21 +101,22 @@ impl<T: Clone> Attempt<T> {
     }
 
     /// Returns the result if it can be reused: a success always, a failure for one `PERIOD`.
-    fn standing(&self) -> Option<Result<T, String>> {
+    fn reusable_result(&self) -> Option<Result<T, String>> {
         (self.result.is_ok() || self.at.elapsed() < PERIOD).then(|| self.result.clone())
     }
 }
 
 #[derive(Default)]
 struct Unwrapped {
-    /// By the hash of the offer, the newest first.
+    /// The results of unwrapping, each with the hash of its offer, the newest first.
     results: VecDeque<([u8; 32], Attempt<Key>)>,
+    /// The times of the recent calls to a seal.
     calls: VecDeque<Instant>,
 }
 
 impl Unwrapped {
     fn find(&self, hash: &[u8; 32]) -> Option<Result<Key, String>> {
-        self.results.iter().find(|(known, _)| known == hash)?.1.standing()
+        self.results.iter().find(|(known, _)| known == hash)?.1.reusable_result()
     }
 
     fn count_call(&mut self) -> Result<(), String> {
@@ -137,8 +138,8 @@ impl Default for Prover {
             nonce_key: SharedKey(Secret::new(rand::random())),
             used_nonces: Mutex::default(),
             offers: Mutex::default(),
-            of_callees: Mutex::default(),
-            of_callers: Mutex::default(),
+            callee_offers: Mutex::default(),
+            caller_offers: Mutex::default(),
         }
     }
 }
@@ -154,7 +155,7 @@ impl Prover {
         let name = seal.name().to_string();
         let slot = Arc::clone(self.offers.lock().entry(name.clone()).or_default());
         let mut slot = slot.lock().await;
-        if let Some(result) = slot.as_ref().and_then(Attempt::standing) {
+        if let Some(result) = slot.as_ref().and_then(Attempt::reusable_result) {
             return result;
         }
 
@@ -172,11 +173,11 @@ impl Prover {
     /// if that node can use `seal` too.
     pub async fn shared_key(&self, role: Role, seal: &Seal, offer: &Offer) -> Result<SharedKey, String> {
         let hash: [u8; 32] = Sha256::digest(serde_json::to_vec(offer).unwrap_or_default()).into();
-        let known = self.of_callees.lock().find(&hash).or_else(|| self.of_callers.lock().find(&hash));
+        let known = self.callee_offers.lock().find(&hash).or_else(|| self.caller_offers.lock().find(&hash));
         let theirs = match known {
             Some(result) => result?,
             None => {
-                let kept = if role == Role::Caller { &self.of_callees } else { &self.of_callers };
+                let kept = if role == Role::Caller { &self.callee_offers } else { &self.caller_offers };
                 kept.lock().count_call()?;
                 let result = seal.unwrap(CONTEXT, &offer.wrapped).await.map_err(|error| error.to_string());
                 let results = &mut kept.lock().results;
@@ -205,13 +206,18 @@ impl Prover {
 
     /// Whether this process made `nonce` a short time ago.
     pub fn is_fresh(&self, nonce: &str) -> bool {
-        let age = || {
-            let (stamp, _) = nonce
-                .split_once('.')
-                .filter(|(stamp, mac)| self.nonce_key.verifies(Role::Callee, &[stamp], mac))?;
-            self.began.elapsed().checked_sub(Duration::from_millis(stamp.split_once('-')?.0.parse().ok()?))
-        };
-        age().is_some_and(|age| age < NONCE_LIFE)
+        self.age(nonce).is_some_and(|age| age < NONCE_LIFE)
+    }
+
+    /// Returns how long ago this process made `nonce`, or `None` if it did not make it.
+    fn age(&self, nonce: &str) -> Option<Duration> {
+        let (stamp, mac) = nonce.split_once('.')?;
+        if !self.nonce_key.verifies(Role::Callee, &[stamp], mac) {
+            return None;
+        }
+
+        let (made_ms, _) = stamp.split_once('-')?;
+        self.began.elapsed().checked_sub(Duration::from_millis(made_ms.parse().ok()?))
     }
 
     /// Marks `nonce` as used. Returns `false` if it is not fresh or was used before, so that the request may

@@ -178,8 +178,11 @@ impl Registry {
         if self.replacements.len() >= REPLACEMENTS_MAX {
             return Err(Failure::invalid("too many join tokens replace a node: wait until some expire"));
         }
-        let (token_id, name) = (token_id.to_owned(), name.to_owned());
-        self.replacements.push(Replacement { token_id, name, until_ms });
+        self.replacements.push(Replacement {
+            token_id: token_id.to_owned(),
+            name: name.to_owned(),
+            until_ms,
+        });
         Ok(())
     }
 
@@ -215,15 +218,19 @@ impl Registry {
         self.successions.iter().filter(|found| found.to == present_id).map(|found| found.from).collect()
     }
 
-    /// Gives a new id to the node `present_id` of that name, for the loss `attempt_id`.
+    /// Gives a new ID to the node `present_id`, called `name`, after the loss of data that `attempt_id` identifies.
     pub fn succeed(&mut self, present_id: u64, name: &str, attempt_id: &str) -> u64 {
         let to = self.take_id();
         for succession in self.successions.iter_mut().filter(|succession| succession.to == present_id) {
             succession.to = to;
             attempt_id.clone_into(&mut succession.attempt_id);
         }
-        let (name, attempt_id) = (name.to_owned(), attempt_id.to_owned());
-        self.successions.push(Succession { from: present_id, to, name, attempt_id });
+        self.successions.push(Succession {
+            from: present_id,
+            to,
+            name: name.to_owned(),
+            attempt_id: attempt_id.to_owned(),
+        });
 
         let former = self.former_ids(to);
         let forgotten = &former[..former.len().saturating_sub(FORMER_IDS_MAX)];

@@ -198,7 +198,10 @@ impl Seal {
     /// Returns how long the KMS's token is sure to stay valid, or `None` if no expiry is known.
     pub fn token_time_left(&self) -> Option<Duration> {
         let Keys::Kms(kms) = &*self.keys else { return None };
-        let end = kms.token_end().filter(|_| !planted::is(Bug::SealTokenEndUntold))?;
+        let end = kms.token_end()?;
+        if planted::is(Bug::SealTokenEndUntold) {
+            return None;
+        }
         Some(end.duration_since(SystemTime::now()).unwrap_or_default())
     }
 
@@ -275,10 +278,17 @@ impl Seal {
             Keys::Kms(kms) => kms.key_name(),
         };
 
-        let (context, key) = (context(cluster_id), random_key(&mut rand::rng()));
+        let context = context(cluster_id);
+        let key = random_key(&mut rand::rng());
         let Wrapped { key_version, ciphertext } = self.wrap(&context, &key).await?;
-        let (name, kind) = (self.name.clone(), self.kind().to_owned());
-        let slot = Slot { name, kind, key_name, key_version, ciphertext, ..Slot::default() };
+        let slot = Slot {
+            name: self.name.clone(),
+            kind: self.kind().to_owned(),
+            key_name,
+            key_version,
+            ciphertext,
+            ..Slot::default()
+        };
         slot.check().map_err(unavailable)?;
         Ok(NewSlot { slot, key })
     }
@@ -325,11 +335,14 @@ pub async fn open_slot<'s>(
     config: &SealConfig,
     slot: &Slot,
 ) -> Result<(&'s Seal, RootKey), SealError> {
-    let fits = |seal: &&Seal| {
+    let is_candidate = |seal: &&Seal| {
         seal.kind() == slot.kind && (seal.name == slot.name || config.slot(&seal.name).is_none())
     };
-    let mut attempts: FuturesUnordered<_> =
-        seals.iter().filter(fits).map(|seal| async move { (seal, seal.open(config, slot).await) }).collect();
+    let mut attempts: FuturesUnordered<_> = seals
+        .iter()
+        .filter(is_candidate)
+        .map(|seal| async move { (seal, seal.open(config, slot).await) })
+        .collect();
 
     let mut failure = SealError::NotConfigured;
     while let Some((seal, opened)) = attempts.next().await {
@@ -362,6 +375,7 @@ pub async fn open_any(seals: &[Seal], config: &SealConfig) -> Result<(String, Ro
     Err(if reasons.is_empty() { "only key shares open it".to_owned() } else { reasons.join("; ") })
 }
 
+/// Returns the associated data that binds a wrapped slot key to its cluster.
 fn context(cluster_id: &ClusterId) -> Vec<u8> {
     format!("conclave/slot-key/{}", hex::encode(cluster_id)).into_bytes()
 }

@@ -25,10 +25,10 @@ pub fn read(
     key_file: Option<PathBuf>,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Seal>, ConfigError> {
-    read_with(blocks, key_file, &of_process, Kms::new, warnings)
+    read_with(blocks, key_file, &process_variable, Kms::new, warnings)
 }
 
-fn of_process(name: &str) -> Option<String> {
+fn process_variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|text| !text.is_empty())
 }
 
@@ -46,17 +46,18 @@ pub fn of_vault(paths: &[PathBuf], kind: &str) -> Result<Unwrap, String> {
     }
 
     let read = || -> Result<Vec<Seal>, ConfigError> {
-        let (mut blocks, mut seals) = (Vec::new(), Vec::new());
+        let mut blocks = Vec::new();
         for (name, text) in crate::config::files::read(paths)? {
             blocks.extend(Block::from_hcl(&name, &text)?.blocks("seal")?);
         }
         blocks.retain(|block| fits(&block.label().unwrap_or_default().to_ascii_lowercase()));
 
+        let mut seals = Vec::new();
         // Read the blocks one at a time, because Vault lets a disabled seal have the name of its successor.
         // Read once even without a block, because variables may describe the seal.
         for _ in 0..blocks.len().max(1) {
             let block = Vec::from_iter(blocks.pop());
-            seals.extend(read_with(block, None, &of_process, Kms::for_command, &mut Vec::new())?);
+            seals.extend(read_with(block, None, &process_variable, Kms::for_command, &mut Vec::new())?);
         }
         seals.retain(|seal| fits(seal.kind()));
         Ok(seals)
@@ -98,7 +99,9 @@ fn read_with(
         if let Some(seal) = settings.seal(&kind, &name, warnings)? {
             settings.add(&mut seals, priority, seal.with_disabled(is_disabled))?;
         }
-        settings.block.into_iter().for_each(|block| block.finish(warnings));
+        if let Some(block) = settings.block {
+            block.finish(warnings);
+        }
     }
 
     // `VAULT_SEAL_TYPE` adds a seal if none is enabled. Otherwise it must name the type of an enabled seal.
@@ -185,7 +188,9 @@ impl Settings<'_> {
         let mut settings = BTreeMap::new();
         if let Some(block) = &mut self.block {
             for key in block.keys() {
-                settings.extend(block.text(&key)?.map(|text| (key, Secret::new(text))));
+                if let Some(text) = block.text(&key)? {
+                    settings.insert(key, Secret::new(text));
+                }
             }
         }
 

@@ -22,9 +22,10 @@ pub struct Folders(Mutex<Vec<CachedFolder>>);
 struct CachedFolder {
     /// The stored key under which the folder's records lie.
     stored_key: Vec<u8>,
-    below: Arc<PrefixWatch>,
+    /// Shows whether a record of the folder has changed since the folder was read.
+    watch: Arc<PrefixWatch>,
     folder: Arc<Folder>,
-    used: Instant,
+    last_used: Instant,
 }
 
 impl Folders {
@@ -40,9 +41,9 @@ impl Folders {
             return Ok(folder);
         }
 
-        let below = view.watch(&stored_key);
+        let watch = view.watch(&stored_key);
         let folder = Arc::new(read()?);
-        if let Some(below) = below
+        if let Some(watch) = watch
             && !folder.expires
             && folder.names.len() <= NAMES_MAX
         {
@@ -50,16 +51,21 @@ impl Folders {
             if kept.len() == KEPT_MAX {
                 kept.remove(0);
             }
-            kept.push(CachedFolder { stored_key, below, folder: Arc::clone(&folder), used: Instant::now() });
+            kept.push(CachedFolder {
+                stored_key,
+                watch,
+                folder: Arc::clone(&folder),
+                last_used: Instant::now(),
+            });
         }
         Ok(folder)
     }
 
     fn find(&self, view: &StateView<'_>, stored_key: &[u8]) -> Option<Arc<Folder>> {
         let mut kept = self.0.lock();
-        kept.retain(|kept| kept.used.elapsed() < KEPT_FOR && view.is_unchanged(&kept.below));
+        kept.retain(|kept| kept.last_used.elapsed() < KEPT_FOR && view.is_unchanged(&kept.watch));
         let found = kept.iter_mut().find(|kept| kept.stored_key == stored_key)?;
-        found.used = Instant::now();
+        found.last_used = Instant::now();
         Some(Arc::clone(&found.folder))
     }
 }

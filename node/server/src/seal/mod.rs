@@ -153,7 +153,7 @@ pub struct PendingKeys {
 enum Unsealer<'a> {
     Operator,
     /// An automatic seal or a peer, neither of which may undo an operator's seal.
-    Itself,
+    Automatic,
     /// A refresh with a newer keyring, which may replace only the given keys.
     Refresh(&'a Arc<Unsealed>),
 }
@@ -251,7 +251,11 @@ impl SealState {
         };
         let outcome = progress.submit(share, &mut rand::rng());
         let status = AttemptStatus { progress: progress.progress(), nonce: progress.nonce().to_owned() };
-        *attempt = former.filter(|_| outcome.is_err()).or(Some(progress));
+        if outcome.is_err() && former.is_some() {
+            *attempt = former;
+        } else {
+            *attempt = Some(progress);
+        }
         drop(attempt);
 
         match outcome? {
@@ -277,7 +281,7 @@ impl SealState {
     /// Unseals with a root key from a peer or an automatic seal. The key is checked against the cluster's
     /// commitment. Does nothing if an operator has sealed the node.
     pub fn open(&self, view: &dyn View, config: &SealConfig, root_key: Arc<RootKey>) -> Result<(), Error> {
-        self.open_for(&Unsealer::Itself, view, config, root_key)
+        self.open_for(&Unsealer::Automatic, view, config, root_key)
     }
 
     fn open_for(
@@ -289,24 +293,28 @@ impl SealState {
     ) -> Result<(), Error> {
         let barrier = Arc::new(seal::open_barrier(view, config, &root_key)?);
         let keyring_revision = keyring_revision(view)?;
-        let waits = RestoreMarker::load(view)?.is_handed_over();
+        let is_handover_pending = RestoreMarker::load(view)?.is_handed_over();
 
         let _gate = self.gate.lock();
-        let allowed = match unsealer {
+        let is_allowed = match unsealer {
             Unsealer::Operator => {
                 self.allow_self_unseal();
                 true
             }
-            Unsealer::Itself => !self.stays_sealed(),
+            Unsealer::Automatic => !self.stays_sealed(),
             Unsealer::Refresh(old) => self.unsealed().is_some_and(|current| Arc::ptr_eq(&current, old)),
         };
 
+        if !is_allowed {
+            return Ok(());
+        }
+
         // After the restore of another cluster's backup, the keys stay pending until the handover is
         // complete.
-        if allowed && waits {
+        if is_handover_pending {
             self.forget();
             self.pending_keys.store(Some(Arc::new(PendingKeys { barrier, root_key })));
-        } else if allowed {
+        } else {
             self.unsealed.store(Some(Arc::new(Unsealed {
                 barrier,
                 root_key,
@@ -352,11 +360,11 @@ impl SealState {
 
     /// Whether `view` has no newer keyring than this node uses. Always true while the node is sealed.
     pub fn is_current(&self, view: &dyn View) -> Result<bool, Error> {
-        Ok(self.outdated(view)?.is_none())
+        Ok(self.outdated_keys(view)?.is_none())
     }
 
     /// The keys that this node uses, if `view` has newer ones.
-    fn outdated(&self, view: &dyn View) -> Result<Option<Arc<Unsealed>>, Error> {
+    fn outdated_keys(&self, view: &dyn View) -> Result<Option<Arc<Unsealed>>, Error> {
         let Some(unsealed) = &*self.borrow_unsealed() else { return Ok(None) };
         Ok((keyring_revision(view)? > unsealed.keyring_revision).then(|| Arc::clone(unsealed)))
     }
@@ -364,7 +372,7 @@ impl SealState {
     /// Adopts the keyring in `view` if it is newer, and returns whether it was. If it belongs to a root key
     /// that was not announced here, this node becomes sealed.
     pub fn refresh(&self, view: &dyn View) -> Result<bool, Error> {
-        let Some(unsealed) = self.outdated(view)? else { return Ok(false) };
+        let Some(unsealed) = self.outdated_keys(view)? else { return Ok(false) };
         let (config, _) = load_config(view)?;
 
         let known = self

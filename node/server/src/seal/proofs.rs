@@ -29,7 +29,9 @@ impl Proofs {
     /// Forgets the proofs of all slots other than `slots`.
     pub fn keep(&self, slots: &[Slot]) {
         for (name, proof) in self.by_slot.lock().iter_mut() {
-            proof.take_if(|_| slots.iter().all(|slot| slot.name != *name));
+            if slots.iter().all(|slot| slot.name != *name) {
+                *proof = None;
+            }
         }
     }
 
@@ -46,7 +48,7 @@ impl Proofs {
         self.by_slot.lock().values().flatten().flatten().any(|opener| opener == seal)
     }
 
-    /// Has the background task try all seals now.
+    /// Tells the background task to try all seals at once.
     pub fn begin_round(&self) {
         self.round.fetch_add(1, Ordering::Relaxed);
     }

@@ -62,11 +62,12 @@ impl Step {
             }
         }
 
-        let (operation, path) = (text("operation", &self.operation)?, text("path", &self.path)?);
+        let operation = text("operation", &self.operation)?;
+        let path = text("path", &self.path)?;
         let data = field("data", &self.data, Type::Object)?;
         Ok(Some(Evaluated {
             kept: json!({ "operation": operation, "path": path, "data": data }),
-            operation: operation_of(&operation).ok_or(OPERATIONS)?,
+            operation: parse_operation(&operation).ok_or(OPERATIONS)?,
             path: path.trim_start_matches('/').to_owned(),
             token: self.token.as_ref().map(|token| text("token", token)).transpose()?.map(Secret::new),
             data,
@@ -75,7 +76,7 @@ impl Step {
     }
 }
 
-fn operation_of(name: &str) -> Option<Operation> {
+fn parse_operation(name: &str) -> Option<Operation> {
     Some(match name {
         "create" | "update" => Operation::Write,
         "patch" => Operation::Patch,
@@ -90,9 +91,10 @@ fn operation_of(name: &str) -> Option<Operation> {
 /// Reads the `initialize` blocks. Checks as much as possible now, because the cluster already exists when the
 /// first request is made.
 pub fn read(blocks: Vec<Block>) -> Result<Vec<Step>, ConfigError> {
-    let (mut steps, mut names) = (Vec::new(), Vec::new());
+    let mut steps = Vec::new();
+    let mut names = Vec::new();
     for mut block in blocks {
-        let name = name_of(&block)?;
+        let name = checked_name(&block)?;
         if names.contains(&name) {
             return Err(block.error("", "another block has this name"));
         }
@@ -119,15 +121,16 @@ fn read_request(
     condition: Option<Value>,
     earlier: &mut [Step],
 ) -> Result<Step, ConfigError> {
-    let name = format!("{outer}.{}", name_of(&block)?);
+    let name = format!("{outer}.{}", checked_name(&block)?);
     if earlier.iter().any(|step| step.name == name) {
         return Err(block.error("", "another request of its block has this name"));
     }
 
     let mut required =
         |key| field(&mut block, key, earlier)?.ok_or_else(|| block.error(key, "it is not set"));
-    let (operation, path) = (required("operation")?, required("path")?);
-    if !operation.is_object() && operation.as_str().and_then(operation_of).is_none() {
+    let operation = required("operation")?;
+    let path = required("path")?;
+    if !operation.is_object() && operation.as_str().and_then(parse_operation).is_none() {
         return Err(block.error("operation", OPERATIONS.trim_start_matches("operation ")));
     }
 
@@ -163,15 +166,14 @@ fn field(block: &mut Block, key: &str, earlier: &mut [Step]) -> Result<Option<Va
     checked.map(|_| Some(value)).map_err(|error| block.error(key, error))
 }
 
-fn name_of(block: &Block) -> Result<String, ConfigError> {
+fn checked_name(block: &Block) -> Result<String, ConfigError> {
     let name = block.label().unwrap_or_default();
     let is_name = name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'));
-    match is_name {
-        true => Ok(name.to_owned()),
-        false => {
-            Err(block
-                .error("", "its name must be letters, digits, '_' and '-', and begin with a letter or '_'"))
-        }
+    if !is_name {
+        return Err(
+            block.error("", "its name must be letters, digits, '_' and '-', and begin with a letter or '_'")
+        );
     }
+    Ok(name.to_owned())
 }

@@ -35,9 +35,9 @@ pub struct Formation {
     pub admitted: Vec<String>,
     /// The requests that set a new cluster up.
     pub steps: Vec<Step>,
-    /// Whether the settings leave `api_addr` (and, below, `cluster_addr`) to the node's own entry in
-    /// `listed`.
+    /// Whether the node takes its `api_addr` from its own entry in `listed`, because the settings have none.
     pub gives_api_addr: bool,
+    /// Whether the node takes the host of its `cluster_addr` from that entry, because the settings have none.
     pub gives_cluster_addr: bool,
 }
 
@@ -132,9 +132,8 @@ fn read_pem(block: &mut Block, key: &str) -> Result<Option<Pem>, ConfigError> {
     let given = |text: &String| !text.is_empty();
     match (block.text(key)?.filter(given), block.text(&file_key)?.filter(given)) {
         (Some(_), Some(_)) => Err(block.error(key, format!("{file_key} is set too: keep one"))),
-        (text, file) => {
-            Ok(text.map(|text| Pem::Text(text.into())).or(file.map(|file| Pem::File(file.into()))))
-        }
+        (Some(text), None) => Ok(Some(Pem::Text(text.into()))),
+        (None, file) => Ok(file.map(|file| Pem::File(file.into()))),
     }
 }
 
@@ -162,6 +161,10 @@ fn read_founding(mut block: Block, formation: &mut Formation) -> Result<(), Conf
     refuse_the_rest(&block)
 }
 
+/// Fails if `block` has a key that was not read.
 fn refuse_the_rest(block: &Block) -> Result<(), ConfigError> {
-    block.keys().first().map_or(Ok(()), |key| Err(block.error(key, "this key is not supported")))
+    match block.keys().first() {
+        Some(key) => Err(block.error(key, "this key is not supported")),
+        None => Ok(()),
+    }
 }

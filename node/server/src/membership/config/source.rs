@@ -38,14 +38,14 @@ pub enum Type {
     Any,
 }
 
-/// A copy of `value` in which `resolve` has replaced each source.
+/// Returns a copy of `value` in which `resolve` has replaced each source.
 pub fn replace(
     value: &Value,
     resolve: &mut dyn FnMut(Source<'_>, Type) -> Result<Value, String>,
 ) -> Result<Value, String> {
     match value {
         Value::Object(fields) if fields.contains_key("eval_source") || fields.contains_key("eval_type") => {
-            resolve(Source::of(fields)?, Type::of(fields)?)
+            resolve(Source::from_fields(fields)?, Type::from_fields(fields)?)
         }
         Value::Object(fields) => {
             fields.iter().map(|(name, field)| Ok((name.clone(), replace(field, resolve)?))).collect()
@@ -66,7 +66,7 @@ fn text<'a>(fields: &'a Map<String, Value>, key: &str) -> Result<&'a str, String
 }
 
 impl<'a> Source<'a> {
-    fn of(fields: &'a Map<String, Value>) -> Result<Self, String> {
+    fn from_fields(fields: &'a Map<String, Value>) -> Result<Self, String> {
         let optional = |key: &str, wanted: Type| wanted.convert(fields.get(key).cloned().unwrap_or_default());
         Ok(match text(fields, "eval_source")? {
             "env" => Self::Variable {
@@ -95,15 +95,7 @@ impl<'a> Source<'a> {
                 Err(std::env::VarError::NotPresent) if !is_required => Ok("".into()),
                 Err(_) => Err(format!("the variable {name} is not set to a text")),
             },
-            Self::File(path) => {
-                let mut content = String::new();
-                let file = std::fs::File::open(path);
-                match file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut content)) {
-                    Ok(bytes) if bytes as u64 <= FILE_BYTES_MAX => Ok(content.into()),
-                    Ok(_) => Err(format!("the file {path} has more than {FILE_BYTES_MAX} bytes")),
-                    Err(error) => Err(format!("the file {path} cannot be read: {error}")),
-                }
-            }
+            Self::File(path) => read_file(path),
             Self::Earlier { step, part, selector } => {
                 let whole = history.get(step).and_then(|kept| kept.get(part));
                 let whole = whole.ok_or_else(|| format!("no {part} of {step} was kept"))?;
@@ -119,8 +111,18 @@ impl<'a> Source<'a> {
     }
 }
 
+fn read_file(path: &str) -> Result<Value, String> {
+    let mut content = String::new();
+    let file = std::fs::File::open(path);
+    match file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut content)) {
+        Ok(bytes) if bytes as u64 <= FILE_BYTES_MAX => Ok(content.into()),
+        Ok(_) => Err(format!("the file {path} has more than {FILE_BYTES_MAX} bytes")),
+        Err(error) => Err(format!("the file {path} cannot be read: {error}")),
+    }
+}
+
 impl Type {
-    fn of(fields: &Map<String, Value>) -> Result<Self, String> {
+    fn from_fields(fields: &Map<String, Value>) -> Result<Self, String> {
         Ok(match text(fields, "eval_type")? {
             "string" => Self::Text,
             "int" => Self::Integer,

@@ -104,9 +104,10 @@ impl Target {
         let name = server_name.as_deref().unwrap_or(self.host());
         let named = |roots| Verify::named(roots, name).map_err(|error| error.to_string());
         let verify = match authorities {
-            Some(pem) => named(
-                Roots::from_pem(read(pem)?.as_bytes()).map_err(|error| format!("leader_ca_cert: {error}"))?,
-            )?,
+            Some(pem) => {
+                let roots = Roots::from_pem(read(pem)?.as_bytes());
+                named(roots.map_err(|error| format!("leader_ca_cert: {error}"))?)?
+            }
             None if server_name.is_some() => named(Roots::system())?,
             None => Verify::Nothing,
         };

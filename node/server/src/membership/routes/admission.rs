@@ -82,7 +82,7 @@ impl FieldGroup for JoinRequest {
 
 impl JoinRequest {
     /// Builds the request with which `node` asks to join, still without a token.
-    pub fn of(node: &Node, key: &NodeKey) -> Result<Self, IdentityError> {
+    pub fn for_node(node: &Node, key: &NodeKey) -> Result<Self, IdentityError> {
         let Address { name, api_addr, cluster_addr, zone, suffrage, .. } = node.address();
         let names = node.certificate_names();
         let storage_format = *format::READ.end();
@@ -171,7 +171,7 @@ impl JoinRequest {
     }
 }
 
-/// The data that it needs to be a member.
+/// The data that an admitted node needs to be a member.
 #[derive(Serialize, Deserialize, Response)]
 pub struct JoinResponse {
     pub node_id: u64,
@@ -235,8 +235,8 @@ pub(crate) async fn seat(
     // lose it.
     let name = address.name.clone();
     if let Some(former) = former_ids.iter().find_map(|former| cluster.node(*former)) {
-        note_vacancy(cluster, &name, (former.suffrage != address.suffrage).then_some(former.suffrage))
-            .await?;
+        let inherited = (former.suffrage != address.suffrage).then_some(former.suffrage);
+        note_vacancy(cluster, &name, inherited).await?;
         if address.zone.is_empty() {
             address.zone = former.zone;
         }
@@ -293,7 +293,7 @@ pub(super) async fn forget_excluded(
     .await
 }
 
-/// Refuses a node of a release that may not know records that the cluster has stored since all its members run a later one.
+/// Refuses a node whose release cannot read the storage format that the cluster has moved to.
 pub(super) fn check_release(data_dir: &Path, request: &JoinRequest) -> Result<(), Failure> {
     let stored = format::of(data_dir).map_err(Failure::internal)?.unwrap_or_default();
     if stored > *format::READ.start() && request.storage_format < stored {
@@ -387,6 +387,7 @@ fn plan_admission(
     })
 }
 
+/// Issues the certificate of the node `node_id`, and builds the response to its request.
 pub(super) fn certify(
     cluster: &Cluster,
     ca: &Authorities,

@@ -15,7 +15,7 @@ use conclave_schema::Payload;
 use conclave_storage::types::Suffrage;
 use tokio::time::Instant;
 
-use super::members::zone_of;
+use super::members::redundancy_zone;
 use crate::cluster::Cluster;
 use crate::doctor::health::failure_tolerance;
 use crate::membership::autopilot::Settings;
@@ -35,19 +35,20 @@ const DEAD_AFTER_S_MIN: u64 = 60;
 pub const PLACEMENT_SINCE_FORMAT: u32 = 8;
 
 impl Settings {
-    fn with(&self, request: &AutopilotConfigRequest) -> Result<Self, Error> {
+    /// Returns these settings with the changes of `request`, after checking the result.
+    fn updated(&self, request: &AutopilotConfigRequest) -> Result<Self, Error> {
         // Vault's client for Go sends 0 for what its caller has not set.
-        let or = |given: Option<u64>, present| given.filter(|given| *given > 0).unwrap_or(present);
+        let given_or = |given: Option<u64>, present| given.filter(|given| *given > 0).unwrap_or(present);
         let new = Self {
             cleanup_dead_servers: request.cleanup_dead_servers.unwrap_or(self.cleanup_dead_servers),
-            dead_after_s: or(request.dead_server_last_contact_threshold.get()?, self.dead_after_s),
-            last_contact_s: or(request.last_contact_threshold.get()?, self.last_contact_s),
-            max_trailing_logs: or(request.max_trailing_logs, self.max_trailing_logs),
-            min_quorum: or(request.min_quorum, self.min_quorum),
+            dead_after_s: given_or(request.dead_server_last_contact_threshold.get()?, self.dead_after_s),
+            last_contact_s: given_or(request.last_contact_threshold.get()?, self.last_contact_s),
+            max_trailing_logs: given_or(request.max_trailing_logs, self.max_trailing_logs),
+            min_quorum: given_or(request.min_quorum, self.min_quorum),
             // Here 0 is taken as given, because it is the default and there must be a way back to it.
             stabilization_s: request.server_stabilization_time.get()?.unwrap_or(self.stabilization_s),
             leader_zone: request.leader_zone.as_ref().unwrap_or(&self.leader_zone).trim().to_owned(),
-            spare_after_s: or(request.spare_promotion_threshold.get()?, self.spare_after_s),
+            spare_after_s: given_or(request.spare_promotion_threshold.get()?, self.spare_after_s),
         };
 
         if new.cleanup_dead_servers && new.min_quorum < QUORUM_MIN {
@@ -87,11 +88,11 @@ pub fn configure(
 ) -> Result<Plan, Error> {
     let (mut registry, mut txn) = Registry::load(ctx)?;
     let old = registry.autopilot.take().unwrap_or_default();
-    let new = old.with(&payload.parse()?)?;
+    let new = old.updated(&payload.parse()?)?;
 
     if !new.leader_zone.is_empty() && new.leader_zone != old.leader_zone {
-        let there = members_in(cluster, &new.leader_zone)?;
-        if !there.iter().any(|member| member.node.suffrage.is_voter()) {
+        let in_zone = members_in(cluster, &new.leader_zone)?;
+        if !in_zone.iter().any(|member| member.node.suffrage.is_voter()) {
             return Err(Error::invalid(
                 "no node of this zone votes, so none can lead: 'conclave operator site switch' moves the votes",
             ));
@@ -112,9 +113,9 @@ pub fn configure(
 /// that exist.
 pub fn members_in(cluster: &Cluster, zone: &str) -> Result<Vec<Member>, Error> {
     let placed = cluster.members().into_iter().filter(|member| !member.node.zone.is_empty());
-    let (there, others): (Vec<_>, Vec<_>) = placed.partition(|member| member.node.zone == zone);
-    if !there.is_empty() {
-        return Ok(there);
+    let (in_zone, others): (Vec<_>, Vec<_>) = placed.partition(|member| member.node.zone == zone);
+    if !in_zone.is_empty() {
+        return Ok(in_zone);
     }
 
     if others.is_empty() {
@@ -151,7 +152,9 @@ pub async fn state(cluster: &Cluster) -> Result<Answer<AutopilotState>, Error> {
             state.non_voters.push(name.clone());
         } else {
             state.voters.push(name.clone());
-            healthy_voters.extend(healthy.then_some(member.node_id));
+            if healthy {
+                healthy_voters.insert(member.node_id);
+            }
         }
         if member.role == Role::Leader {
             state.leader = Some(name.clone());
@@ -192,7 +195,7 @@ fn server_state(member: &Member, status: Option<&StatusResponse>, healthy: bool)
         status: role.into(),
         version: status.map_or("", |status| status.version.as_str()).to_owned(),
         node_type: node_type.into(),
-        redundancy_zone: zone_of(member),
+        redundancy_zone: redundancy_zone(member),
     }
 }
 

@@ -65,23 +65,29 @@ pub async fn begin(cluster: &Cluster, overlap_s: u64) -> Result<(), Failure> {
     let began = change(cluster, |ctx, present| {
         let next = ClusterCa::generate(cluster.cluster_id, agreed_time(ctx)).map_err(Failure::internal)?;
         let replacement =
-            Replacement { next, stage: Stage::Announced, overlap_until_ms: end_of(ctx, overlap_s) };
-        Ok(present.replacement.is_none().then_some(Authorities { replacement: Some(replacement), ..present }))
+            Replacement { next, stage: Stage::Announced, overlap_until_ms: overlap_end_ms(ctx, overlap_s) };
+        if present.replacement.is_some() {
+            return Ok(None);
+        }
+        Ok(Some(Authorities { replacement: Some(replacement), ..present }))
     });
-    began
-        .await?
-        .then_some(())
-        .ok_or_else(|| Failure::invalid("the root key was replaced, but the CA was not: try again"))
+    if !began.await? {
+        return Err(Failure::invalid("the root key was replaced, but the CA was not: try again"));
+    }
+    Ok(())
 }
 
 async fn set_overlap(cluster: &Cluster, overlap_s: u64) -> Result<(), Failure> {
     let changed = change(cluster, |ctx, mut present| {
         let replacement =
             present.replacement.as_mut().ok_or_else(|| Failure::invalid("the CA is not being replaced"))?;
-        replacement.overlap_until_ms = end_of(ctx, overlap_s);
+        replacement.overlap_until_ms = overlap_end_ms(ctx, overlap_s);
         Ok(Some(present))
     });
-    changed.await?.then_some(()).ok_or_else(|| Failure::invalid("the CA has changed meanwhile: try again"))
+    if !changed.await? {
+        return Err(Failure::invalid("the CA has changed meanwhile: try again"));
+    }
+    Ok(())
 }
 
 /// Advances the replacement of the CA through all stages that are due. Returns the members that it still
@@ -135,6 +141,8 @@ fn shown_stage(stage: Stage) -> CaStage {
     }
 }
 
+/// Returns whether a replacement of the CA should advance: the members still trust both CAs, or the overlap has
+/// ended.
 fn is_due(authorities: &Authorities, now_ms: u64) -> bool {
     authorities.trusts_both()
         || authorities.replacement.as_ref().is_some_and(|replacement| replacement.overlap_until_ms <= now_ms)
@@ -156,14 +164,17 @@ async fn change(
         Ok::<_, Failure>(unsealed.guard(ctx.view, &mut txn)?)
     })?;
 
-    Ok(!txn.is_empty() && matches!(cluster.propose_with_retries(txn).await?, Outcome::Applied { .. }))
+    if txn.is_empty() {
+        return Ok(false);
+    }
+    Ok(matches!(cluster.propose_with_retries(txn).await?, Outcome::Applied { .. }))
 }
 
 fn agreed_time(ctx: &Context<'_>) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_millis(ctx.agreed_ms)
 }
 
-fn end_of(ctx: &Context<'_>, overlap_s: u64) -> u64 {
+fn overlap_end_ms(ctx: &Context<'_>, overlap_s: u64) -> u64 {
     ctx.now_ms.saturating_add(overlap_s.saturating_mul(1_000))
 }
 

@@ -65,7 +65,7 @@ pub enum Basis {
     Shares(Vec<u8>),
 }
 
-/// [`parse`] reads it, strictly.
+/// A request with its MAC. [`parse`] reads it, strictly.
 #[derive(Serialize, Deserialize, Request)]
 pub struct Signed {
     /// The nonce of the receiver's challenge.
@@ -132,13 +132,10 @@ pub struct Peer {
     pub state: Result<State, String>,
 }
 
+/// Asks the node at `target` for its proven state. With a `proposal`, also asks for its vote.
 pub async fn greet(node: &Node, target: &Target, proposal: Option<ClusterId>) -> Peer {
-    exchange(
-        node,
-        target,
-        Greeting { name: node.config.node_name.clone(), proposal, cluster_addrs: Vec::new() },
-    )
-    .await
+    let greeting = Greeting { name: node.config.node_name.clone(), proposal, cluster_addrs: Vec::new() };
+    exchange(node, target, greeting).await
 }
 
 /// Has the node at `target` try these cluster ports.
@@ -239,7 +236,8 @@ pub async fn send<T: DeserializeOwned>(
 
     let refusal: Value = serde_json::from_slice(&body).unwrap_or_default();
     let reason = refusal["errors"][0].as_str().ok_or_else(stranger)?;
-    let reason: String = reason.chars().filter(|sign| !sign.is_control()).take(REFUSAL_CHARS_MAX).collect();
+    let reason: String =
+        reason.chars().filter(|character| !character.is_control()).take(REFUSAL_CHARS_MAX).collect();
     Err(format!("it refuses ({status}): {reason}"))
 }
 
@@ -261,7 +259,7 @@ pub async fn challenge(node: &Node) -> Answer<Bare<Object>> {
 
     let serving = cluster.as_ref().filter(|cluster| !cluster.seal.is_sealed() && !cluster.fence.is_fenced());
     let config = serving.and_then(|cluster| cluster.seal_config());
-    let are_tried = serving.zip(config.as_ref()).is_some_and(|(cluster, config)| {
+    let are_all_slots_tried = serving.zip(config.as_ref()).is_some_and(|(cluster, config)| {
         config.slots().iter().all(|slot| cluster.seal.proofs.of(&slot.name).is_some())
     });
 
@@ -271,7 +269,7 @@ pub async fn challenge(node: &Node) -> Answer<Bare<Object>> {
         cluster_id: node.tls.peer().ok().map(|peer| peer.cluster_id),
         offers: offers.into_iter().flatten().collect(),
         share_lock: config.and_then(|config| config.share_lock()),
-        needs_shares: are_tried && !enabled_seals(node).any(opens),
+        needs_shares: are_all_slots_tried && !enabled_seals(node).any(opens),
         knows_suffrage: true,
     };
     Answer::message(&challenge).assume_type()
@@ -279,7 +277,7 @@ pub async fn challenge(node: &Node) -> Answer<Bare<Object>> {
 
 /// A request whose MAC is right.
 pub struct Verified<'a> {
-    /// `None`: the caller was given key shares.
+    /// The seal that the caller has proven, or `None` if it was given key shares.
     pub seal: Option<&'a Seal>,
     key: SharedKey,
     signed: Signed,
@@ -297,7 +295,11 @@ pub fn parse<T: DeserializeOwned>(payload: LazyPayload<'_, T>) -> Result<T, Fail
 impl<'a> Verified<'a> {
     /// Verifies a request's MAC, and uses up its nonce. Whatever is wrong with the proof, the refusal is the
     /// same, so that a stranger learns nothing about what was unwrapped.
-    pub async fn of(node: &'a Node, call: &Call, payload: LazyPayload<'_, Signed>) -> Result<Self, Failure> {
+    pub async fn verify(
+        node: &'a Node,
+        call: &Call,
+        payload: LazyPayload<'_, Signed>,
+    ) -> Result<Self, Failure> {
         let signed = parse(payload)?;
         let prover = &node.formation.prover;
         if !prover.is_fresh(&signed.nonce) {
@@ -313,10 +315,14 @@ impl<'a> Verified<'a> {
             Basis::Shares(numbers) => (None, key_by_shares(node, numbers).await),
         };
 
+        let key = key.ok_or(Failure::Denied)?;
+
+        // Use the nonce only after the MAC is verified, so that strangers cannot fill the list of used nonces.
         let parts = [signed.nonce.as_str(), &signed.own_nonce, &call.path, &signed.message];
-        let key = key
-            .filter(|key| key.verifies(Role::Caller, &parts, &signed.mac) && prover.use_nonce(&signed.nonce));
-        Ok(Self { seal, key: key.ok_or(Failure::Denied)?, signed })
+        if !key.verifies(Role::Caller, &parts, &signed.mac) || !prover.use_nonce(&signed.nonce) {
+            return Err(Failure::Denied);
+        }
+        Ok(Self { seal, key, signed })
     }
 
     pub fn message<T: DeserializeOwned>(&self) -> Result<T, Failure> {
@@ -343,7 +349,7 @@ pub async fn state(
     call: &Call,
     payload: LazyPayload<'_, Signed>,
 ) -> Result<Answer<Bare<SignedAnswer>>, Failure> {
-    let verified = Verified::of(node, call, payload).await?;
+    let verified = Verified::verify(node, call, payload).await?;
     let Greeting { name, proposal, cluster_addrs } = verified.message()?;
     if !is_node_name(&name) {
         return Err(Failure::invalid("the caller's name is not a node's"));
@@ -382,9 +388,10 @@ async fn reach_all(node: &Node, cluster_addrs: &[String]) -> Result<(), Failure>
         return Err(Failure::invalid("only an empty node tries cluster ports, and only those of one list"));
     }
     let tried = join_all(cluster_addrs.iter().map(|addr| node.formation.transport().reach(addr))).await;
-    cluster_addrs.iter().zip(tried).try_for_each(|(addr, reached)| {
-        reached.map_err(|error| Failure::invalid(format!("it cannot reach {addr} ({error})")))
-    })
+    for (addr, reached) in cluster_addrs.iter().zip(tried) {
+        reached.map_err(|error| Failure::invalid(format!("it cannot reach {addr} ({error})")))?;
+    }
+    Ok(())
 }
 
 /// Casts this node's vote for founding a cluster. Returns the vote that stands afterwards, or `None` if this

@@ -52,8 +52,8 @@ pub async fn init(
     }
 
     let payload = payload.read()?;
-    let automatic = node.config.seals.iter().any(|seal| !seal.is_disabled());
-    let Sealing { mut parameters, peer_unseal } = sealing(payload, automatic)?;
+    let is_automatic = node.config.seals.iter().any(|seal| !seal.is_disabled());
+    let Sealing { mut parameters, peer_unseal } = sealing(payload, is_automatic)?;
 
     let mut bootstrap = node.lock_bootstrap().await;
     check_is_new(node)?;
@@ -62,9 +62,10 @@ pub async fn init(
     // Parse the PGP keys only after those checks, since that takes long and anybody may ask. But do it before
     // anything is created that a refusal would leave behind.
     let recipients =
-        run_blocking(|| Recipients::of(payload.json(), parameters.shares, automatic, wall_clock_ms()))?;
+        run_blocking(|| Recipients::of(payload.json(), parameters.shares, is_automatic, wall_clock_ms()))?;
 
-    // An earlier attempt may have died after the node became a member: then its cluster is finished, not replaced.
+    // An earlier attempt may have died after the node became a member: this attempt then completes
+    // the same cluster.
     let cluster_id = node.tls.identity().peer().map_or_else(ClusterId::random, |peer| peer.cluster_id);
     parameters.slots = new_slots(node, cluster_id).await?;
     let (cluster, ca) = start_alone(node, &mut bootstrap, cluster_id).await?;
@@ -72,7 +73,7 @@ pub async fn init(
     let mut keys = seal::initialize(&parameters, *cluster_id.as_bytes(), wall_clock_ms(), &mut rand::rng())?;
     keys.config.peer_unseal = peer_unseal;
     let (root_token, txn) = first_records(node, &cluster, &keys, &ca, |_, _| Ok(Txn::default()))?;
-    let answer = run_blocking(|| answer(&keys, &root_token, &recipients, automatic))?;
+    let answer = run_blocking(|| answer(&keys, &root_token, &recipients, is_automatic))?;
     commit(&cluster, keys, txn).await?;
     Ok(Answer::bare(200, &answer))
 }
@@ -188,8 +189,13 @@ pub struct Recipients {
 impl Recipients {
     /// Reads the recipients from the body of `init`. A list of keys that does not apply is refused, because
     /// ignoring it would return the shares in clear.
-    pub fn of(body: &Map<String, Value>, shares: u8, automatic: bool, now_ms: u64) -> Result<Self, Failure> {
-        let field = match (pgp::is_given(body, "recovery_pgp_keys"), automatic) {
+    pub fn of(
+        body: &Map<String, Value>,
+        shares: u8,
+        is_automatic: bool,
+        now_ms: u64,
+    ) -> Result<Self, Failure> {
+        let field = match (pgp::is_given(body, "recovery_pgp_keys"), is_automatic) {
             // Like `secret_shares`, `pgp_keys` also applies to the recovery keys of a cluster that unseals
             // itself.
             (false, _) => "pgp_keys",
@@ -219,9 +225,9 @@ pub struct Sealing {
 }
 
 /// Reads the body of `init`. If the node has `automatic` seals, their slots are still to be added.
-pub fn sealing(payload: Payload<'_, InitRequest>, automatic: bool) -> Result<Sealing, Failure> {
+pub fn sealing(payload: Payload<'_, InitRequest>, is_automatic: bool) -> Result<Sealing, Failure> {
     let request = payload.parse()?;
-    let (shares, threshold) = if automatic {
+    let (shares, threshold) = if is_automatic {
         // Not every client knows that a cluster which unseals itself has recovery keys instead of key shares,
         // so both names count. Without any keys, a lost root token could never be replaced.
         match (request.recovery_shares.get()?, request.recovery_threshold.get()?) {
@@ -239,7 +245,7 @@ pub fn sealing(payload: Payload<'_, InitRequest>, automatic: bool) -> Result<Sea
 
     let wrong = |message: &str| Err(Failure::invalid(format!("invalid seal configuration: {message}")));
     match (shares, threshold) {
-        (0, 0) if automatic => {}
+        (0, 0) if is_automatic => {}
         (..=0, _) => return wrong("shares must be at least one"),
         (256.., _) => return wrong("shares must be less than 256"),
         (shares, threshold) if threshold > shares => return wrong("threshold cannot be larger than shares"),
@@ -323,7 +329,7 @@ fn answer(
     keys: &Initialized,
     root_token: &Secret<String>,
     recipients: &Recipients,
-    automatic: bool,
+    is_automatic: bool,
 ) -> Result<InitResult, Failure> {
     let Handout { hex, base64 } = Handout::new(&keys.shares, &recipients.of_shares, &mut rand::rng())?;
     let root_token = match &recipients.of_root_token {
@@ -332,7 +338,7 @@ fn answer(
         }
         None => root_token.expose().clone(),
     };
-    Ok(if automatic {
+    Ok(if is_automatic {
         InitResult {
             recovery_keys: Some(hex),
             recovery_keys_base64: Some(base64),

@@ -34,7 +34,7 @@ pub async fn join(
     if !request.auto_join.is_empty() {
         return Err(Failure::invalid(NO_AUTO_JOIN));
     }
-    let token = (!request.token.is_empty()).then(|| JoinToken::parse(&request.token)).transpose()?;
+    let token = if request.token.is_empty() { None } else { Some(JoinToken::parse(&request.token)?) };
 
     if let Some(cluster) = node.cluster()
         && is_member_of_its_cluster(node, &cluster, token.as_ref()).await?
@@ -52,7 +52,11 @@ pub async fn join(
     let before = std::mem::replace(&mut *node.formation.suffrage.lock(), asked);
     // Restore the earlier suffrage on failure. A refused request must not affect a join that waits for key
     // shares or is tried in the background.
-    join_as_asked(node, token, request).await.inspect_err(|_| *node.formation.suffrage.lock() = before)
+    let joined = join_as_asked(node, token, request).await;
+    if joined.is_err() {
+        *node.formation.suffrage.lock() = before;
+    }
+    joined
 }
 
 fn answer(joined: bool) -> Answer<Bare<RaftJoinResult>> {
@@ -141,7 +145,7 @@ pub async fn join_at(node: &Arc<Node>, addr: &str, token: &JoinToken) -> Result<
         key = bootstrap.joining_key.get_or_insert(NodeKey::generate().map_err(Failure::internal)?).clone();
     }
 
-    let mut request = JoinRequest::of(node, &key).map_err(Failure::internal)?;
+    let mut request = JoinRequest::for_node(node, &key).map_err(Failure::internal)?;
     request.token = token.show(&request.sha256()).to_text();
     hit(Point::JoinAsk);
     let response = ask(node, addr, token, &request).await?;

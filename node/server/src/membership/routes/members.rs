@@ -82,9 +82,9 @@ pub fn plan_join_token(
     let (token, mut txn) = join_token::plan_create(ctx, &ca, ttl_ms)?;
     let expires_ms = ctx.now_ms + ttl_ms;
     if let Some(name) = &replaces {
-        let (mut registry, changed) = Registry::load(ctx)?;
+        let (mut registry, guard) = Registry::load(ctx)?;
         registry.replace(&token.id(), name, ctx.now_ms, expires_ms)?;
-        txn.preconditions.extend(changed.preconditions);
+        txn.preconditions.extend(guard.preconditions);
         registry.put(ctx, &mut txn)?;
     }
 
@@ -209,8 +209,8 @@ pub async fn leave(service: &Arc<Service>, call: &Call) -> Result<Answer, Failur
         return Ok(answer);
     }
 
-    let still_member = cluster.find_member(&own.name).is_some_and(|member| member.node_id != cluster.node_id);
-    if still_member {
+    let has_namesake = cluster.find_member(&own.name).is_some_and(|member| member.node_id != cluster.node_id);
+    if has_namesake {
         return Err(Failure::Internal(
             "another node has this node's name: remove one of them manually".to_owned(),
         ));
@@ -274,10 +274,11 @@ impl From<MembershipError> for AttemptError {
 fn members_now(cluster: &Cluster) -> Vec<Member> {
     let mut members = cluster.members();
     if cluster.is_cut_off() {
-        members
-            .iter_mut()
-            .filter(|member| member.role == Role::Leader)
-            .for_each(|member| member.role = Role::Voter);
+        for member in &mut members {
+            if member.role == Role::Leader {
+                member.role = Role::Voter;
+            }
+        }
     }
     members
 }
@@ -304,12 +305,12 @@ pub fn ha_status(cluster: &Cluster) -> HaStatus {
         let version = heard.map(|contact| contact.version.as_str()).filter(|version| !version.is_empty());
         let version = version.unwrap_or(version::current());
         HaNode {
-            redundancy_zone: zone_of(&member),
+            redundancy_zone: redundancy_zone(&member),
             hostname: member.node.name,
             api_address: member.node.api_addr,
             cluster_address: format!("https://{}", member.node.cluster_addr),
             active_node: member.role == Role::Leader,
-            last_echo: heard.map(|contact| time_of(cluster, contact)),
+            last_echo: heard.map(|contact| last_contact_time(cluster, contact)),
             version: version.to_owned(),
             upgrade_version: Some(version.to_owned()),
         }
@@ -318,7 +319,7 @@ pub fn ha_status(cluster: &Cluster) -> HaStatus {
     HaStatus { nodes }
 }
 
-pub(super) fn zone_of(member: &Member) -> Option<String> {
+pub(super) fn redundancy_zone(member: &Member) -> Option<String> {
     Some(member.node.zone.clone()).filter(|zone| !zone.is_empty())
 }
 
@@ -371,7 +372,7 @@ pub fn members(cluster: &Cluster) -> ClusterMembers {
             lag_ms: lag.map(|lag| lag.time.as_millis() as u64),
             heavy_callers: cluster.heavy_callers_of(member.node_id),
             status: if dead.is_some() { MemberStatus::Dead } else { MemberStatus::Alive }.into(),
-            dead_since: dead.map(|contact| time_of(cluster, contact)),
+            dead_since: dead.map(|contact| last_contact_time(cluster, contact)),
             sealed,
             serving: if dead.is_some() { Some(false) } else { serving },
             reasons,
@@ -390,7 +391,7 @@ pub fn members(cluster: &Cluster) -> ClusterMembers {
 }
 
 /// Returns when a member was last heard from, by the cluster's time, in whole seconds.
-fn time_of(cluster: &Cluster, contact: &Contact) -> String {
+fn last_contact_time(cluster: &Cluster, contact: &Contact) -> String {
     let now_s = cluster.now_ms() / 1000;
     time_text(now_s.saturating_sub(contact.last.elapsed().as_secs()) * 1000)
 }

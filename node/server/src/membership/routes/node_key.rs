@@ -33,7 +33,7 @@ pub struct KeySettings {
 /// A key for the cluster port that is on a disk in spite of strict mode. Its member has not been unsealed since
 /// that was turned on, or since it has joined.
 ///
-/// Such a key still counts. Refusing it would cost a member that was merely off its data and its vote.
+/// Such a key still counts. If it were refused, a member that was merely switched off would lose its data and its vote.
 pub enum DiskKey<'a> {
     InPlace,
     /// The member has changed its address since, so it may be a copy.
@@ -136,6 +136,8 @@ fn saved_origin(node: &Node) -> Result<KeyOrigin, Failure> {
     Ok(KeyPin::of_pem(node.tls.identity().certificate_pem()).map_err(Failure::internal)?.origin)
 }
 
+/// Returns the origin for a new key. Its generation is the cluster's time, raised above the generations of the
+/// saved and the pinned key if necessary.
 fn next_origin(node: &Node, cluster: &Cluster) -> Result<KeyOrigin, Failure> {
     let pinned = cluster.raft().roster().key_pin(cluster.node_id).map_or(0, |pin| pin.origin.generation);
     let generation = saved_origin(node)?.generation.max(pinned).saturating_add(1).max(cluster.now_ms());
@@ -145,8 +147,10 @@ fn next_origin(node: &Node, cluster: &Cluster) -> Result<KeyOrigin, Failure> {
 fn is_key_due(node: &Node, cluster: &Cluster) -> Result<bool, Failure> {
     let origin = saved_origin(node)?;
     let settings = KeySettings::load(cluster)?;
-    Ok(origin.start_id != cluster.raft().start_id()
-        || cluster.now_ms().saturating_sub(origin.generation) >= KEY_LIFETIME_MS
+    let is_from_earlier_start = origin.start_id != cluster.raft().start_id();
+    let is_old = cluster.now_ms().saturating_sub(origin.generation) >= KEY_LIFETIME_MS;
+    Ok(is_from_earlier_start
+        || is_old
         || !settings.authorities.fit(&node.tls.identity(), settings.is_strict)
         || is_certificate_due(node, cluster))
 }

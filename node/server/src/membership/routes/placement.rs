@@ -74,7 +74,7 @@ async fn set_suffrage(
     } else {
         membership.demote(node_id).await
     };
-    changed.map_err(interrupted)?;
+    changed.map_err(report_as_pending)?;
 
     read_back(cluster, &suffrages).await?;
     tracing::info!(member = name, suffrage = suffrage.name(), "changed a member's suffrage");
@@ -104,10 +104,10 @@ pub async fn switch(
     cluster.membership.set_suffrages(&suffrages).await?;
     move_leader_zone(cluster, zone).await?;
     for voter in &voters {
-        cluster.membership.promote(voter.node_id).await.map_err(interrupted)?;
+        cluster.membership.promote(voter.node_id).await.map_err(report_as_pending)?;
     }
     // A leader outside the zone ends here, by handing over. The request is then repeated at its successor.
-    cluster.membership.demote_due().await.map_err(interrupted)?;
+    cluster.membership.demote_due().await.map_err(report_as_pending)?;
     let members = read_back(cluster, &suffrages).await?;
 
     tracing::info!(zone, "all voters are in one zone now, as an operator has asked");
@@ -183,7 +183,7 @@ async fn read_back(
 
 /// Reports a change that cannot continue as pending. Once the suffrages are recorded, no answer may say that
 /// nothing was changed.
-fn interrupted(error: MembershipError) -> AttemptError {
+fn report_as_pending(error: MembershipError) -> AttemptError {
     match error {
         MembershipError::NotNow(unfit) | MembershipError::NoSuccessor(unfit) | MembershipError::NoMajorityLeft { unfit, .. } => {
             Failure::Pending(format!(

@@ -59,7 +59,7 @@ pub async fn admit(
 ) -> Result<Answer<Bare<SignedAnswer>>, Failure> {
     let node = service.node();
     let cluster = service.unsealed_cluster()?;
-    let verified = Verified::of(node, call, payload).await?;
+    let verified = Verified::verify(node, call, payload).await?;
     let application: Application = verified.message()?;
     let request = JoinRequest::parse(application.request.to_string().as_bytes())?;
     if application.cluster_id != cluster.cluster_id || call.path.strip_prefix(PATH) != Some(&request.name) {
@@ -187,8 +187,10 @@ async fn replace_and_add(
 
     let _no_other_change = cluster.admitting.lock().await;
     read_barrier(cluster, Instant::now() + node.config.request_wait).await?;
-    let unsealed = cluster.seal.unsealed().filter(|_| cluster.leader() == Some(cluster.node_id));
-    let unsealed = unsealed.ok_or(AttemptError::NotLeader)?;
+    let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
+    if cluster.leader() != Some(cluster.node_id) {
+        return Err(AttemptError::NotLeader);
+    }
     admission::check_release(data_dir, &request)?;
     admission::forget_excluded(cluster, &unsealed, data_dir).await?;
 

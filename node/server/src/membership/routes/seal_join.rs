@@ -59,7 +59,7 @@ pub async fn apply(
     let name = &node.config.node_name;
     // Make a new key, because the node's present key may be on other copies of its disk.
     let key = NodeKey::generate().map_err(|error| error.to_string())?;
-    let mut request = JoinRequest::of(node, &key).map_err(|error| error.to_string())?;
+    let mut request = JoinRequest::for_node(node, &key).map_err(|error| error.to_string())?;
     if former.is_some() {
         let proof = Possession::prove(&node.tls.identity(), &request.sha256());
         request.former = Some(proof.map_err(|error| error.to_string())?);
@@ -102,7 +102,9 @@ pub fn await_shares(
     challenge: &Challenge,
     former: Option<PeerIdentity>,
 ) -> bool {
-    let (Some(lock), Some(cluster_id)) = (&challenge.share_lock, challenge.cluster_id) else { return false };
+    let Some(lock) = &challenge.share_lock else { return false };
+    let Some(cluster_id) = challenge.cluster_id else { return false };
+
     let mut pending = node.formation.pending.lock();
     let same = pending.take().filter(|pending| pending.former == former && pending.opening.lock() == lock);
     let opening = same.map_or_else(|| Opening::new(lock.clone()), |pending| pending.opening);
@@ -126,7 +128,10 @@ pub async fn raft_join(node: &Arc<Node>, request: &RaftJoinRequest) -> Result<bo
     // In a task of its own, so that a caller that disconnects does not leave the node between two states.
     let attempt = tokio::spawn(join_once(Arc::clone(node), member.clone()));
     let joined = match attempt.await.map_err(Failure::internal)? {
-        Ok(Some(cluster)) => super::join::wait_for_leader(node, &cluster).await.map(|()| true)?,
+        Ok(Some(cluster)) => {
+            super::join::wait_for_leader(node, &cluster).await?;
+            true
+        }
         Ok(None) => true,
         Err(_) if request.retry => {
             *node.formation.retried.lock() = Some(member);
@@ -143,16 +148,16 @@ pub async fn raft_join(node: &Arc<Node>, request: &RaftJoinRequest) -> Result<bo
 async fn join_once(node: Arc<Node>, member: Target) -> Result<Option<Arc<Cluster>>, String> {
     let challenge = fetch_challenge(&node, &member).await?;
     let cluster_id = challenge.cluster_id.ok_or("it is not initialized")?;
-    if enabled_seals(&node).next().is_some() && !(challenge.needs_shares && challenge.share_lock.is_some()) {
+    let asks_for_shares = challenge.needs_shares && challenge.share_lock.is_some();
+    if enabled_seals(&node).next().is_some() && !asks_for_shares {
         return apply(&node, &member, cluster_id, None, None).await.map(Some);
     }
-    match await_shares(&node, &member, &challenge, None) {
-        true => Ok(None),
-        false => {
-            Err("it is sealed, or has no key shares: unseal it, or give this node the cluster's seal"
-                .to_owned())
-        }
+    if !await_shares(&node, &member, &challenge, None) {
+        return Err(
+            "it is sealed, or has no key shares: unseal it, or give this node the cluster's seal".to_owned()
+        );
     }
+    Ok(None)
 }
 
 /// Takes a key share if a join waits for shares, and joins once there are enough. Returns `false` if no join
@@ -204,7 +209,7 @@ async fn join_and_unseal(
     super::join::wait_for_leader(&node, &cluster).await?;
     // Unseal with the same shares, so that they are not asked for twice where peers do not unseal each other.
     let is_current = cluster.read_index.catch_up(Instant::now() + patience::STEP).await.is_ok();
-    if let Some(config) = cluster.seal_config().filter(|_| is_current) {
+    if is_current && let Some(config) = cluster.seal_config() {
         cluster.view(|view| cluster.seal.open(view, &config, Arc::new(opened.root_key)))?;
     }
     Ok(())

@@ -31,12 +31,14 @@ const GRACE: Duration = Duration::from_secs(600);
 const REQUEST_HEAD_START: Duration = Duration::from_secs(2);
 
 pub async fn run(job: Job, cluster: Arc<Cluster>) {
-    let (mut leads_since, mut healthy_since) = (None, BTreeMap::new());
+    let mut leads_since = None;
+    let mut healthy_since = BTreeMap::new();
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
         pace.wait().await;
         if cluster.leader() != Some(cluster.node_id) || crate::doctor::health::lacks_majority(&cluster) {
-            (leads_since, healthy_since) = (None, BTreeMap::new());
+            leads_since = None;
+            healthy_since.clear();
             cluster.membership.prefer_leaders(BTreeSet::new());
             continue;
         }
@@ -66,7 +68,7 @@ pub async fn run(job: Job, cluster: Arc<Cluster>) {
                     job.fail(error);
                 }
                 if is_overdue(&settings, silent, led) {
-                    clean_up(&cluster, &settings, &member).await;
+                    remove_dead_member(&cluster, &settings, &member).await;
                 }
             } else if member.awaits_vote() && is_healthy(&cluster, &settings, &member).await {
                 if since.elapsed().as_secs() < settings.stabilization_s {
@@ -126,7 +128,8 @@ async fn replace_by_spare(
     dead: &Member,
 ) -> Result<(), MembershipError> {
     let Ok(_no_other_change) = cluster.admitting.try_lock() else { return Ok(()) };
-    let (membership, members) = (&cluster.membership, cluster.members());
+    let membership = &cluster.membership;
+    let members = cluster.members();
     let living = members.iter().filter(|member| dead_for(cluster, member).is_none());
     let mut candidates: BTreeSet<_> = living.map(|member| member.node_id).collect();
 
@@ -179,11 +182,13 @@ fn may_be_promoted(cluster: &Cluster, silent: &Member) -> bool {
     }
 }
 
-async fn clean_up(cluster: &Arc<Cluster>, settings: &Settings, member: &Member) {
+/// Removes a dead member, unless it answers after all, may have been promoted, or is needed for `min_quorum`.
+async fn remove_dead_member(cluster: &Arc<Cluster>, settings: &Settings, member: &Member) {
     let _no_other_change = cluster.admitting.lock().await;
-    let Some(member) = &cluster.member(member.node_id).filter(|now| !may_be_promoted(cluster, now)) else {
+    let Some(member) = &cluster.member(member.node_id) else { return };
+    if may_be_promoted(cluster, member) {
         return;
-    };
+    }
 
     let is_kept = member.role != Role::Learner
         && cluster.membership.voters().len() as u64 <= settings.min_quorum

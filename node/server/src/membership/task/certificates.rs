@@ -102,6 +102,7 @@ async fn renew_at_leader(node: &Node, cluster: &Cluster) -> Result<(), JobError>
     renewed.and_then(|renewed| node.adopt(renewed)).map_err(JobError::lasting)
 }
 
+/// Raises an alert about each process that runs on a copy of a member's data directory.
 pub async fn report_copies(job: Job, cluster: Arc<Cluster>) {
     let mut reported = BTreeSet::new();
     loop {
@@ -115,10 +116,8 @@ pub async fn report_copies(job: Job, cluster: Arc<Cluster>) {
             continue;
         };
         let path = format!("sys/cluster/copy/{}/{}", copy.node_id, copy.start_id);
-        if job
-            .note(peer_unseal::raise_alert(&cluster, copy.node_id, Some(copy.address), &path).await)
-            .is_some()
-        {
+        let raised = peer_unseal::raise_alert(&cluster, copy.node_id, Some(copy.address), &path).await;
+        if job.note(raised).is_some() {
             reported.insert(copy.start_id);
         }
     }

@@ -110,20 +110,22 @@ async fn advance(service: &Arc<Service>, cluster: &Cluster) -> Result<(), Troubl
 
 /// Makes the request of one step. Returns what later requests can refer to.
 async fn perform(service: &Arc<Service>, step: &Step, progress: &Progress) -> Result<Value, Trouble> {
-    let (name, node) = (step.name.as_str(), service.node_name());
-    let unmade = |message| Trouble {
+    let name = step.name.as_str();
+    let node = service.node_name();
+    let cannot_make = |message| Trouble {
         summary: format!("the request {name} cannot be made (see the log of {node})"),
         message,
     };
-    let Some(request) = run_blocking(|| step.evaluate(&progress.done)).map_err(unmade)? else {
+    let Some(request) = run_blocking(|| step.evaluate(&progress.done)).map_err(cannot_make)? else {
         return Ok(Value::Null);
     };
-    if is_lost_token(&request) && !step.is_referred_to {
+    if creates_child_of_root(&request) && !step.is_referred_to {
         let message = "its token would be revoked with the root token: use auth/token/create-orphan";
-        return Err(unmade(message.to_owned()));
+        return Err(cannot_make(message.to_owned()));
     }
 
-    let mut call = call_of(&request, progress).map_err(|failure| unmade(failure.messages().concat()))?;
+    let mut call =
+        build_call(&request, progress).map_err(|failure| cannot_make(failure.messages().concat()))?;
     call.headers.idempotency_key = call.changes().then(|| format!("initialize-{:016x}", name_hash(name)));
     // Refuse unknown fields, because a request that has taken effect is never repeated, even after a typo is
     // corrected.
@@ -141,14 +143,15 @@ async fn perform(service: &Arc<Service>, step: &Step, progress: &Progress) -> Re
     // An earlier leader has already made the request: either with other files or variables, or at the one
     // route that supports no idempotency key.
     let was_made = message.contains("Idempotency-Key was used")
-        || request.path.starts_with("sys/audit/") && message.contains("already in use");
+        || (request.path.starts_with("sys/audit/") && message.contains("already in use"));
 
     if status < 300 || is_absent {
         tracing::info!(name, "made a request of an initialize block");
         return Ok(json!({ "request": request.kept, "response": response }));
     }
     // A failure of the cluster itself says nothing about the request, so `allow_failure` does not cover it.
-    if was_made || request.allows_failure && (status < 500 || status == 502) {
+    let is_allowed_failure = request.allows_failure && (status < 500 || status == 502);
+    if was_made || is_allowed_failure {
         tracing::warn!(name, status, error = message, "a request of an initialize block is passed over");
         return Ok(json!({ "request": request.kept }));
     }
@@ -160,7 +163,7 @@ async fn perform(service: &Arc<Service>, step: &Step, progress: &Progress) -> Re
 
 /// Whether the request creates a child of the root token, which is revoked with it. If that were the only
 /// login, nobody could ever use the cluster.
-fn is_lost_token(request: &Evaluated) -> bool {
+fn creates_child_of_root(request: &Evaluated) -> bool {
     let is_orphan = fields::boolean_of(&request.data["no_parent"]) == Some(true);
     request.path == "auth/token/create" && request.token.is_none() && !is_orphan
 }
@@ -171,13 +174,13 @@ fn name_hash(name: &str) -> u64 {
     sha2::Sha256::digest(name).iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
 }
 
-fn call_of(request: &Evaluated, progress: &Progress) -> Result<Call, Failure> {
+fn build_call(request: &Evaluated, progress: &Progress) -> Result<Call, Failure> {
     let sends_body = matches!(request.operation, Operation::Write | Operation::Patch);
     let parameter = |(name, value): (&String, &Value)| {
         (name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned))
     };
     let fields = request.data.as_object().into_iter().flatten();
-    let query = Query(fields.filter(|_| !sends_body).map(parameter).collect());
+    let query = if sends_body { Query::default() } else { Query(fields.map(parameter).collect()) };
 
     let mut call = Call::new(request.operation, request.path.clone(), query, request_id())?;
     let token = request.token.clone().unwrap_or_else(|| Secret::new(progress.root_token.clone()));
@@ -201,6 +204,7 @@ async fn send(service: &Arc<Service>, mut call: Call) -> (u16, Value) {
     )
 }
 
+/// Revokes the root token, and deletes the record of the progress.
 async fn finish(
     service: &Arc<Service>,
     cluster: &Cluster,

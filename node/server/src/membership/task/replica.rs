@@ -58,7 +58,11 @@ async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), JobError> 
         own.zone.clone_from(&known.zone);
     }
 
-    let Some(leader) = cluster.leader().filter(|_| own != known) else { return Ok(()) };
+    if own == known {
+        return Ok(());
+    }
+
+    let Some(leader) = cluster.leader() else { return Ok(()) };
     if leader == cluster.node_id {
         cluster.membership.update_address(cluster.node_id, own).await?;
     } else {
@@ -115,12 +119,15 @@ async fn compare_states(cluster: &Cluster) -> Result<(), JobError> {
 /// node that has just joined has no hash yet.
 fn compare(ours: &[StateHashAt], theirs: &StatusResponse) -> Option<(StateHash, bool)> {
     let stored = StateHash { index: theirs.hash_index, hash: theirs.state_hash.clone() };
-    theirs.latest_hash.clone().into_iter().chain([stored]).filter(|theirs| !theirs.hash.is_empty()).find_map(
-        |theirs| {
-            let differs = ours.iter().find(|ours| ours.index == theirs.index)?.hash[..] != theirs.hash[..];
-            Some((theirs, differs))
-        },
-    )
+    for theirs in theirs.latest_hash.clone().into_iter().chain([stored]) {
+        if !theirs.hash.is_empty()
+            && let Some(ours) = ours.iter().find(|ours| ours.index == theirs.index)
+        {
+            let differs = ours.hash[..] != theirs.hash[..];
+            return Some((theirs, differs));
+        }
+    }
+    None
 }
 
 #[cfg(test)]

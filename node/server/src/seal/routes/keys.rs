@@ -61,8 +61,8 @@ impl Rotation {
 
     /// Returns whether the active term is old enough, or has been used often enough, to be rotated.
     pub fn is_due(&self, seals_done: u64, term_since_ms: u64, now_ms: u64) -> bool {
-        let old = self.interval_ms > 0 && now_ms.saturating_sub(term_since_ms) >= self.interval_ms;
-        self.enabled && (old || seals_done >= self.max_operations)
+        let is_old = self.interval_ms > 0 && now_ms.saturating_sub(term_since_ms) >= self.interval_ms;
+        self.enabled && (is_old || seals_done >= self.max_operations)
     }
 }
 

@@ -19,6 +19,7 @@ use crate::pipeline::{Answer, Service};
 /// together are shorter than the member waits.
 const STEP_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Checks that the member `peer` may get the root key, and records the request in the audit log.
 pub async fn admit(
     service: &Service,
     cluster: &Cluster,
@@ -28,7 +29,7 @@ pub async fn admit(
     let settings = KeySettings::load(cluster)?;
     let is_allowed =
         service.node().config.peer_unseal && cluster.seal_config().is_some_and(|config| config.peer_unseal);
-    // A CA is replaced because its key may have leaked.
+    // No peer is unsealed while the CA is being replaced, because the old CA's key may have leaked.
     if !is_allowed || settings.is_strict || settings.authorities.trusts_both() {
         return Err(Failure::invalid("this node does not unseal its peers"));
     }

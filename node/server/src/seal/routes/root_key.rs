@@ -26,7 +26,8 @@ use crate::raft::Role;
 use crate::routes::questions::ask_members;
 use crate::seal::{Unsealed, auto};
 
-/// An announced key is wrapped by the present one, so that a member's stolen certificate alone does not get it.
+/// The context with which the present root key wraps an announced one. The wrapping ensures that a member's stolen
+/// certificate is not enough to get the new key.
 const CONTEXT: &[u8] = b"conclave/next-root-key/1";
 /// The maximum number of attempts. An attempt can conflict with the leader, which wraps a seal again when the
 /// seal's own key has just been replaced.
@@ -187,8 +188,8 @@ async fn confirm(
     let mut term = None;
     for (member, answer) in ask_members(service, cluster, &Question::RootKeyTerm, ANSWER_TIMEOUT).await {
         match answer {
-            Ok(its_term) => {
-                term = term.max(its_term.as_u64());
+            Ok(member_term) => {
+                term = term.max(member_term.as_u64());
                 nodes.push(member);
             }
             Err(reason) => warnings.push(format!(
@@ -209,7 +210,8 @@ async fn confirm(
     Ok(Reply { warnings, ..reply })
 }
 
-/// This node's answer to `Question::NextRootKey`.
+/// Answers `Question::NextRootKey`: keeps the announced key, and returns the failures of the seals that would stop
+/// working here. The text is empty if there are none.
 pub async fn prepare_here(service: &Service, future: &str, wrapped: &[u8]) -> Result<Value, Failure> {
     let cluster = service.cluster()?;
     let unsealed = current_keys(service, &cluster).await?;
@@ -222,10 +224,15 @@ pub async fn prepare_here(service: &Service, future: &str, wrapped: &[u8]) -> Re
         join(prove(&cluster, &present, None, PATIENCE), prove(&cluster, &future, None, PATIENCE)).await;
     // A seal that already fails here must not block the replacement, which may be the response to a leak.
     let has_failed = |name: &str| before.iter().any(|(slot, proof)| slot.name == name && proof.is_err());
-    let failures = after.iter().filter(|(slot, _)| !has_failed(&slot.name));
-    let failures = failures
-        .filter_map(|(slot, proof)| Some(format!("the seal {}: {}", slot.name, proof.as_ref().err()?)));
-    Ok(Vec::from_iter(failures).join("; ").into())
+    let mut failures = Vec::new();
+    for (slot, proof) in &after {
+        if let Err(error) = proof
+            && !has_failed(&slot.name)
+        {
+            failures.push(format!("the seal {}: {error}", slot.name));
+        }
+    }
+    Ok(failures.join("; ").into())
 }
 
 /// This node's answer to `Question::RootKeyTerm`.

@@ -28,16 +28,16 @@ use crate::routes::questions::ask_members;
 use crate::seal::Proof;
 use crate::seal::auto::{self, Seal, SealError, TOKEN_REMEDY};
 
-/// How long a member waits for its KMS, whose own time limit is ten seconds. `ANSWER_TIMEOUT` is how long the
-/// members may take to answer.
+/// How long a member waits for its KMS, whose own time limit is ten seconds.
 pub(super) const PATIENCE: Duration = Duration::from_secs(11);
+/// How long the members may take to answer.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(13);
 /// The shorter wait for the doctor, which must also report other things within its time.
 const DOCTOR_PATIENCE: Duration = Duration::from_secs(3);
 
 /// A member's answer to [`Question::ProveSeals`].
 #[derive(Serialize, Deserialize)]
-struct Proven {
+struct SealReport {
     /// Why each slot does not open, by the slot's name. `None` means that it opens.
     failures: BTreeMap<String, Option<String>>,
     /// The types of the member's seals that could be added, by their names.
@@ -50,7 +50,7 @@ struct Proven {
 }
 
 /// Each member's name with its answer, or with the reason why it gave none.
-type Answers = Vec<(String, Result<Proven, String>)>;
+type Answers = Vec<(String, Result<SealReport, String>)>;
 
 #[derive(PartialEq, Eq)]
 pub enum Change {
@@ -84,8 +84,11 @@ pub async fn change(
         // If there are key shares, a quorum of them will show that they open the cluster, so no other seal
         // has to be proven.
         let has_shares = future.shares() > 0;
-        let warnings =
-            if has_shares { Vec::new() } else { require_way_in(service, cluster, &future, None).await? };
+        let warnings = if has_shares {
+            Vec::new()
+        } else {
+            require_working_seal(service, cluster, &future, None).await?
+        };
         (future, warnings)
     };
 
@@ -163,12 +166,12 @@ async fn with_proven_slot(
 ) -> Result<(SealConfig, Vec<String>), Failure> {
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let future = seal::with_slot(config, &unsealed.root_key, new, &mut rand::rng())?;
-    let warnings = require_way_in(service, cluster, &future, Some(&new.slot.name)).await?;
+    let warnings = require_working_seal(service, cluster, &future, Some(&new.slot.name)).await?;
     Ok((future, warnings))
 }
 
 /// Requires that every member that answers opens `future`, by the seal `only` or else by any. Returns warnings about the others.
-async fn require_way_in(
+async fn require_working_seal(
     service: &Arc<Service>,
     cluster: &Cluster,
     future: &SealConfig,
@@ -199,7 +202,7 @@ async fn ask(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig, onl
     let config = String::from_utf8_lossy(&config.to_bytes()).into_owned();
     let question = Question::ProveSeals { config, only: only.map(str::to_owned) };
     let answers = ask_members(service, cluster, &question, ANSWER_TIMEOUT).await;
-    let parse = |answer: Value| Proven::deserialize(answer).map_err(|error| error.to_string());
+    let parse = |answer: Value| SealReport::deserialize(answer).map_err(|error| error.to_string());
     answers.into_iter().map(|(member, answer)| (member, answer.and_then(parse))).collect()
 }
 
@@ -213,7 +216,7 @@ pub async fn prove_here(cluster: &Cluster, config: &str, only: Option<&str>) -> 
     }
 
     let unused =
-        unused(cluster, &config, &proofs).map(|seal| (seal.name().to_owned(), seal.kind().to_owned()));
+        unused_seals(cluster, &config, &proofs).map(|seal| (seal.name().to_owned(), seal.kind().to_owned()));
     let failure =
         |(slot, proof): &(Slot, Proof)| (slot.name.clone(), proof.as_ref().err().map(ToString::to_string));
     let disabled = proofs.iter().filter_map(|(slot, proof)| {
@@ -223,7 +226,7 @@ pub async fn prove_here(cluster: &Cluster, config: &str, only: Option<&str>) -> 
     let unused = unused.collect();
     let disabled = disabled.collect();
     let warnings = cluster.seal.configured.iter().filter_map(Seal::token_warning).collect();
-    Ok(json!(Proven { unused, disabled, warnings, failures: proofs.iter().map(failure).collect() }))
+    Ok(json!(SealReport { unused, disabled, warnings, failures: proofs.iter().map(failure).collect() }))
 }
 
 fn is_disabled(cluster: &Cluster, name: &str) -> bool {
@@ -236,6 +239,7 @@ fn needs_disabled_block(name: &str, opener: &str) -> String {
     format!("The seal {name} works only through the disabled block {opener}: without that it opens nothing")
 }
 
+/// Tries to open each slot of `config`, or only the slot named `only`, with this node's seals.
 pub(super) async fn prove(
     cluster: &Cluster,
     config: &SealConfig,
@@ -257,7 +261,7 @@ pub(super) async fn prove(
 }
 
 /// Returns the enabled seals of this node that the cluster does not have.
-fn unused<'a>(
+fn unused_seals<'a>(
     cluster: &'a Cluster,
     config: &'a SealConfig,
     proofs: &'a [(Slot, Proof)],
@@ -294,13 +298,14 @@ async fn list(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig) ->
     let disabled: BTreeMap<_, _> = proven().flat_map(|(_, proven)| &proven.disabled).collect();
     reply.warnings.extend(disabled.into_iter().map(|(name, opener)| needs_disabled_block(name, opener)));
     for (member, proven) in proven() {
-        reply
-            .warnings
-            .extend(proven.warnings.iter().map(|warning| format!("{member}: {warning}. {TOKEN_REMEDY}")));
+        for warning in &proven.warnings {
+            reply.warnings.push(format!("{member}: {warning}. {TOKEN_REMEDY}"));
+        }
     }
     for (member, answer) in &answers {
-        let reason = answer.as_ref().err();
-        reply.warnings.extend(reason.map(|reason| format!("the seals were not tried at {member}: {reason}")));
+        if let Err(reason) = answer {
+            reply.warnings.push(format!("the seals were not tried at {member}: {reason}"));
+        }
     }
     reply
 }
@@ -342,7 +347,7 @@ pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
         });
     }
 
-    findings.extend(unused(cluster, &config, &proofs).map(|seal| {
+    findings.extend(unused_seals(cluster, &config, &proofs).map(|seal| {
         let problem = format!("The seal {} is configured, but does not open the cluster", seal.name());
         Finding::new("seal-unused", problem, "Add it, or take it out of the configuration")
             .with_command(format!("conclave operator seals add {}", seal.name()))
@@ -350,8 +355,9 @@ pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
     let ending = cluster.seal.configured.iter().filter_map(Seal::token_warning);
     findings.extend(ending.map(|problem| Finding::new("seal-token", problem, TOKEN_REMEDY)));
     for seal in cluster.seal.configured.iter() {
-        findings
-            .extend(seal.ignored_ca().map(|ignored| ignored.finding(&format!("the seal {}", seal.name()))));
+        if let Some(ignored) = seal.ignored_ca() {
+            findings.push(ignored.finding(&format!("the seal {}", seal.name())));
+        }
     }
 
     if config.shares() == 0 {

@@ -38,6 +38,7 @@ pub struct StrictMode {
     enabled: bool,
 }
 
+/// Handles `sys/cluster/strict`.
 pub async fn answer(
     service: &Arc<Service>,
     cluster: &Cluster,
@@ -128,7 +129,7 @@ pub async fn rekey(
     Ok(Answer { index, ..Answer::of(reply, route.shape, None) })
 }
 
-fn record_of(member: Member) -> (u64, FormerMember) {
+fn to_former_member(member: Member) -> (u64, FormerMember) {
     let Address { key_pin, api_addr, cluster_addr, .. } = member.node;
     (member.node_id, FormerMember { key_pin, api_addr, cluster_addr })
 }
@@ -142,7 +143,7 @@ async fn store(cluster: &Cluster, is_strict: bool) -> Result<(), Failure> {
         if !is_strict {
             registry.before_strict.clear();
         } else if !registry.is_strict {
-            registry.before_strict = cluster.members().into_iter().map(record_of).collect();
+            registry.before_strict = cluster.members().into_iter().map(to_former_member).collect();
         }
         registry.is_strict = is_strict;
         registry.put(ctx, &mut txn)?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_api::cluster::init::{CheckShareRequest, CheckedShare, SealStatus, UnsealRequest};
-use conclave_kernel::{Error, Reply};
+use conclave_kernel::Reply;
 use conclave_system::seal::load_config;
 use tokio::time::Instant;
 
@@ -114,16 +114,19 @@ pub async fn check_share(
 fn submit(cluster: &Cluster, share: &str) -> Result<AttemptStatus, Failure> {
     let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
     let submitted = cluster.view(|view| cluster.seal.submit(view, &config, share));
-    Ok(submitted.or_else(|error| submit_former(cluster, share).ok_or(error)?)?)
+    match submitted {
+        Ok(status) => Ok(status),
+        Err(error) => submit_former(cluster, share).ok_or_else(|| error.into()),
+    }
 }
 
 /// Submits a share of the cluster's former keys, while the keys of a restored backup have not been given yet.
 /// Returns `None` if the share is not one of those.
-fn submit_former(cluster: &Cluster, share: &str) -> Option<Result<AttemptStatus, Error>> {
+fn submit_former(cluster: &Cluster, share: &str) -> Option<AttemptStatus> {
     let marker = cluster.marker().ok().filter(RestoreMarker::is_handed_over)?;
     cluster.view_of(marker.slot.other(), |view| {
         let (config, _) = load_config(view).ok()??;
-        Some(cluster.seal.submit(view, &config, share)).filter(Result::is_ok)
+        cluster.seal.submit(view, &config, share).ok()
     })
 }
 

@@ -39,14 +39,21 @@ async fn renew_token(seal: &Seal) {
     loop {
         let lease = seal.renew().await;
         let warning = seal.token_warning();
-        if let Some(news) = warning.as_ref().filter(|_| warning != last_logged) {
-            tracing::warn!("{news}. {TOKEN_REMEDY}");
+        if warning != last_logged
+            && let Some(warning) = &warning
+        {
+            tracing::warn!("{warning}. {TOKEN_REMEDY}");
         }
         last_logged = warning;
 
         // Once a token has expired, ignore its last lease: that was short, and would cause needless calls.
-        let lease = lease.filter(|_| seal.token_time_left() != Some(Duration::ZERO));
-        sleep(lease.map_or(RENEWAL_PAUSE, |lease| (lease / 3).clamp(PAUSE_WAITING, RENEWAL_PAUSE))).await;
+        let pause = match lease {
+            Some(lease) if seal.token_time_left() != Some(Duration::ZERO) => {
+                (lease / 3).clamp(PAUSE_WAITING, RENEWAL_PAUSE)
+            }
+            _ => RENEWAL_PAUSE,
+        };
+        sleep(pause).await;
     }
 }
 
@@ -75,6 +82,7 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
     }
 }
 
+/// Waits for one tick, which ends early if the node becomes sealed.
 async fn tick(cluster: &Cluster) {
     if cluster.seal.is_sealed() {
         return sleep(TICK_SEALED).await;
@@ -83,6 +91,7 @@ async fn tick(cluster: &Cluster) {
     let _is_sealed = timeout(TICK, sealed.wait_for(|sealed| *sealed)).await.is_ok();
 }
 
+/// Tries one slot again and again. Never returns.
 async fn watch_slot(service: &Arc<Service>, cluster: &Cluster, config: &SealConfig, slot: &Slot) {
     let job = service.node().jobs.add_leaders("moving a seal to its key's current version");
     loop {
@@ -112,24 +121,27 @@ async fn watch_slot(service: &Arc<Service>, cluster: &Cluster, config: &SealConf
 /// slot opened.
 async fn try_slot(cluster: &Cluster, config: &SealConfig, slot: &Slot) -> bool {
     let opened = auto::open_slot(&cluster.seal.configured, config, slot).await;
-    let (seal, waits) = (slot.name.as_str(), cluster.waits_for_keys());
+    let seal = slot.name.as_str();
+    let waits_for_keys = cluster.waits_for_keys();
     let proof = opened.as_ref().map(|(opener, _)| opener.name().to_owned()).map_err(Clone::clone);
-    let is_news = cluster.seal.proofs.note(seal, proof);
+    let has_changed = cluster.seal.proofs.note(seal, proof);
 
     match opened {
-        Ok((_, root_key)) if waits => {
+        Ok((_, root_key)) if waits_for_keys => {
             match cluster.view(|view| cluster.seal.open(view, config, Arc::new(root_key))) {
                 Ok(()) => tracing::info!(seal, "unsealed automatically"),
-                Err(error) if is_news => tracing::warn!(seal, %error, "the seal did not unseal this node"),
+                Err(error) if has_changed => {
+                    tracing::warn!(seal, %error, "the seal did not unseal this node")
+                }
                 Err(_) => {}
             }
         }
-        Ok(_) if is_news => tracing::info!(seal, "the seal works"),
+        Ok(_) if has_changed => tracing::info!(seal, "the seal works"),
         Ok(_) => {}
         Err(error) => {
-            if is_news && waits {
+            if has_changed && waits_for_keys {
                 tracing::warn!(seal, %error, "the seal does not work: this node waits for it, or for another way to unseal");
-            } else if is_news {
+            } else if has_changed {
                 tracing::warn!(seal, %error, "the seal does not work: it would not unseal this node after a restart");
             }
             return false;

@@ -24,7 +24,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
             return;
         }
         if cluster.waits_for_keys() {
-            attempt(&node, &cluster).await;
+            ask_peers(&node, &cluster).await;
         }
         if let Err(error) = cluster.take_over().await {
             tracing::warn!(%error, "the keys of the restored backup have not taken over yet");
@@ -33,7 +33,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     }
 }
 
-async fn attempt(node: &Node, cluster: &Cluster) {
+async fn ask_peers(node: &Node, cluster: &Cluster) {
     let config = match cluster.view(|view| seal::load_config(view)) {
         Ok(Some((config, _))) => config,
         Ok(None) => return,

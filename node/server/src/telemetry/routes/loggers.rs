@@ -29,9 +29,10 @@ pub fn answer(
 ) -> Result<Answer<Levels>, Failure> {
     let name = Some(name).filter(|name| !name.is_empty());
     let levels = loggers::levels();
-    let meant = levels.iter().filter(|(own, _)| name.is_none_or(|name| name == *own));
-    let meant: Levels = meant.map(|(own, level)| ((*own).to_owned(), level.to_string())).collect();
-    if meant.is_empty() {
+    let selected = levels.iter().filter(|(logger, _)| name.is_none_or(|name| name == *logger));
+    let selected: Levels =
+        selected.map(|(logger, level)| ((*logger).to_owned(), level.to_string())).collect();
+    if selected.is_empty() {
         let names = levels.map(|(name, _)| name).join(", ");
         return Err(Failure::invalid(format!("logger not found: the loggers are {names}")));
     }
@@ -42,7 +43,7 @@ pub fn answer(
             Some(level.ok_or_else(|| Failure::invalid("level must be trace, debug, info, warn or error"))?)
         }
         Operation::Delete => None,
-        _ => return Ok(Answer::data(&meant, Shape::Envelope)),
+        _ => return Ok(Answer::data(&selected, Shape::Envelope)),
     };
 
     // Log this before the change, which may silence the line.

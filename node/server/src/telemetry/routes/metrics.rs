@@ -218,22 +218,20 @@ fn is_always_whole(sample: &MetricSample) -> bool {
 
 /// Parses the samples of Prometheus text.
 fn samples_in(text: &str) -> Vec<MetricSample> {
-    text.lines()
-        .filter(|line| !line.starts_with('#'))
-        .filter_map(|line| {
-            let (sample, value) = line.rsplit_once(' ')?;
-            let (name, labels) = sample.split_once('{').unwrap_or((sample, ""));
-            let labels = labels
-                .trim_end_matches('}')
-                .split(',')
-                .filter_map(|label| {
-                    let (name, value) = label.split_once('=')?;
-                    Some((name.to_owned(), value.trim_matches('"').to_owned()))
-                })
-                .collect();
-            Some(MetricSample { name: name.to_owned(), value: number(value.parse().ok()?), labels })
-        })
-        .collect()
+    text.lines().filter(|line| !line.starts_with('#')).filter_map(parse_sample).collect()
+}
+
+/// Parses a line such as `name{label="text"} 1`.
+fn parse_sample(line: &str) -> Option<MetricSample> {
+    let (sample, value) = line.rsplit_once(' ')?;
+    let (name, labels) = sample.split_once('{').unwrap_or((sample, ""));
+
+    let parse_label = |label: &str| {
+        let (name, value) = label.split_once('=')?;
+        Some((name.to_owned(), value.trim_matches('"').to_owned()))
+    };
+    let labels = labels.trim_end_matches('}').split(',').filter_map(parse_label).collect();
+    Some(MetricSample { name: name.to_owned(), value: number(value.parse().ok()?), labels })
 }
 
 #[cfg(test)]

@@ -36,10 +36,10 @@ pub fn stream(service: &Service, call: &Call) -> Result<Answer, Failure> {
     };
 
     // Keep a copy of the request, to check the caller's rights again while the stream runs.
-    let mut kept =
+    let mut request_copy =
         Call::new(Operation::Read, call.path.clone(), call.query.clone(), call.request_id.clone())?;
-    kept.headers.token = call.headers.token.clone();
-    kept.client = call.client;
+    request_copy.headers.token = call.headers.token.clone();
+    request_copy.client = call.client;
     let cluster = service.cluster()?;
     let stale_max = service.node().config.stale_max;
 
@@ -53,7 +53,7 @@ pub fn stream(service: &Service, call: &Call) -> Result<Answer, Failure> {
         tokio::select! {
             () = forward(monitor, &sender) => {}
             () = sender.closed() => {}
-            () = rights_end(cluster, kept, stale_max) => {}
+            () = rights_end(cluster, request_copy, stale_max) => {}
         }
     });
 
@@ -73,8 +73,9 @@ async fn forward(mut monitor: Monitor, sender: &mpsc::Sender<io::Result<Bytes>>)
 async fn rights_end(cluster: Arc<Cluster>, call: Call, stale_max: Duration) {
     loop {
         tokio::time::sleep(RIGHTS_CHECKED_EVERY).await;
-        let knows = !cluster.fence.is_fenced() && (!cluster.is_cut_off() || age(&cluster, stale_max).is_ok());
-        if !knows || !matches!(plan::authorize(&TABLE, &cluster, &call), Ok((_, Ok(())))) {
+        let is_state_fresh =
+            !cluster.fence.is_fenced() && (!cluster.is_cut_off() || age(&cluster, stale_max).is_ok());
+        if !is_state_fresh || !matches!(plan::authorize(&TABLE, &cluster, &call), Ok((_, Ok(())))) {
             return;
         }
     }

@@ -56,9 +56,10 @@ pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Resu
         all_reach_each_other(node, peers).await?;
     }
 
-    let mark =
-        config.formation.config_map.as_deref().map(|name| Mark::new(name, &config.service_account_dir));
-    let mark = mark.transpose()?;
+    let mark = match &config.formation.config_map {
+        Some(name) => Some(Mark::new(name, &config.service_account_dir)?),
+        None => None,
+    };
     if let Some(mark) = &mark {
         mark.check(resumed).await?;
     }
@@ -84,17 +85,18 @@ pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Resu
 async fn all_reach_each_other(node: &Node, peers: &[Peer]) -> Result<(), String> {
     let mut by_addr = BTreeMap::new();
     for peer in peers {
-        let Some(told) = peer.state.as_ref().ok().and_then(|state| state.cluster_addr.clone()) else {
+        let Some(reported_addr) = peer.state.as_ref().ok().and_then(|state| state.cluster_addr.clone())
+        else {
             continue;
         };
         // Use this node's current address, because it may have found its entry in the list only through that
         // answer.
-        let addr = if is_this_node(node, peer) { node.address().cluster_addr } else { told };
+        let addr = if is_this_node(node, peer) { node.address().cluster_addr } else { reported_addr };
         if let Some(other) = by_addr.insert(addr.clone(), &peer.target) {
-            let one = peer.target.url();
+            let url = peer.target.url();
             let other = other.url();
             return Err(format!(
-                "{other} and {one} both have the cluster address {addr}: give each a cluster_addr of its own"
+                "{other} and {url} both have the cluster address {addr}: give each a cluster_addr of its own"
             ));
         }
     }

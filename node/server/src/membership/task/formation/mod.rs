@@ -66,9 +66,9 @@ impl Rounds {
         let formation = &node.config.formation;
         let own = node.tls.peer().ok();
         let mut targets = formation.listed.clone();
-        targets.extend(node.formation.retried.lock().clone().filter(|_| own.is_none()));
 
         let Some(own) = own else {
+            targets.extend(node.formation.retried.lock().clone());
             if targets.is_empty() && !formation.founds {
                 return Ok(());
             }
@@ -289,9 +289,9 @@ fn is_this_node(node: &Node, peer: &Peer) -> bool {
 /// Describes the state of each of the other peers, for messages to operators.
 fn describe<'a>(node: &Node, peers: impl IntoIterator<Item = &'a Peer>) -> String {
     let has_seal = enabled_seals(node).next().is_some();
-    let one = |peer: &Peer| {
+    let describe_peer = |peer: &Peer| {
         let claimed = peer.challenge.as_ref().map(|challenge| challenge.cluster_id);
-        let said = match (&peer.state, claimed) {
+        let condition = match (&peer.state, claimed) {
             (Ok(_), _) if is_this_node(node, peer) => return None,
             (Err(reason), Some(Some(id))) if has_seal => {
                 format!("it says that it is of cluster {id}, and {reason}")
@@ -300,9 +300,9 @@ fn describe<'a>(node: &Node, peers: impl IntoIterator<Item = &'a Peer>) -> Strin
             (_, Some(Some(id))) => format!("it is of cluster {id}"),
             _ => "it is empty".to_owned(),
         };
-        Some(format!("{}: {said}", peer.target.url()))
+        Some(format!("{}: {condition}", peer.target.url()))
     };
 
-    let all: Vec<_> = peers.into_iter().filter_map(one).collect();
+    let all: Vec<_> = peers.into_iter().filter_map(describe_peer).collect();
     if all.is_empty() { "no other node is listed".to_owned() } else { all.join("; ") }
 }

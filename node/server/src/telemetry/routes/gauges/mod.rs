@@ -137,7 +137,8 @@ fn observe_members(cluster: &Cluster, healthy: &BTreeSet<u64>) {
             gauge!("conclave_member_round_trip_seconds", "member" => member.node.name.clone())
                 .set(seconds(contact.round_trip()));
         }
-        let (name, lag) = (&member.node.name, cluster.lag_of(member.node_id));
+        let name = &member.node.name;
+        let lag = cluster.lag_of(member.node_id);
         gauge!("conclave_member_lag_seconds", "member" => name.clone()).set(seconds(lag.map(|lag| lag.time)));
         gauge!("conclave_member_lag_entries", "member" => name.clone())
             .set(lag.map_or(f64::NAN, |lag| lag.entries as f64));
