@@ -4,6 +4,8 @@
 
 mod texts;
 
+pub use self::texts::is_import_clash;
+
 use crate::wire::STATUS_REMOVED;
 
 /// A family of codes, for callers that need no finer distinction.

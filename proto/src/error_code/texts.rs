@@ -72,3 +72,16 @@ pub(super) fn find_code(kind: ErrorKind, messages: &[String]) -> Option<ErrorCod
         ROWS.iter().find(|(_, kinds, phrases)| kinds.contains(&kind) && phrases.iter().any(is_in_messages));
     row.map(|(code, _, _)| *code)
 }
+
+/// Whether the refusal of one item in an imported batch says that the item clashes with something in the cluster.
+/// Other refusals in a dry run may only mean that the cluster still lacks something.
+pub fn is_import_clash(refusal: &str) -> bool {
+    const CLASHES: [&str; 5] = [
+        "has this name here",
+        "has this ID here",
+        "has other versions here",
+        "is in use here",
+        "here: delete that issuer",
+    ];
+    CLASHES.iter().any(|phrase| refusal.contains(phrase))
+}

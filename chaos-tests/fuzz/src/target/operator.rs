@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_kernel::Context;
 use conclave_keys::pgp::Recipient;
+use conclave_schema::Payload;
 use conclave_server::membership::routes::init;
 use conclave_server::seal::routes::keys;
 use conclave_system::seal::shamir::check_split;
@@ -82,7 +83,7 @@ fn rotate(body: &Map<String, Value>) {
     let mut rng = StdRng::seed_from_u64(10);
     let mut context =
         Context { view: &state, barrier: &BARRIER, now_ms: START_MS, agreed_ms: START_MS, rng: &mut rng };
-    let txn = match keys::plan_config(&mut context, body) {
+    let txn = match keys::plan_config(&mut context, Payload::new(body)) {
         Ok(txn) => txn,
         Err(failure) => return check_refusal(&failure),
     };
@@ -92,5 +93,5 @@ fn rotate(body: &Map<String, Value>) {
         Context { view: &state, barrier: &BARRIER, now_ms: START_MS, agreed_ms: START_MS, rng: &mut rng };
     let (rotation, _) = keys::Rotation::load(&context).expect("it was just stored");
     assert!(!rotation.is_due(0, START_MS, START_MS), "a fresh key is due at once");
-    keys::config(&rotation);
+    keys::describe(&rotation);
 }

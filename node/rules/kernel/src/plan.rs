@@ -227,10 +227,6 @@ pub struct Reply<T = Undeclared> {
 }
 
 impl Reply {
-    pub fn legacy(data: &dyn Encode) -> Self {
-        Self { data: Some(Zeroizing::new(data.view().to_bytes())), ..Self::empty(200) }
-    }
-
     /// Returns a 200 reply whose data has no declared type, such as users' own data or the formats of other
     /// APIs.
     pub fn json(data: &impl serde::Serialize) -> Self {

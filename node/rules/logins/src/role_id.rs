@@ -4,8 +4,8 @@
 use conclave_access::method;
 use conclave_access::token::Method;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, stored};
+use conclave_schema::Payload;
 use conclave_schema::{Request, lenient};
-use serde_json::{Map, Value};
 
 use crate::named::{self, Named};
 use crate::{aws, gcp};
@@ -25,27 +25,27 @@ pub fn import_role_id(
     ctx: &mut Context<'_>,
     table: &MountTable,
     path: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, RoleIdImport>,
 ) -> Result<Plan, Error> {
     let (mount, below) = table.resolve(path).ok_or_else(no_such_role)?;
     let name = method::subject(below.strip_prefix("role/").ok_or_else(no_such_role)?)?;
     match Method::of(mount) {
-        Some(Method::Aws) => replace_id(ctx, mount, &name, body, |role: &mut aws::Role| &mut role.role_id),
-        Some(Method::Gcp) => replace_id(ctx, mount, &name, body, |role: &mut gcp::Role| &mut role.role_id),
+        Some(Method::Aws) => replace_id(ctx, mount, &name, payload, |role: &mut aws::Role| &mut role.role_id),
+        Some(Method::Gcp) => replace_id(ctx, mount, &name, payload, |role: &mut gcp::Role| &mut role.role_id),
         _ => Err(no_such_role()),
     }
 }
 
-/// Replaces a role's ID with the one in `body`. `id_field` selects the role's ID field.
+/// Replaces a role's ID with the one in `payload`. `id_field` selects the role's ID field.
 fn replace_id<R: Named>(
     ctx: &mut Context<'_>,
     mount: &Mount,
     name: &str,
-    body: &Map<String, Value>,
+    payload: Payload<'_, RoleIdImport>,
     id_field: fn(&mut R) -> &mut String,
 ) -> Result<Plan, Error> {
     let mut found = named::load::<R>(ctx, mount.uuid(), name)?.ok_or_else(no_such_role)?;
-    let role_id = RoleIdImport::parse(body)?.role_id;
+    let role_id = payload.parse()?.role_id;
 
     // The ID must be unused in all mounts of this method.
     stored::each::<R>(ctx.view, ctx.barrier, R::KIND, 0, |mut role| {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use conclave_client::{Error, ErrorKind, Request};
+use conclave_proto::error_code::is_import_clash;
 use conclave_schema::{Choice, OneOf, Response};
 use conclave_toolkit::failure::Failure;
 use serde_json::{Value, json};
@@ -26,15 +27,6 @@ const BYTES_MAX: usize = 512 * 1024;
 const IN_FLIGHT_MAX: usize = 4;
 /// Reading the store yields after this many items, because the requests run on the same thread.
 const YIELD_ITEMS: usize = 16;
-/// Parts of the error messages for an item that clashes with something in the cluster. Other refusals in a
-/// dry run may only mean that the cluster still lacks something.
-const CLASHES: [&str; 5] = [
-    "has this name here",
-    "has this ID here",
-    "has other versions here",
-    "is in use here",
-    "here: delete that issuer",
-];
 
 pub struct Item {
     /// The item's path in the API, which the report shows.
@@ -224,7 +216,7 @@ impl Batches {
             results.push(match here.status.known() {
                 Some(Status::Same | Status::Unchanged | Status::Differs) => here,
                 Some(Status::Ended) if before.is_some() => here,
-                Some(Status::Refused) if here.error.as_deref().is_some_and(is_clash) => here,
+                Some(Status::Refused) if here.error.as_deref().is_some_and(is_import_clash) => here,
                 None if here.status.is_empty() && before == Some(&entry.fingerprint) => {
                     ItemResult::new(Status::Unchanged)
                 }
@@ -306,10 +298,6 @@ pub fn as_dry_run(mut batch: Value) -> Value {
     // Without a run number, an earlier release refuses the batch instead of writing it.
     batch["run"] = Value::Null;
     batch
-}
-
-fn is_clash(refusal: &str) -> bool {
-    CLASHES.iter().any(|words| refusal.contains(words))
 }
 
 /// Returns the result that an item has had at the throwaway node.

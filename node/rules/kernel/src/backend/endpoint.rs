@@ -4,7 +4,7 @@
 use std::any::Any;
 
 use conclave_schema::payload::{Contents, Payload};
-use conclave_schema::response::{Response, Schema};
+use conclave_schema::response::Schema;
 
 use super::Request;
 use super::schema::{Body, Fields, Groups};
@@ -12,9 +12,7 @@ use crate::Operation;
 use crate::context::Context;
 use crate::error::Error;
 use crate::mount::Mount;
-use crate::plan::{Plan, PlanOutcome, Planned};
-
-type HandlerFn<T> = fn(&mut Context<'_>, &Mount, &Request<'_>) -> Result<T, Error>;
+use crate::plan::{PlanOutcome, Planned};
 
 /// A handler's function. Its type is hidden, so that one table can hold functions of different signatures.
 pub type AnyFunction = &'static (dyn Any + Send + Sync);
@@ -28,25 +26,14 @@ pub fn typed<F: Any>(function: AnyFunction) -> &'static F {
 /// takes and which data it returns.
 pub struct Handler {
     operation: Operation,
-    planner: Planner,
+    function: AnyFunction,
+    caller: Caller,
     payload: Option<Body>,
     response: Option<&'static Schema>,
 }
 
-impl Handler {
-    pub const fn returns<T: Response>(self) -> Self {
-        Self { response: Some(T::SCHEMA), ..self }
-    }
-}
-
 /// Calls a handler's function, and erases the type of its reply.
 type Caller = fn(AnyFunction, &mut Context<'_>, &Mount, &Request<'_>) -> Result<PlanOutcome, Error>;
-
-enum Planner {
-    Typed(AnyFunction, Caller),
-    Plain(HandlerFn<Plan>),
-    WithEffects(HandlerFn<PlanOutcome>),
-}
 
 /// Declares a handler that reads no field of the body.
 pub const fn on<F, R>(operation: Operation, function: &'static F) -> Handler
@@ -56,7 +43,7 @@ where
 {
     let caller: Caller =
         |function, ctx, mount, request| typed::<F>(function)(ctx, mount, request).map(R::into_outcome);
-    Handler { operation, planner: Planner::Typed(function, caller), payload: None, response: R::RESPONSE }
+    Handler { operation, function, caller, payload: None, response: R::RESPONSE }
 }
 
 /// Declares a handler that takes a JSON body.
@@ -69,20 +56,7 @@ where
     let caller: Caller = |function, ctx, mount, request| {
         typed::<F>(function)(ctx, mount, request, Payload::new(request.body)).map(R::into_outcome)
     };
-    Handler {
-        operation,
-        planner: Planner::Typed(function, caller),
-        payload: Some(P::BODY),
-        response: R::RESPONSE,
-    }
-}
-
-pub const fn legacy_on(operation: Operation, plan: HandlerFn<Plan>) -> Handler {
-    Handler { operation, planner: Planner::Plain(plan), payload: None, response: None }
-}
-
-pub const fn with_effects(operation: Operation, plan: HandlerFn<PlanOutcome>) -> Handler {
-    Handler { operation, planner: Planner::WithEffects(plan), payload: None, response: None }
+    Handler { operation, function, caller, payload: Some(P::BODY), response: R::RESPONSE }
 }
 
 /// Returns an endpoint's body, which is that of its first handler with a payload.
@@ -148,25 +122,6 @@ impl Endpoint {
             at_leader: false,
             returns_secret: false,
         }
-    }
-
-    /// Declares the body's fields. The server warns of any other field.
-    pub const fn fields(self, groups: Groups) -> Self {
-        Self { body: Body::Checked(Fields(groups)), ..self }
-    }
-
-    /// Declares the body's fields, and leaves any other field to the handler.
-    pub const fn unchecked_fields(self, groups: Groups) -> Self {
-        Self { body: Body::Unchecked(Fields(groups)), ..self }
-    }
-
-    pub const fn no_fields(self) -> Self {
-        Self { body: Body::Empty, ..self }
-    }
-
-    /// Declares a body whose field names the client chooses.
-    pub const fn any_fields(self) -> Self {
-        Self { body: Body::Any, ..self }
     }
 
     /// Leaves the fields that the payload does not declare to the handler. Otherwise the server warns of them.
@@ -298,12 +253,10 @@ pub fn route(
 ) -> Result<PlanOutcome, Error> {
     let endpoint = find(table, request.path).ok_or(Error::NotFound)?;
     let handler = endpoint.handlers.iter().find(|handler| handler.operation == request.operation);
+    let handler = handler.ok_or(Error::Unsupported)?;
+
     let request = &Request { pattern: endpoint.pattern, ..*request };
-    match handler.ok_or(Error::Unsupported)?.planner {
-        Planner::Typed(function, caller) => caller(function, ctx, mount, request),
-        Planner::Plain(plan) => plan(ctx, mount, request).map(PlanOutcome::Ready),
-        Planner::WithEffects(plan) => plan(ctx, mount, request),
-    }
+    (handler.caller)(handler.function, ctx, mount, request)
 }
 
 /// Returns an example path for a pattern, with a value in place of each variable. Used by code that calls

@@ -394,9 +394,6 @@ impl Decision<'_> {
         if let Handler::Anonymous(function, handle) = self.route.handler {
             return handle(function, ctx, self);
         }
-        if let Handler::LegacyAnonymous(handler) = self.route.handler {
-            return handler(ctx, self);
-        }
         if self.route.is_login_method()
             && let Some(decided) = self.login(ctx)?
         {
@@ -466,21 +463,6 @@ impl Decision<'_> {
             self.trace(Some((caller, true)), table, &Target::default());
             return self.with_fields(ctx, false, |ctx, fields| {
                 let mut plan = handle(function, ctx, &system::actor(caller, table), fields)?;
-                if self.call.operation == Operation::List {
-                    plan.reply = page_of(plan.reply, &self.call.query)?;
-                }
-                Ok(Decided::new(plan, self.route.shape))
-            });
-        }
-        if let Handler::LegacyAnyToken(handler) = self.route.handler {
-            self.trace(Some((caller, true)), table, &Target::default());
-            let reply = handler(table, self.caller(ctx, caller, table)?, self.captured())?;
-            return Ok(Decided::new(reply.into(), self.route.shape));
-        }
-        if let Handler::LegacyPersonal(handler) = self.route.handler {
-            self.trace(Some((caller, true)), table, &Target::default());
-            return self.with_fields(ctx, false, |ctx, fields| {
-                let mut plan = handler(ctx, &system::actor(caller, table), fields)?;
                 if self.call.operation == Operation::List {
                     plan.reply = page_of(plan.reply, &self.call.query)?;
                 }
@@ -635,9 +617,6 @@ impl Decision<'_> {
             Handler::Engine => self.secret(ctx, permit, caller, table, body)?,
             Handler::LoginMethod => self.below_auth(ctx, permit, caller, table, body)?,
             Handler::Permitted(function, handle) => handle(function, ctx, &request())?,
-            Handler::Reply(handler) => PlanOutcome::Ready(handler(ctx, &request())?.into()),
-            Handler::Plan(handler) => handler(ctx, &request())?.into(),
-            Handler::Decide(handler) => handler(ctx, &request())?,
             Handler::Ceremony(step, form) => {
                 let may_sudo = caller.identity.acl().may_sudo(&self.call.path);
                 let caller = ceremony::Caller::Token { hash: caller.hash(), may_sudo };
@@ -647,9 +626,6 @@ impl Decision<'_> {
             Handler::AnyToken(..)
             | Handler::Personal(..)
             | Handler::Anonymous(..)
-            | Handler::LegacyAnyToken(_)
-            | Handler::LegacyPersonal(_)
-            | Handler::LegacyAnonymous(_)
             | Handler::WhenSealed(..)
             | Handler::Diagnostic(..)
             | Handler::Local(..)

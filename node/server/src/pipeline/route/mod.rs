@@ -137,14 +137,8 @@ impl Route {
         match self.handler {
             Handler::Engine
             | Handler::LoginMethod
-            | Handler::Reply(_)
-            | Handler::Plan(_)
-            | Handler::Decide(_)
             | Handler::Ceremony(..)
             | Handler::Permitted(..)
-            | Handler::LegacyAnyToken(_)
-            | Handler::LegacyPersonal(_)
-            | Handler::LegacyAnonymous(_)
             | Handler::AnyToken(..)
             | Handler::Personal(..)
             | Handler::Anonymous(..) => Scope::Replicated,

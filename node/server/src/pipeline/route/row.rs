@@ -108,24 +108,16 @@ pub(crate) enum Handler {
     LoginMethod,
     /// A handler that decides from the replicated state.
     Permitted(AnyFunction, CallPermitted),
-    /// A handler that changes nothing.
-    Reply(PermittedFn<Reply, Error>),
-    Plan(PermittedFn<Plan, Error>),
-    /// A handler that may ask for effects, or fail for a reason of the server.
-    Decide(PermittedFn<PlanOutcome, Failure>),
     /// A step of a key ceremony. A client without a token submits a key share instead.
     Ceremony(Step, ceremony::Form),
     /// A handler for requests that clients send before any other, and that therefore need a token but no
     /// policy. The answer names only what the caller may see.
     AnyToken(AnyFunction, CallAnyToken),
-    LegacyAnyToken(AnyTokenFn),
     /// A handler for the caller's own affairs, which need a token but no policy. It gets the request's
     /// fields.
     Personal(AnyFunction, CallPersonal),
-    LegacyPersonal(PersonalFn),
     /// Nothing is checked: the answer is public, or the request has credentials of its own.
     Anonymous(AnyFunction, CallAnonymous),
-    LegacyAnonymous(AnonymousFn),
     /// This node answers, even while it is sealed. So nothing is checked.
     WhenSealed(AnyFunction, CallWhenSealed),
     /// This node answers. Diagnostics are needed most when it has no leader, so it then checks the token
@@ -157,10 +149,6 @@ type CallLeader = for<'a> fn(
 ) -> Answering<'a, Undeclared, AttemptError>;
 
 pub(crate) type Answering<'a, T = Undeclared, E = Failure> = BoxFuture<'a, Result<Answer<T>, E>>;
-type PermittedFn<T, E> = fn(&mut Context<'_>, &Permitted<'_>) -> Result<T, E>;
-type AnyTokenFn = fn(&MountTable, &Caller, &str) -> Result<Reply, Failure>;
-type PersonalFn = fn(&mut Context<'_>, &Actor<'_>, &Map<String, Value>) -> Result<Plan, Error>;
-type AnonymousFn = fn(&mut Context<'_>, &Decision<'_>) -> Result<Decided, Failure>;
 type MiddlewareFn = for<'a> fn(&'a Arc<Service>, &'a Arc<Cluster>, &'static Route, &'a Call) -> Answering<'a>;
 
 /// The storage format that all members must read before a plan is committed: an earlier release would misread or lose its
@@ -445,30 +433,6 @@ impl Unhandled {
         Route { body, response, ..self.handled(format, handler) }
     }
 
-    pub const fn reply(self, handler: PermittedFn<Reply, Error>) -> Route {
-        self.handled(Format::Any, Handler::Reply(handler))
-    }
-
-    pub const fn plan(self, format: Format, handler: PermittedFn<Plan, Error>) -> Route {
-        self.handled(format, Handler::Plan(handler))
-    }
-
-    pub const fn decide(self, format: Format, handler: PermittedFn<PlanOutcome, Failure>) -> Route {
-        self.handled(format, Handler::Decide(handler))
-    }
-
-    pub const fn legacy_any_token(self, handler: AnyTokenFn) -> Route {
-        self.handled(Format::Any, Handler::LegacyAnyToken(handler))
-    }
-
-    pub const fn legacy_personal(self, format: Format, handler: PersonalFn) -> Route {
-        self.handled(format, Handler::LegacyPersonal(handler))
-    }
-
-    pub const fn legacy_anonymous(self, format: Format, handler: AnonymousFn) -> Route {
-        self.handled(format, Handler::LegacyAnonymous(handler)).open()
-    }
-
     pub const fn handled(self, format: Format, handler: Handler) -> Route {
         let Self { label, operations, pattern, summary } = self;
         Route {
@@ -517,29 +481,12 @@ impl Route {
         Self { body: self.body.unchecked(), ..self }
     }
 
-    pub(crate) const fn fields(self, groups: Groups) -> Self {
-        Self { body: Body::Checked(Fields(groups)), ..self }
-    }
-
-    pub(crate) const fn unchecked_fields(self, groups: Groups) -> Self {
-        Self { body: Body::Unchecked(Fields(groups)), ..self }
-    }
-
-    pub(crate) const fn no_fields(self) -> Self {
-        Self { body: Body::Empty, ..self }
-    }
-
     pub(crate) const fn upload(self) -> Self {
         Self { body: Body::Raw("application/octet-stream"), ..self }
     }
 
     pub(crate) const fn parameters(self, groups: Groups) -> Self {
         Self { parameters: Fields(groups), ..self }
-    }
-
-    /// Declares the type of the response's `data`. A list needs this only if it has more than `keys`.
-    pub(crate) const fn returns<T: Response>(self) -> Self {
-        Self { response: Some(T::SCHEMA), ..self }
     }
 
     /// Declares the response of a route whose middleware makes it, from a reply that the handler does not declare.

@@ -51,10 +51,10 @@ pub(super) const ROUTES: &[Route] = &[
     .allow_unknown_fields()
     .sudo(),
     route(Sys, &[Write], "sys/import/role-id/{path}", "Set the ID of a role of an aws mount.")
-        .plan(Any, |ctx, request| {
-            conclave_logins::import_role_id(ctx, request.mounts, request.captured, request.fields)
+        .with_payload(Any, &|ctx, request, payload| {
+            conclave_logins::import_role_id(ctx, request.mounts, request.captured, payload)
         })
-        .unchecked_fields(&[conclave_logins::RoleIdImport::FIELDS])
+        .allow_unknown_fields()
         .sudo(),
     route(
         Sys,

@@ -112,13 +112,7 @@ fn only_these_routes_need_no_policy() {
         "sys/teams Read List",
     ];
     assert_eq!(
-        selected(|route| matches!(
-            route.handler,
-            Handler::AnyToken(..)
-                | Handler::Personal(..)
-                | Handler::LegacyAnyToken(_)
-                | Handler::LegacyPersonal(_)
-        )),
+        selected(|route| matches!(route.handler, Handler::AnyToken(..) | Handler::Personal(..))),
         expected
     );
 }

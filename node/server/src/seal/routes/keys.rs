@@ -122,15 +122,16 @@ pub(super) fn read_config(
     _: &Permitted<'_>,
 ) -> Result<Reply<KeyRotationConfig>, Error> {
     let (rotation, _) = Rotation::load(ctx)?;
+    Ok(Reply::of(&describe(&rotation)))
+}
+
+/// Returns the settings in the form of the API's response.
+pub fn describe(rotation: &Rotation) -> KeyRotationConfig {
     let interval = match rotation.interval_ms {
         0 => Either::Right(0),
         ms => Either::Left(duration::format_s(i64::try_from(ms / 1000).unwrap_or(i64::MAX))),
     };
-    Ok(Reply::of(&KeyRotationConfig {
-        enabled: rotation.enabled,
-        interval,
-        max_operations: rotation.max_operations,
-    }))
+    KeyRotationConfig { enabled: rotation.enabled, interval, max_operations: rotation.max_operations }
 }
 
 pub(super) fn write_config(
@@ -138,6 +139,11 @@ pub(super) fn write_config(
     _: &Permitted<'_>,
     payload: Payload<'_, KeyRotationRequest>,
 ) -> Result<Plan, Failure> {
+    Ok(Plan { txn: plan_config(ctx, payload)?, reply: Reply::no_content() })
+}
+
+/// Plans a change of the settings by which keys rotate.
+pub fn plan_config(ctx: &mut Context<'_>, payload: Payload<'_, KeyRotationRequest>) -> Result<Txn, Failure> {
     let (mut rotation, revision) = Rotation::load(ctx)?;
     let request = payload.parse()?;
     rotation.enabled = request.enabled.unwrap_or(rotation.enabled);
@@ -145,7 +151,7 @@ pub(super) fn write_config(
         rotation.interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX);
     }
     rotation.max_operations = request.max_operations.unwrap_or(rotation.max_operations);
-    Ok(Plan { txn: rotation.plan(ctx, revision)?, reply: Reply::no_content() })
+    Ok(rotation.plan(ctx, revision)?)
 }
 
 fn interval(body: &Map<String, Value>, name: &str) -> Result<Option<Duration>, Invalid> {
