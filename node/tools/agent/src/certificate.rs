@@ -36,7 +36,7 @@ pub struct Certificate {
 
 impl Certificate {
     /// Parses the certificate in the data of a response, if the data has one in PEM.
-    pub fn issued(data: &Json) -> Option<Self> {
+    pub fn from_response(data: &Json) -> Option<Self> {
         let PkiLeaf { signed, key, ca_chain, .. } = lenient(data);
         let key = key.map(|key| key.private_key).unwrap_or_default();
         Self::parse(&[signed.certificate.as_str(), &key, &signed.issuing_ca, &ca_chain.concat()].concat())
@@ -44,18 +44,21 @@ impl Certificate {
 
     /// Reads the certificate in a file, if it has the requested names. The file must also hold the private
     /// key, which the template may need.
-    pub fn stored(file: &Path, request: &BTreeMap<String, String>) -> Option<Self> {
+    pub fn from_file(file: &Path, request: &BTreeMap<String, String>) -> Option<Self> {
         let stored = Self::parse(&std::fs::read_to_string(file).ok()?)?;
-        (!stored.key.is_empty() && stored.has_names_of(request)).then_some(stored)
+        (!stored.key.is_empty() && stored.has_requested_names(request)).then_some(stored)
     }
 
-    fn has_names_of(&self, request: &BTreeMap<String, String>) -> bool {
+    fn has_requested_names(&self, request: &BTreeMap<String, String>) -> bool {
         let lists = ["alt_names", "ip_sans", "uri_sans"].into_iter().filter_map(|field| request.get(field));
-        let wanted: BTreeSet<String> =
-            lists.flat_map(|list| list.split(',')).map(normalized).filter(|name| !name.is_empty()).collect();
+        let wanted: BTreeSet<String> = lists
+            .flat_map(|list| list.split(','))
+            .map(normalize_name)
+            .filter(|name| !name.is_empty())
+            .collect();
 
         // The server may repeat the common name among the others.
-        let common_name = normalized(&self.common_name);
+        let common_name = normalize_name(&self.common_name);
         request.get("common_name").is_none_or(|name| *name == self.common_name)
             && wanted.symmetric_difference(&self.alternative_names).all(|name| *name == common_name)
     }
@@ -111,14 +114,15 @@ impl Certificate {
 
     /// Returns the time until the fraction `threshold` of the certificate's lifetime has passed, or `None` if
     /// it has passed already.
-    pub fn good_for(&self, threshold: f64, now: Timestamp) -> Option<Duration> {
-        let (lifetime_s, age_s) = (self.not_after - self.not_before, now.as_second() - self.not_before);
+    pub fn time_until_threshold(&self, threshold: f64, now: Timestamp) -> Option<Duration> {
+        let lifetime_s = self.not_after - self.not_before;
+        let age_s = now.as_second() - self.not_before;
         Duration::try_from_secs_f64(lifetime_s as f64 * threshold - age_s as f64).ok()
     }
 
     /// Returns the time until the certificate expires.
-    pub fn left(&self, now: Timestamp) -> Duration {
-        self.good_for(1.0, now).unwrap_or_default()
+    pub fn time_left(&self, now: Timestamp) -> Duration {
+        self.time_until_threshold(1.0, now).unwrap_or_default()
     }
 
     /// Returns the fields as templates see them. Each is also available below `Data`: `.Cert` equals
@@ -133,7 +137,7 @@ impl Certificate {
 }
 
 /// Returns a name in the canonical form in which requests and certificates are compared.
-fn normalized(name: &str) -> String {
+fn normalize_name(name: &str) -> String {
     let name = name.trim();
     match name.parse::<IpAddr>() {
         Ok(address) => address.to_canonical().to_string(),
@@ -145,7 +149,7 @@ fn normalized(name: &str) -> String {
 fn name_text(name: &GeneralName<'_>) -> Option<String> {
     match *name {
         GeneralName::DNSName(text) | GeneralName::RFC822Name(text) | GeneralName::URI(text) => {
-            Some(normalized(text))
+            Some(normalize_name(text))
         }
         GeneralName::IPAddress(bytes) => {
             let address = <[u8; 4]>::try_from(bytes)

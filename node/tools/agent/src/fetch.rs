@@ -47,8 +47,8 @@ impl Fetched {
 
     pub fn template_data(&self, query: &Query) -> TemplateData {
         match query {
-            Query::List { .. } => TemplateData::of(&self.response["data"]["keys"]),
-            Query::Certificate { .. } => TemplateData::of(&self.response),
+            Query::List { .. } => TemplateData::from_json(&self.response["data"]["keys"]),
+            Query::Certificate { .. } => TemplateData::from_json(&self.response),
             Query::Read { .. } | Query::Write { .. } => secret(&self.response),
         }
     }
@@ -57,15 +57,22 @@ impl Fetched {
     /// are included.
     pub fn versions(&self, query: &Query) -> Vec<(String, u64)> {
         let VersionedSecret { metadata, .. } = lenient(&self.response["data"]);
-        let targets = metadata.targets.into_iter().filter(|(_, version)| *version > 0);
+        let mut versions = Vec::from_iter(self.version(query, metadata.version));
+
         // In KV version 1, `metadata` would be a field that any writer can choose.
-        let targets =
-            targets.filter(|_| self.secret_path.path.ends_with(&format!("/data/{}", self.secret_path.key)));
-        let targets = targets.filter_map(|(path, version)| {
-            let (mount, name) = path.split_once("/data/")?;
-            Some((format!("{mount}/consumers/{name}"), version))
-        });
-        self.version(query, metadata.version).into_iter().chain(targets).collect()
+        let is_kv2_data = self.secret_path.path.ends_with(&format!("/data/{}", self.secret_path.key));
+        if !is_kv2_data {
+            return versions;
+        }
+
+        for (path, version) in metadata.targets {
+            if version > 0
+                && let Some((mount, name)) = path.split_once("/data/")
+            {
+                versions.push((format!("{mount}/consumers/{name}"), version));
+            }
+        }
+        versions
     }
 
     /// Returns the usage report path and the version of a KV secret or a static role. `kv_version` is 0 if
@@ -91,7 +98,7 @@ impl Fetched {
         let path = &self.secret_path.path;
         let data = &self.response["data"];
         if data["signed_key"].is_string() {
-            return Revocable::of_ssh(path, &lenient(data), replace_at);
+            return Revocable::from_ssh(path, &lenient(data), replace_at);
         }
 
         let SignedCertificate { certificate, serial_number, .. } = lenient(data);
@@ -99,9 +106,9 @@ impl Fetched {
             return None;
         }
         // A certificate in DER is not parsed, so its serial number is taken from the response.
-        let mut parsed = Certificate::issued(data).unwrap_or_default();
+        let mut parsed = Certificate::from_response(data).unwrap_or_default();
         parsed.serial = serial_number;
-        Revocable::of_x509(path, &parsed, replace_at)
+        Revocable::from_x509(path, &parsed, replace_at)
     }
 
     fn answer(&self, query: &Query, at: SystemTime, refresh: Refresh) -> Answer {
@@ -119,8 +126,8 @@ impl Fetched {
             // answer therefore watches `cert/crls` too.
             Query::Read { .. } if self.response["data"]["crl"].is_string() => {
                 let path = &self.secret_path.path;
-                let of_mount = path.rsplit_once("/issuer/").map(|(mount, _)| format!("{mount}/cert/crls"));
-                Answer { paths: std::iter::once(path.clone()).chain(of_mount).collect(), ..answer }
+                let mount_crls = path.rsplit_once("/issuer/").map(|(mount, _)| format!("{mount}/cert/crls"));
+                Answer { paths: std::iter::once(path.clone()).chain(mount_crls).collect(), ..answer }
             }
             Query::Read { .. } | Query::Certificate { .. } => answer,
         }
@@ -233,9 +240,9 @@ async fn read(client: &Client, query: &Query, secret_path: &SecretPath) -> Resul
         return Err(Fault { paths: vec![path.clone()], ..fault });
     }
 
-    let at = if answer.data()["metadata"].is_object() { "/data/data" } else { "/data" };
+    let pointer = if answer.data()["metadata"].is_object() { "/data/data" } else { "/data" };
     let mut response = answer.into_body();
-    if let Some(Json::Object(data)) = response.pointer_mut(at)
+    if let Some(Json::Object(data)) = response.pointer_mut(pointer)
         && is_encrypted(data)
     {
         let decrypted = client.decrypt_data(key, data).await;
@@ -260,13 +267,14 @@ async fn certificate(
     refresh: Refresh,
 ) -> Result<Answer, Fault> {
     let secret_path = SecretPath { path: cache::Query::path(query), key: String::new() };
-    let good_for = |certificate: &Certificate| certificate.good_for(refresh.threshold, Timestamp::now());
+    let good_for =
+        |certificate: &Certificate| certificate.time_until_threshold(refresh.threshold, Timestamp::now());
 
-    let stored = file.and_then(|file| Certificate::stored(file, fields));
+    let stored = file.and_then(|file| Certificate::from_file(file, fields));
     let stored = stored.filter(|stored| good_for(stored) >= Some(REFRESH_MIN));
     let path = &secret_path.path;
     let asked_at = SystemTime::now();
-    let status = match stored.as_ref().and_then(|stored| Revocable::of_x509(path, stored, asked_at)) {
+    let status = match stored.as_ref().and_then(|stored| Revocable::from_x509(path, stored, asked_at)) {
         Some(revocable) => revocable.status(client).await,
         None => Status::Valid,
     };
@@ -276,17 +284,18 @@ async fn certificate(
         _ => {
             let answer =
                 client.send(request(query, &secret_path)).await.map_err(|error| Fault::at(path, error))?;
-            let issued = Certificate::issued(answer.data()).ok_or_else(|| {
+            let issued = Certificate::from_response(answer.data()).ok_or_else(|| {
                 Fault::new(Cause::Other, format!("{path} has not answered with a certificate in PEM"))
             })?;
-            (issued, Lease::of(&lenient(answer.body()), asked_at, refresh.threshold))
+            (issued, Lease::from_envelope(&lenient(answer.body()), asked_at, refresh.threshold))
         }
     };
 
-    let (now, left) = (SystemTime::now(), certificate.left(Timestamp::now()));
+    let now = SystemTime::now();
+    let left = certificate.time_left(Timestamp::now());
     // Certificates are backdated, so a short-lived one may be past the threshold when it is issued.
     let refresh_after = good_for(&certificate).unwrap_or(left / 2);
-    let mut revocable = Revocable::of_x509(path, &certificate, now + refresh_after);
+    let mut revocable = Revocable::from_x509(path, &certificate, now + refresh_after);
     if let Some(revocable) = &mut revocable {
         revocable.is_in_doubt = status == Status::Unknown;
     }
@@ -311,16 +320,17 @@ async fn resolve(client: &Client, query: &Query) -> Result<SecretPath, Fault> {
     };
 
     let key = location.key();
-    let named =
-        FOLDERS.iter().find_map(|folder| format!("{key}/").starts_with(folder).then_some(folder.len()));
-    Ok(match named.filter(|_| location.version() == Version::Two) {
-        Some(folder) => SecretPath { path, key: key.get(folder..).unwrap_or_default().to_owned() },
-        None if location.version() == Version::Two => {
-            let kind = if matches!(query, Query::List { .. }) { Kind::Metadata } else { Kind::Data };
-            SecretPath { path: location.path(kind), key: key.to_owned() }
-        }
-        None => SecretPath { path, key: key.to_owned() },
-    })
+    if location.version() != Version::Two {
+        return Ok(SecretPath { path, key: key.to_owned() });
+    }
+
+    // A path that names one of the mount's folders is an API path already.
+    if let Some(folder) = FOLDERS.into_iter().find(|folder| format!("{key}/").starts_with(folder)) {
+        return Ok(SecretPath { path, key: key.get(folder.len()..).unwrap_or_default().to_owned() });
+    }
+
+    let kind = if matches!(query, Query::List { .. }) { Kind::Metadata } else { Kind::Data };
+    Ok(SecretPath { path: location.path(kind), key: key.to_owned() })
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ pub fn replace(path: &Path, content: &[u8], prepare: impl FnOnce(&File) -> io::R
     if is_null(path) {
         return Ok(());
     }
-    let folder = folder_of(path);
+    let folder = parent_folder(path);
     if folder == Path::new("/dev") {
         return Err(io::Error::other("it would replace a device: name a file, or /dev/null"));
     }
@@ -48,16 +48,16 @@ pub fn replace(path: &Path, content: &[u8], prepare: impl FnOnce(&File) -> io::R
     File::open(folder)?.sync_all()
 }
 
-pub fn folder_of(path: &Path) -> &Path {
+pub fn parent_folder(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Whether this is `/dev/null`, the usual destination of a template that only calls `writeToFile`.
 pub fn is_null(path: &Path) -> bool {
     // The device number of `/dev/null` differs between systems.
-    let is_its_number = |number| std::fs::metadata("/dev/null").is_ok_and(|null| null.rdev() == number);
+    let is_null_device = |number| std::fs::metadata("/dev/null").is_ok_and(|null| null.rdev() == number);
     path.symlink_metadata()
-        .is_ok_and(|found| found.file_type().is_char_device() && is_its_number(found.rdev()))
+        .is_ok_and(|found| found.file_type().is_char_device() && is_null_device(found.rdev()))
 }
 
 /// Listens on a Unix socket. A stale socket at the path is replaced; any other file is not.
@@ -73,7 +73,7 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
 /// Writes a template's output, and returns whether the file was changed.
 pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
     let path = &destination.path;
-    let owner = owner(destination.user.as_deref(), destination.group.as_deref())?;
+    let (uid, gid) = owner(destination.user.as_deref(), destination.group.as_deref())?;
     let present = match path.symlink_metadata() {
         Ok(found) if found.is_file() => Some((std::fs::read(path)?, found)),
         // The link is replaced, not followed: it may point anywhere.
@@ -87,14 +87,12 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
     let mode = destination.mode.or(present_mode).unwrap_or(MODE);
 
     if let Some((content, metadata)) = &present {
-        let is_owned = |wanted: Option<u32>, is: u32| wanted.is_none_or(|wanted| wanted == is);
-        if content == text
-            && present_mode == Some(mode)
-            && is_owned(owner.0, metadata.uid())
-            && is_owned(owner.1, metadata.gid())
-        {
+        let has_owner = uid.is_none_or(|uid| uid == metadata.uid());
+        let has_group = gid.is_none_or(|gid| gid == metadata.gid());
+        if content == text && present_mode == Some(mode) && has_owner && has_group {
             return Ok(false);
         }
+
         if destination.keeps_backup {
             let mut name = path.as_os_str().to_owned();
             name.push(".bak");
@@ -113,11 +111,9 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
             // Keep the previous owner and group unless others are configured. Only root may change the owner,
             // and other users may choose only their own groups. The new content is written even if that
             // fails.
-            let kept = [
-                owner.1.is_some() || fchown(file, None, Some(Gid::from_raw(before.gid()))).is_ok(),
-                owner.0.is_some() || fchown(file, Some(Uid::from_raw(before.uid())), None).is_ok(),
-            ];
-            if kept.contains(&false) {
+            let loses_group = gid.is_none() && fchown(file, None, Some(Gid::from_raw(before.gid()))).is_err();
+            let loses_owner = uid.is_none() && fchown(file, Some(Uid::from_raw(before.uid())), None).is_err();
+            if loses_group || loses_owner {
                 warn!(
                     "{} cannot keep its owner and group: the agent may not give it to them",
                     path.display()
@@ -125,13 +121,13 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
             }
         }
 
-        if owner != (None, None) {
-            fchown(file, owner.0.map(Uid::from_raw), owner.1.map(Gid::from_raw))?;
+        if uid.is_some() || gid.is_some() {
+            fchown(file, uid.map(Uid::from_raw), gid.map(Gid::from_raw))?;
         }
         file.set_permissions(Permissions::from_mode(mode))
     })?;
 
-    if destination.mode.is_none() && present.is_none() && is_open_to_all(folder_of(path)) {
+    if destination.mode.is_none() && present.is_none() && is_open_to_all(parent_folder(path)) {
         warn!(
             "Warning: all users of this machine can read {}: set perms in its template, such as perms = \"0600\"",
             path.display()
@@ -149,12 +145,12 @@ fn is_open_to_all(folder: &Path) -> bool {
 
 /// Returns the IDs of a user and a group, each given by name or by number.
 pub fn owner(user: Option<&str>, group: Option<&str>) -> io::Result<(Option<u32>, Option<u32>)> {
-    let find = |name: Option<&str>, list: &str| name.map(|name| id_of(name, list)).transpose();
+    let find = |name: Option<&str>, list: &str| name.map(|name| look_up_id(name, list)).transpose();
     Ok((find(user, "/etc/passwd")?, find(group, "/etc/group")?))
 }
 
 /// Looks a name up in `/etc/passwd` or `/etc/group`.
-fn id_of(name: &str, list: &str) -> io::Result<u32> {
+fn look_up_id(name: &str, list: &str) -> io::Result<u32> {
     if let Ok(number) = name.parse() {
         return Ok(number);
     }
@@ -162,7 +158,11 @@ fn id_of(name: &str, list: &str) -> io::Result<u32> {
     let known = std::fs::read_to_string(list)?;
     let number = known.lines().find_map(|line| {
         let mut fields = line.split(':');
-        (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok()).flatten()
+        if fields.next() != Some(name) {
+            return None;
+        }
+        // A line begins with `NAME:PASSWORD:ID`.
+        fields.nth(1)?.parse().ok()
     });
     number.ok_or_else(|| io::Error::other(format!("{list} has no {name:?}: give its number instead")))
 }

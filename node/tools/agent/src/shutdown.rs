@@ -4,11 +4,12 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Resolves on SIGTERM or SIGINT.
 pub async fn requested() {
-    let (Ok(mut term), Ok(mut interrupt)) =
-        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
-    else {
+    let term = signal(SignalKind::terminate());
+    let interrupt = signal(SignalKind::interrupt());
+    let (Ok(mut term), Ok(mut interrupt)) = (term, interrupt) else {
         return std::future::pending().await;
     };
+
     tokio::select! {
         _ = term.recv() => {}
         _ = interrupt.recv() => {}

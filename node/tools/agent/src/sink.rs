@@ -48,7 +48,8 @@ impl<'s> Sinks<'s> {
     /// Fails if no file can be created in the folder of a sink.
     pub fn check_folders(&self) -> Result<(), Failure> {
         for (sink, _) in self.sinks.iter().filter(|(sink, _)| !file::is_null(&sink.path)) {
-            tempfile::tempfile_in(file::folder_of(&sink.path)).map_err(|error| write_error(sink, &error))?;
+            tempfile::tempfile_in(file::parent_folder(&sink.path))
+                .map_err(|error| write_error(sink, &error))?;
         }
         Ok(())
     }
@@ -57,7 +58,8 @@ impl<'s> Sinks<'s> {
         loop {
             let token = self.access.borrow_and_update().token().cloned();
             if let Some(token) = &token {
-                let _never_the_last = self.write_all(token, u32::MAX).await;
+                // With unlimited retries, no failure is returned.
+                let _infallible = self.write_all(token, u32::MAX).await;
             }
             tokio::select! {
                 Ok(()) = self.access.changed() => {}
@@ -137,7 +139,7 @@ pub fn write_text(sink: &Sink, text: &str) -> Result<(), Failure> {
     };
 
     let written = file::replace(&sink.path, text.as_bytes(), |file| {
-        if (sink.uid, sink.gid) != (None, None) {
+        if sink.uid.is_some() || sink.gid.is_some() {
             fchown(file, sink.uid.map(Uid::from_raw), sink.gid.map(Gid::from_raw))?;
         }
         file.set_permissions(std::fs::Permissions::from_mode(sink.mode))

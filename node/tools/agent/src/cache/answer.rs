@@ -89,8 +89,9 @@ impl Answer {
     /// is the part of the reply that is cached.
     pub fn new(path: &str, body: Bytes, response: &Json, at: SystemTime, refresh: Refresh) -> Self {
         let envelope: Envelope = lenient(response);
-        let lease = Lease::of(&envelope, at, refresh.threshold);
-        let then = Timestamp::try_from(at).unwrap_or_default();
+        let lease = Lease::from_envelope(&envelope, at, refresh.threshold);
+        let read_at = Timestamp::try_from(at).unwrap_or_default();
+
         let data = &response["data"];
         let VersionedSecret { metadata, .. } = lenient(data);
         let is_kv = metadata.version > 0
@@ -102,12 +103,16 @@ impl Answer {
         // The answer also depends on the targets of its references. Vault's API and the route for AWS's agent
         // list them in different fields.
         let targets = metadata.targets.keys().map(String::as_str);
-        let for_aws =
-            response["targets"].as_array().into_iter().flatten().filter_map(|one| one["data_path"].as_str());
+        let aws_targets = response["targets"].as_array().into_iter().flatten();
+        let aws_targets = aws_targets.filter_map(|target| target["data_path"].as_str());
+
+        // The fields of a KV secret may have any names, so they do not show a lifetime.
+        let secret_lifetime = if is_kv { None } else { lifetime(response, read_at) };
+        let valid_for = secret_lifetime.into_iter().chain(access_ttl(response)).min();
 
         Self {
             body,
-            paths: std::iter::once(path).chain(targets).chain(for_aws).map(str::to_owned).collect(),
+            paths: std::iter::once(path).chain(targets).chain(aws_targets).map(str::to_owned).collect(),
             renamed_paths: serde_json::from_value(response[FIELD_RENAMED_PATHS].clone()).unwrap_or_default(),
             kind: match (&lease, is_kv) {
                 (Some(_), _) => Kind::Issued,
@@ -116,15 +121,10 @@ impl Answer {
                 (None, false) => Kind::Read,
             },
             verified_at: at,
-            expires_at: lifetime(response, then)
-                .filter(|_| !is_kv)
-                .into_iter()
-                .chain(access_ttl(response))
-                .min()
-                .map(|lifetime| at + lifetime.min(DURATION_MAX)),
+            expires_at: valid_for.map(|duration| at + duration.min(DURATION_MAX)),
             lease,
             holder: None,
-            refresh_after: if is_kv { refresh.interval } else { refresh.after(response, then) },
+            refresh_after: if is_kv { refresh.interval } else { refresh.after(response, read_at) },
             digest: countdown::digest(response, counts_down),
             counts_down,
             revocable: None,

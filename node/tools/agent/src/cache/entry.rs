@@ -59,8 +59,11 @@ impl Entry {
     /// Returns the paths whose changes affect this entry. Without an answer, these are the paths of the
     /// failure.
     pub fn paths(&self) -> &[String] {
-        let of_answer = self.answer.as_ref().map(Answer::watched_paths);
-        of_answer.or_else(|| Some(&self.fault.as_ref()?.paths)).unwrap_or_default()
+        match (&self.answer, &self.fault) {
+            (Some(answer), _) => answer.watched_paths(),
+            (None, Some(fault)) => &fault.paths,
+            (None, None) => &[],
+        }
     }
 
     pub fn has_lease(&self) -> bool {
@@ -118,7 +121,7 @@ impl ChangeLog {
 
     /// Whether a change after `since` may affect one of `paths`. Also true if the log no longer reaches back
     /// that far.
-    pub fn affect(&self, since: Mark, paths: &[String]) -> bool {
+    pub fn may_affect(&self, since: Mark, paths: &[String]) -> bool {
         let count = self.count - since.changes;
         let affects = |changed: &Option<String>| changed.as_ref().is_none_or(|path| affects_any(path, paths));
         count > self.latest.len() || self.latest.iter().rev().take(count).any(affects)
@@ -153,10 +156,10 @@ mod tests {
         changes.add(Some("a"));
         let mark = changes.mark();
         changes.add(Some("b"));
-        assert!(!changes.affect(mark, &paths));
+        assert!(!changes.may_affect(mark, &paths));
         changes.add(Some("a"));
-        assert!(changes.affect(mark, &paths));
+        assert!(changes.may_affect(mark, &paths));
         (0..CHANGES_KEPT).for_each(|_| changes.add(Some("b")));
-        assert!(changes.affect(mark, &paths) && !changes.affect(changes.mark(), &paths));
+        assert!(changes.may_affect(mark, &paths) && !changes.may_affect(changes.mark(), &paths));
     }
 }

@@ -34,7 +34,7 @@ pub struct Fault {
 
 impl Cause {
     /// Returns the meaning of an error that the API has sent.
-    pub fn of(code: ErrorCode) -> Self {
+    pub fn from_code(code: ErrorCode) -> Self {
         match code {
             ErrorCode::InvalidToken => Self::InvalidToken,
             ErrorCode::NotAllowed | ErrorCode::AccessRequired | ErrorCode::ReferenceDenied => Self::Forbidden,
@@ -75,7 +75,7 @@ impl From<Error> for Fault {
 impl From<Failure> for Fault {
     fn from(failure: Failure) -> Self {
         let cause = match failure.outcome() {
-            Some(Outcome::Refused(code)) => Cause::of(code),
+            Some(Outcome::Refused(code)) => Cause::from_code(code),
             Some(Outcome::NotCarriedOut | Outcome::Unknown) => Cause::Outage,
             Some(Outcome::Local) | None if failure.code() == CODE_LOCAL => Cause::Local,
             Some(Outcome::Local) | None => Cause::Other,

@@ -36,7 +36,7 @@ pub struct Lease {
 impl Lease {
     /// Returns the lease of a response from the time `at`, if it has one. A lease that is not renewable is
     /// replaced after the fraction `threshold` of its TTL.
-    pub fn of(envelope: &Envelope, at: SystemTime, threshold: f64) -> Option<Self> {
+    pub fn from_envelope(envelope: &Envelope, at: SystemTime, threshold: f64) -> Option<Self> {
         let id = envelope.lease_id.clone();
         let ttl = seconds(envelope.lease_duration);
         if id.is_empty() || ttl.is_zero() {
@@ -79,32 +79,20 @@ impl Lease {
 
     /// Renews the lease if that is due, or else looks it up, and returns its current state. Returns `None` if
     /// the lease has ended. After an error, its state is unknown.
-    pub async fn confirmed(mut self, client: &Client, threshold: f64) -> Result<Option<Self>, Fault> {
+    pub async fn confirm(mut self, client: &Client, threshold: f64) -> Result<Option<Self>, Fault> {
         if self.is_renewable && time_until(self.due_at).is_zero() {
             let began = SystemTime::now();
             let increment_s = i64::try_from(self.ttl.as_secs()).ok();
             let body = LeaseRenewRequest::new(&self.id, increment_s.into()).to_body();
             match client.send(Request::put("sys/leases/renew", body)).await.map_err(Fault::from) {
                 Ok(answer) => {
-                    self.renewed(began, seconds(lenient::<Envelope>(answer.body()).lease_duration));
+                    self.apply_renewal(began, seconds(lenient::<Envelope>(answer.body()).lease_duration));
                     return Ok(Some(self));
                 }
                 Err(fault) if matches!(fault.cause, Cause::Outage | Cause::InvalidToken) => {
                     return Err(fault);
                 }
-                Err(fault) => {
-                    self.is_renewable = false;
-                    if fault.cause == Cause::Forbidden {
-                        let path = self.id.rsplit_once('/').map_or("", |(path, _)| path);
-                        warn!(
-                            "Warning: the lease of {path} cannot be renewed, so its secret is replaced at each TTL: \
-                             give the token the policy default, or \"update\" at sys/leases/renew"
-                        );
-                    }
-                    if fault.cause != Cause::Refused {
-                        self.due_at = self.ends_at - self.ttl.mul_f64(1.0 - threshold);
-                    }
-                }
+                Err(fault) => self.stop_renewing(fault.cause, threshold),
             }
         }
 
@@ -114,7 +102,7 @@ impl Lease {
 
         let body = LeaseIdRequest { lease_id: self.id.clone() }.to_body();
         match client.send(Request::put("sys/leases/lookup", body)).await.map_err(Fault::from) {
-            Ok(answer) => Ok(self.looked_up(answer.data())),
+            Ok(answer) => Ok(self.apply_lookup(answer.data())),
             Err(fault) => match fault.cause {
                 Cause::Refused => Ok(None),
                 // The lease may well be valid. It is not looked up again, and counts as valid until it ends.
@@ -124,7 +112,26 @@ impl Lease {
         }
     }
 
-    fn renewed(&mut self, at: SystemTime, granted: Duration) {
+    /// Marks the lease as not renewable, after a renewal has failed with `cause`.
+    fn stop_renewing(&mut self, cause: Cause, threshold: f64) {
+        self.is_renewable = false;
+        if cause == Cause::Forbidden {
+            let path = self.id.rsplit_once('/').map_or("", |(path, _)| path);
+            warn!(
+                "Warning: the lease of {path} cannot be renewed, so its secret is replaced at each TTL: \
+                 give the token the policy default, or \"update\" at sys/leases/renew"
+            );
+        }
+
+        // If the server refuses the lease itself, its replacement stays due at once. Otherwise the lease is
+        // replaced when a lease that was never renewable would be.
+        if cause != Cause::Refused {
+            self.due_at = self.ends_at - self.ttl.mul_f64(1.0 - threshold);
+        }
+    }
+
+    /// Updates the lease from a renewal that began at the time `at`, and was granted the TTL `granted`.
+    fn apply_renewal(&mut self, at: SystemTime, granted: Duration) {
         // Less than half of the TTL means that the lease has reached its maximum.
         self.is_renewable = granted >= self.ttl / 2;
         self.due_at =
@@ -133,7 +140,7 @@ impl Lease {
     }
 
     /// Updates the lease from the data of a lookup, or returns `None` if the lease has ended.
-    fn looked_up(mut self, data: &Json) -> Option<Self> {
+    fn apply_lookup(mut self, data: &Json) -> Option<Self> {
         let info: LeaseInfo = lenient(data);
         let left = seconds(info.ttl);
         // A lookup also finds a lease whose revocation is pending.
@@ -144,7 +151,8 @@ impl Lease {
         // Another client may have renewed the lease for a different time.
         if left.abs_diff(time_until(self.ends_at)) > TTL_TOLERANCE {
             let now = SystemTime::now();
-            (self.due_at, self.ends_at) = (now + left.mul_f64(RENEWAL_PART), now + left);
+            self.due_at = now + left.mul_f64(RENEWAL_PART);
+            self.ends_at = now + left;
         }
         Some(self)
     }
@@ -158,7 +166,7 @@ mod tests {
 
     fn lease(is_renewable: bool, at: SystemTime) -> Lease {
         let response = json!({"lease_id": "a", "lease_duration": 100, "renewable": is_renewable});
-        Lease::of(&lenient(&response), at, 0.9).unwrap()
+        Lease::from_envelope(&lenient(&response), at, 0.9).unwrap()
     }
 
     #[test]
@@ -167,9 +175,9 @@ mod tests {
         let due_s = |lease: &Lease| lease.due_at.duration_since(now).unwrap().as_secs();
         assert_eq!((due_s(&lease(true, now)), due_s(&lease(false, now))), (66, 90));
         let mut renewed = lease(true, now);
-        renewed.renewed(now, Duration::from_secs(100));
+        renewed.apply_renewal(now, Duration::from_secs(100));
         assert!(!renewed.is_exhausted());
-        renewed.renewed(now, Duration::from_secs(40));
+        renewed.apply_renewal(now, Duration::from_secs(40));
         assert!(renewed.is_exhausted() && renewed.ends_at == now + Duration::from_secs(40));
     }
 
@@ -187,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_lookup_shows_whether_and_when_it_ends() {
-        let looked_up = |data: Json| lease(true, SystemTime::now()).looked_up(&data);
+        let looked_up = |data: Json| lease(true, SystemTime::now()).apply_lookup(&data);
         for ended in [json!({"ttl": 0}), json!({"ttl": -5}), json!({"ttl": 50, "renewable": false})] {
             assert!(looked_up(ended).is_none());
         }

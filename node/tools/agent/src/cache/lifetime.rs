@@ -38,10 +38,10 @@ impl Refresh {
     pub fn after(self, answer: &Json, now: Timestamp) -> Duration {
         let data = &answer["data"];
         let has = |field: &str| !data[field].is_null();
-        if let Some(left_s) =
-            data["ttl"].as_u64().filter(|_| has("rotation_period") || has("rotation_schedule"))
-        {
-            // The password of a static role, which an operator may also rotate earlier.
+        let is_static_role = has("rotation_period") || has("rotation_schedule");
+        if is_static_role && let Some(left_s) = data["ttl"].as_u64() {
+            // The password is read just after its next rotation. The interval still applies, because an
+            // operator may rotate the password earlier.
             return Duration::from_secs(left_s).saturating_add(REFRESH_MIN).min(self.interval);
         }
 
@@ -68,7 +68,9 @@ pub fn lifetime(answer: &Json, now: Timestamp) -> Option<Duration> {
     } else {
         lenient::<Envelope>(answer).auth?.lease_duration.into()
     };
-    Some(Duration::from_secs(u32::try_from(lifetime_s).ok().filter(|seconds| *seconds > 0)?.into()))
+
+    let lifetime_s = u32::try_from(lifetime_s).ok().filter(|seconds| *seconds > 0)?;
+    Some(Duration::from_secs(lifetime_s.into()))
 }
 
 #[cfg(test)]

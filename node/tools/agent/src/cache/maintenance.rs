@@ -107,7 +107,7 @@ impl<Q: Query> Store<Q> {
             }
         }
 
-        self.changed(None);
+        self.record_change(None);
     }
 
     /// Sends the requests that are due, and expires answers. Without a caller, it only expires answers.
@@ -116,9 +116,13 @@ impl<Q: Query> Store<Q> {
         let mut in_flight = FuturesUnordered::new();
         let mut was_up = self.connectivity.is_up();
         loop {
-            let is_restored = !std::mem::replace(&mut was_up, self.connectivity.is_up()) && was_up;
+            let is_up = self.connectivity.is_up();
+            let is_restored = is_up && !was_up;
+            was_up = is_up;
+
             let (due, next) = self.collect_due(caller.is_some(), is_restored);
-            for (query, caller) in due.into_iter().zip(caller.into_iter().cycle()) {
+            for query in due {
+                let Some(caller) = caller else { break };
                 let permits = &permits;
                 in_flight.push(async move {
                     let _permit = permits.acquire().await;
@@ -142,7 +146,8 @@ impl<Q: Query> Store<Q> {
     /// Expires answers. Returns the queries that are due, and the time of the next scan.
     fn collect_due(&self, has_token: bool, is_restored: bool) -> (Vec<Q>, Instant) {
         let now = Instant::now();
-        let (mut due, mut next) = (Vec::new(), now + TICK);
+        let mut due = Vec::new();
+        let mut next = now + TICK;
         let is_connected = has_token && self.connectivity.is_up();
 
         let mut entries = self.entries.lock();
@@ -157,7 +162,10 @@ impl<Q: Query> Store<Q> {
             }
 
             if let Some(answer) = &entry.answer {
-                next = answer.ends_at().map_or(next, |end| next.min(now + time_until(end)));
+                if let Some(end) = answer.ends_at() {
+                    next = next.min(now + time_until(end));
+                }
+
                 // An answer that cannot be read again or looked up counts as current until it expires.
                 let is_final =
                     !answer.is_read() && answer.lease.as_ref().is_none_or(|lease| !lease.allows_lookup);
@@ -173,10 +181,11 @@ impl<Q: Query> Store<Q> {
             }
 
             if has_token && !entry.is_busy {
-                entry.is_busy = entry.due <= now;
-                match entry.is_busy {
-                    true => due.push(query.clone()),
-                    false => next = next.min(entry.due),
+                if entry.due <= now {
+                    entry.is_busy = true;
+                    due.push(query.clone());
+                } else {
+                    next = next.min(entry.due);
                 }
             }
             true
@@ -190,31 +199,35 @@ impl<Q: Query> Store<Q> {
         if self.settings.purpose != Purpose::Once {
             let verdict = self.check_certificate(query, caller).await;
             let has_lease = self.entries.lock().get(query).is_some_and(Entry::has_lease);
-            let stays = match verdict {
+            let is_kept = match verdict {
                 Verdict::Revoked => false,
                 Verdict::Keep if !has_lease => true,
                 // A lease also stays if its state is unknown.
                 _ => self.confirm_lease(query, caller).await != Ok(false),
             };
-            if stays {
+            if is_kept {
                 return;
             }
         }
 
         let before = match self.entries.lock().get(query) {
             None => return,
-            Some(entry) if self.is_proxy() && entry.answer.as_ref().is_none_or(|one| !one.is_read()) => {
+            Some(entry)
+                if self.is_proxy() && entry.answer.as_ref().is_none_or(|answer| !answer.is_read()) =>
+            {
                 // The proxy never has a new credential issued unless a client asks for one.
                 return;
             }
             // After a failure or a restart the mount may have changed, so the path is resolved again.
-            Some(entry) => entry.answer.clone().filter(|_| entry.fault.is_none() && entry.read_at.is_some()),
+            Some(entry) if entry.fault.is_some() || entry.read_at.is_none() => None,
+            Some(entry) => entry.answer.clone(),
         };
 
         let mark = self.changes.lock().mark();
-        let lenient = self.accepting_stale(query, caller);
-        match query.fetch(lenient.as_ref().unwrap_or(caller), before.as_ref(), self.settings.refresh).await {
-            Ok(answer) if lenient.is_some() && answer.stale_for.is_some() => {
+        let stale_caller = self.caller_accepting_stale(query, caller);
+        let sender = stale_caller.as_ref().unwrap_or(caller);
+        match query.fetch(sender, before.as_ref(), self.settings.refresh).await {
+            Ok(answer) if stale_caller.is_some() && answer.stale_for.is_some() => {
                 self.insert_stale(query, Answer { holder: Some(caller.holder.clone()), ..answer });
             }
             Ok(answer) => {
@@ -235,10 +248,11 @@ impl<Q: Query> Store<Q> {
 
                 // If the path has changed while the request was in flight, the failure may be outdated
                 // already.
-                let is_outdated = !fault.paths.is_empty() && self.changes.lock().affect(mark, &fault.paths);
+                let is_outdated =
+                    !fault.paths.is_empty() && self.changes.lock().may_affect(mark, &fault.paths);
                 self.fail(query, fault);
-                if let Some(entry) = self.entries.lock().get_mut(query) {
-                    entry.due = if is_outdated { entry.due.min(Instant::now() + TICK) } else { entry.due };
+                if is_outdated && let Some(entry) = self.entries.lock().get_mut(query) {
+                    entry.due = entry.due.min(Instant::now() + TICK);
                 }
             }
         }
@@ -246,8 +260,12 @@ impl<Q: Query> Store<Q> {
 
     /// Returns a caller that accepts stale reads, if the query has never had an answer. In any other case, a
     /// node that is cut off could return data that is older than what the cache has already seen.
-    fn accepting_stale(&self, query: &Q, caller: &Caller) -> Option<Caller> {
-        self.entries.lock().get(query).filter(|entry| entry.answer.is_none() && entry.read_at.is_none())?;
+    fn caller_accepting_stale(&self, query: &Q, caller: &Caller) -> Option<Caller> {
+        let is_unanswered = |entry: &Entry| entry.answer.is_none() && entry.read_at.is_none();
+        if !self.entries.lock().get(query).is_some_and(is_unanswered) {
+            return None;
+        }
+
         let client = caller.client.with_stale_fallback()?;
         Some(Caller { client, token: caller.token.clone(), holder: caller.holder.clone() })
     }
@@ -258,11 +276,12 @@ impl<Q: Query> Store<Q> {
         let revocable = self.entries.lock().get(query).and_then(|entry| {
             let answer = entry.answer.as_ref()?;
             let is_own = answer.kind == Kind::Certificate || answer.holder.as_ref() == Some(&caller.holder);
-            answer.revocable.clone().filter(|_| is_own)
+            if is_own { answer.revocable.clone() } else { None }
         });
-        let Some(revocable) = revocable.filter(|one| time_until(one.replace_at) >= REFRESH_MIN) else {
+        let Some(revocable) = revocable else { return Verdict::NotChecked };
+        if time_until(revocable.replace_at) < REFRESH_MIN {
             return Verdict::NotChecked;
-        };
+        }
 
         let mark = self.changes.lock().mark();
         let status = revocable.status(&caller.client).await;
@@ -274,7 +293,7 @@ impl<Q: Query> Store<Q> {
             return Verdict::Revoked;
         }
 
-        let is_outdated = self.changes.lock().affect(mark, std::slice::from_ref(&revocable.path));
+        let is_outdated = self.changes.lock().may_affect(mark, std::slice::from_ref(&revocable.path));
         let mut entries = self.entries.lock();
         let Some(entry) = entries.get_mut(query) else { return Verdict::NotChecked };
         let Some(answer) = &mut entry.answer else { return Verdict::NotChecked };
@@ -294,7 +313,9 @@ impl<Q: Query> Store<Q> {
             entry.read_at = Some(Instant::now());
         }
 
-        if !entry.has_lease() && !std::mem::replace(&mut entry.is_settled, true) {
+        // An entry with a lease is settled when that lease is confirmed.
+        if !entry.has_lease() && !entry.is_settled {
+            entry.is_settled = true;
             self.updates.send_replace(());
         }
         Verdict::Keep
@@ -303,12 +324,15 @@ impl<Q: Query> Store<Q> {
     /// Renews or looks up the lease of the cached answer. Returns whether there is a lease that the cluster
     /// confirms and that is not exhausted. After an error, the state of the lease is unknown.
     pub async fn confirm_lease(&self, query: &Q, caller: &Caller) -> Result<bool, Cause> {
-        let own = |answer: &&Answer| answer.holder.as_ref() == Some(&caller.holder);
-        let before =
-            self.entries.lock().get(query).and_then(|entry| entry.answer.as_ref().filter(own)?.lease.clone());
+        let is_own = |answer: &&Answer| answer.holder.as_ref() == Some(&caller.holder);
+        let before = self
+            .entries
+            .lock()
+            .get(query)
+            .and_then(|entry| entry.answer.as_ref().filter(is_own)?.lease.clone());
         let Some(before) = before else { return Ok(false) };
 
-        let confirmed = before.clone().confirmed(&caller.client, self.settings.refresh.threshold).await;
+        let confirmed = before.clone().confirm(&caller.client, self.settings.refresh.threshold).await;
         let lease = confirmed.map_err(|fault| {
             let cause = fault.cause;
             self.fail(query, fault);
@@ -350,7 +374,9 @@ impl<Q: Query> Store<Q> {
         if is_usable {
             entry.backoff.reset();
             entry.read_at = Some(Instant::now());
-            if entry.fault.take().is_some() | !std::mem::replace(&mut entry.is_settled, true) {
+            if entry.fault.is_some() || !entry.is_settled {
+                entry.fault = None;
+                entry.is_settled = true;
                 self.updates.send_replace(());
             }
         }
@@ -371,9 +397,10 @@ impl<Q: Query> Store<Q> {
         let mut was_opened = false;
         loop {
             let Err(error) = watch.begin().await else {
-                if !std::mem::replace(&mut was_opened, true) {
+                if !was_opened {
+                    was_opened = true;
                     // Changes between the earlier reads and the start of the watch were missed.
-                    self.changed(None);
+                    self.record_change(None);
                 }
                 after_outage.reset();
                 self.follow(&mut watch).await;
@@ -381,7 +408,7 @@ impl<Q: Query> Store<Q> {
             };
 
             let fault = Fault::from(error);
-            self.token.failed(fault.cause);
+            self.token.record_failure(fault.cause);
             if matches!(fault.cause, Cause::Outage | Cause::InvalidToken) {
                 self.connectivity.record_failure();
                 tokio::select! {
@@ -393,7 +420,8 @@ impl<Q: Query> Store<Q> {
 
             // The token may have expired. Then a new login cancels this wait, and no wrong warning is logged.
             sleep(if fault.cause == Cause::Denied { TICK * 2 } else { Duration::ZERO }).await;
-            if !self.is_proxy() && !std::mem::replace(has_warned, true) {
+            if !self.is_proxy() && !*has_warned {
+                *has_warned = true;
                 let reason = match fault.cause {
                     Cause::Forbidden => "policies do not allow \"read\" at sys/events/subscribe/*",
                     _ => "the server refuses sys/events/subscribe/*",
@@ -421,12 +449,12 @@ impl<Q: Query> Store<Q> {
                     if self.is_proxy() && (kind.contains("delete") || kind.contains("destroy")) {
                         self.forget(|answer| affects_any(&changed.path, &answer.paths));
                     }
-                    self.changed(Some(&changed.path));
+                    self.record_change(Some(&changed.path));
                 }
                 // Events were missed. A backup may have been restored that lacks the token or its leases.
                 Ok(Progress::Event(_)) => {
                     self.token.recheck();
-                    self.changed(None);
+                    self.record_change(None);
                 }
                 Ok(Progress::Interrupted) | Err(_) => return self.set_watched(false),
             }

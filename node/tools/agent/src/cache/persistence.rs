@@ -28,12 +28,14 @@ pub enum Partition {
 impl Partition {
     pub fn keep(&self, name: &[u8], content: &[u8]) -> std::io::Result<()> {
         match self {
-            Self::Disk(disk) => return disk.keep(name, content),
-            Self::Mirror { mirror, owner } => mirror.send_modify(|records| {
-                records.insert(key(owner, name), Mirrored { content: content.to_vec(), is_used: true });
-            }),
+            Self::Disk(disk) => disk.keep(name, content),
+            Self::Mirror { mirror, owner } => {
+                mirror.send_modify(|records| {
+                    records.insert(key(owner, name), Mirrored { content: content.to_vec(), is_used: true });
+                });
+                Ok(())
+            }
         }
-        Ok(())
     }
 
     pub fn find(&self, name: &[u8]) -> Option<Kept> {

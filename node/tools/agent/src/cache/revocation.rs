@@ -49,7 +49,7 @@ pub enum Status {
 impl Revocable {
     /// Describes a certificate from the path `issued_at`. Returns `None` if that is not an issuing path of a
     /// PKI mount.
-    pub fn of_x509(issued_at: &str, certificate: &Certificate, replace_at: SystemTime) -> Option<Self> {
+    pub fn from_x509(issued_at: &str, certificate: &Certificate, replace_at: SystemTime) -> Option<Self> {
         Some(Self {
             path: format!("{}/cert/{}", issuing_mount(issued_at)?, certificate.serial),
             authority_key_id: certificate.authority_key_id.clone(),
@@ -61,7 +61,7 @@ impl Revocable {
 
     /// Describes an SSH certificate. Returns `None` for one of Vault or OpenBao, which revoke none, and do not
     /// send its expiration.
-    pub fn of_ssh(issued_at: &str, signed: &SshSignedKey, replace_at: SystemTime) -> Option<Self> {
+    pub fn from_ssh(issued_at: &str, signed: &SshSignedKey, replace_at: SystemTime) -> Option<Self> {
         signed.expiration?;
         Some(Self {
             path: format!("{}/trust", issuing_mount(issued_at)?),
@@ -83,13 +83,13 @@ impl Revocable {
     /// Looks up the certificate and its issuer. A certificate that the mount does not know, as with `no_store`,
     /// is not revoked.
     async fn x509_status(&self, client: &Client) -> Option<Status> {
-        let stored: PkiCertificate = lenient(&ask(client, Request::get(&self.path)).await?);
+        let stored: PkiCertificate = lenient(&read_data(client, Request::get(&self.path)).await?);
         if stored.revocation_time > 0 {
             return Some(Status::Revoked);
         }
 
         let mount = self.path.rsplit_once("/cert/").map_or("", |(mount, _)| mount);
-        let listed = ask(client, Request::list(format!("{mount}/issuers"))).await?;
+        let listed = read_data(client, Request::list(format!("{mount}/issuers"))).await?;
         let issuers = lenient::<KeysWithInfo<PkiIssuerInfo>>(&listed).key_info;
         // Vault's list of issuers has no key IDs, so the issuer cannot be identified there.
         let has_keys = issuers.values().any(|issuer| issuer.subject_key_id.is_some());
@@ -133,10 +133,13 @@ fn issuing_mount(issued_at: &str) -> Option<String> {
 
 /// Returns the data of the response, which is null after a refusal. Returns `None` if the cluster does not
 /// respond.
-async fn ask(client: &Client, request: Request) -> Option<Value> {
+async fn read_data(client: &Client, request: Request) -> Option<Value> {
     match client.send(request).await {
         Ok(answer) => Some(answer.data().clone()),
-        Err(error) => (Fault::from(error).cause != Cause::Outage).then_some(Value::Null),
+        Err(error) => match Fault::from(error).cause {
+            Cause::Outage => None,
+            _ => Some(Value::Null),
+        },
     }
 }
 

@@ -162,7 +162,9 @@ impl<Q: Query> Store<Q> {
     }
 
     pub fn drop_answer(&self, query: &Q, entry: &mut Entry) {
-        (entry.answer, entry.saved_at, entry.due) = (None, None, Instant::now());
+        entry.answer = None;
+        entry.saved_at = None;
+        entry.due = Instant::now();
         self.persistence.forget(&query.name());
     }
 
@@ -179,7 +181,7 @@ impl<Q: Query> Store<Q> {
     pub fn insert(&self, query: &Q, mut answer: Answer, mark: Mark) {
         // A change that arrived while the request was in flight may be newer than this answer.
         let is_invalidated =
-            answer.can_be_checked() && self.changes.lock().affect(mark, answer.watched_paths());
+            answer.can_be_checked() && self.changes.lock().may_affect(mark, answer.watched_paths());
         let now = Instant::now();
         let due = if is_invalidated { now } else { self.next_check(&answer) };
 
@@ -219,8 +221,13 @@ impl<Q: Query> Store<Q> {
         if is_invalidated || count == 0 {
             self.due.notify_one();
         }
-        (entry.answer, entry.fault, entry.read_at) = (Some(answer), None, Some(now));
-        (entry.is_settled, entry.is_invalidated, entry.due) = (true, is_invalidated, due);
+
+        entry.answer = Some(answer);
+        entry.fault = None;
+        entry.read_at = Some(now);
+        entry.is_settled = true;
+        entry.is_invalidated = is_invalidated;
+        entry.due = due;
         entry.backoff.reset();
         self.mark_verified(query, entry, count);
 
@@ -248,15 +255,15 @@ impl<Q: Query> Store<Q> {
 
     /// Returns when the answer is next read again, or its lease renewed or looked up.
     pub fn next_check(&self, answer: &Answer) -> Instant {
-        let of_proxy = || jittered(PROXY_CHECK_INTERVAL);
+        let proxy_interval = || jittered(PROXY_CHECK_INTERVAL);
         let mut after = match &answer.lease {
-            Some(lease) if self.is_proxy() && lease.is_exhausted() => of_proxy(),
+            Some(lease) if self.is_proxy() && lease.is_exhausted() => proxy_interval(),
             Some(lease) if matches!(self.settings.purpose, Purpose::Proxy | Purpose::Volume) => {
-                of_proxy().min(time_until(self.due_at(lease)))
+                proxy_interval().min(time_until(self.due_at(lease)))
             }
             Some(lease) => jittered(LEASE_CHECK_INTERVAL).min(time_until(self.due_at(lease))),
             None if self.is_proxy() && self.watched_since.lock().is_none() => {
-                of_proxy().min(answer.refresh_after)
+                proxy_interval().min(answer.refresh_after)
             }
             None => match &answer.revocable {
                 Some(Revocable { is_in_doubt: true, .. }) => Duration::ZERO,
@@ -277,7 +284,7 @@ impl<Q: Query> Store<Q> {
 
     /// Records that a request has failed or was refused.
     pub fn fail(&self, query: &Q, fault: Fault) {
-        self.token.failed(fault.cause);
+        self.token.record_failure(fault.cause);
         if self.token.is_refused() {
             return self.forget_all(&fault);
         }
@@ -312,7 +319,8 @@ impl<Q: Query> Store<Q> {
         }
 
         entry.is_settled |= fault.cause != Cause::InvalidToken;
-        (entry.fault, entry.due) = (Some(fault), Instant::now() + pause);
+        entry.fault = Some(fault);
+        entry.due = Instant::now() + pause;
         if entry.answer.is_none() && self.is_proxy() {
             entries.remove(query);
         }
@@ -346,7 +354,7 @@ impl<Q: Query> Store<Q> {
 
     /// Invalidates the entries that a change of the secret at `path` may affect. `None` means that anything
     /// may have changed.
-    pub fn changed(&self, path: Option<&str>) {
+    pub fn record_change(&self, path: Option<&str>) {
         self.changes.lock().add(path);
 
         let mut entries = self.entries.lock();
@@ -366,8 +374,9 @@ impl<Q: Query> Store<Q> {
             entries.values().filter_map(|entry| Some(entry.answer.as_ref()?.body.len())).sum::<usize>()
         };
         // Summing the sizes scans all entries, so it is done only at every hundredth entry.
-        if entries.len() <= ANSWERS_MAX && (!entries.len().is_multiple_of(100) || size(entries) <= BYTES_MAX)
-        {
+        let is_over_limit =
+            entries.len() > ANSWERS_MAX || (entries.len().is_multiple_of(100) && size(entries) > BYTES_MAX);
+        if !is_over_limit {
             return;
         }
 

@@ -43,7 +43,10 @@ impl Query for Stub {
                 }
                 200 => Ok(answer(self.0, &json!({"data": {"a": "new"}}), Duration::ZERO)),
                 status => Err(Fault::new(
-                    Cause::of(conclave_client::ErrorCode::infer(status, &["invalid token".to_owned()])),
+                    Cause::from_code(conclave_client::ErrorCode::infer(
+                        status,
+                        &["invalid token".to_owned()],
+                    )),
                     "no",
                 )),
             }

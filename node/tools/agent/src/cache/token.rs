@@ -170,7 +170,7 @@ impl TokenState {
 
     /// Records that a request with the token has failed, and refuses or rechecks the token if it may be
     /// invalid.
-    pub fn failed(&self, cause: Cause) {
+    pub fn record_failure(&self, cause: Cause) {
         match cause {
             Cause::InvalidToken if self.fixed.is_some() => self.refuse(),
             Cause::InvalidToken | Cause::Denied => self.recheck(),
@@ -189,7 +189,8 @@ impl TokenState {
 
     /// Resolves when the cluster refuses the token of `client`.
     pub async fn until_refused(&self, client: &Client, connectivity: &Connectivity, mut interval: Duration) {
-        let (mut was_allowed, mut backoff) = (false, Backoff::new(CHECK_PAUSE, CHECK_INTERVAL));
+        let mut was_allowed = false;
+        let mut backoff = Backoff::new(CHECK_PAUSE, CHECK_INTERVAL);
         loop {
             tokio::select! {
                 () = self.check_now.notified() => {}
@@ -227,10 +228,8 @@ impl TokenState {
         connectivity: &Connectivity,
         interval: Duration,
     ) -> Infallible {
-        let Some((token, Ok(client))) = self.fixed.as_ref().map(|token| (token, client.with_token(token)))
-        else {
-            return std::future::pending().await;
-        };
+        let Some(token) = &self.fixed else { return std::future::pending().await };
+        let Ok(client) = client.with_token(token) else { return std::future::pending().await };
 
         let mut access = self.access.subscribe();
         loop {

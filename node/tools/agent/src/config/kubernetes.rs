@@ -8,7 +8,7 @@ use conclave_toolkit::failure::Failure;
 use super::Content;
 use super::section::Section;
 
-const KIND: &str = "Opaque";
+const DEFAULT_SECRET_TYPE: &str = "Opaque";
 /// Kinds of objects, with the versions of their APIs.
 const WORKLOADS: [(&str, &str); 3] =
     [("Deployment", "apps/v1"), ("StatefulSet", "apps/v1"), ("DaemonSet", "apps/v1")];
@@ -104,11 +104,12 @@ pub fn read(root: &mut Section) -> Result<Kubernetes, Failure> {
             let text = text.as_str()?.to_owned();
             Some((key.clone(), Content::new(format!("{name}, {key}"), text)))
         });
-        let (owners, restart) =
-            ([&WORKLOADS[..], &OTHER_OWNERS].concat(), section.texts("restart")?.unwrap_or_default());
+
+        let owners = [&WORKLOADS[..], &OTHER_OWNERS].concat();
+        let restart = section.texts("restart")?.unwrap_or_default();
         let secret = KubernetesSecret {
             namespace: section.text("namespace")?,
-            kind: section.text("type")?.unwrap_or_else(|| KIND.to_owned()),
+            kind: section.text("type")?.unwrap_or_else(|| DEFAULT_SECRET_TYPE.to_owned()),
             owner: section
                 .text("owner")?
                 .map(|text| ObjectName::parse("owner", &text, &owners))

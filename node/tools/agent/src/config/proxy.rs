@@ -143,15 +143,12 @@ fn listener(kind: &str, mut section: Section) -> Result<Listener, Failure> {
 
     let files = section.path("tls_cert_file")?.zip(section.path("tls_key_file")?);
     let is_plain = section.boolean("tls_disable")?.unwrap_or(false);
-    let tls = match files {
-        _ if is_plain => None,
-        Some(files) => Some(files),
-        None => {
-            return Err(Failure::usage(
-                "a listener needs tls_cert_file and tls_key_file, or tls_disable = true, which is for this machine alone",
-            ));
-        }
-    };
+    if !is_plain && files.is_none() {
+        return Err(Failure::usage(
+            "a listener needs tls_cert_file and tls_key_file, or tls_disable = true, which is for this machine alone",
+        ));
+    }
+    let tls = if is_plain { None } else { files };
 
     let is_metrics_only = match section.text("role")?.as_deref() {
         None | Some("default") => false,
@@ -167,8 +164,8 @@ fn listener(kind: &str, mut section: Section) -> Result<Listener, Failure> {
 
     // Ignoring these settings would accept connections that the operator wants refused.
     let needs_certificate = section.boolean("tls_require_and_verify_client_cert")? == Some(true);
-    let needs_newest = section.text("tls_min_version")?.is_some_and(|version| version == "tls13");
-    if tls.is_some() && (needs_certificate || needs_newest) {
+    let needs_tls13 = section.text("tls_min_version")?.is_some_and(|version| version == "tls13");
+    if tls.is_some() && (needs_certificate || needs_tls13) {
         return Err(Failure::usage(
             "listener.tls_require_and_verify_client_cert and tls_min_version = \"tls13\" are not supported: use a listener \"unix\"",
         ));

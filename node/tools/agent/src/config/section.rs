@@ -49,7 +49,8 @@ impl Section {
     pub fn scalar(&mut self, field: &str) -> Result<Option<(String, bool)>, Failure> {
         match self.fields.remove(field) {
             None | Some(Value::Null) => Ok(None),
-            Some(Value::String(text)) => Ok(Some((text, false)).filter(|(text, _)| !text.is_empty())),
+            Some(Value::String(text)) if text.is_empty() => Ok(None),
+            Some(Value::String(text)) => Ok(Some((text, false))),
             Some(value @ (Value::Number(_) | Value::Bool(_))) => {
                 Ok(Some((value.to_string(), value.is_number())))
             }

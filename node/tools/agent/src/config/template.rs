@@ -62,9 +62,15 @@ pub enum AbsentFields {
 impl Content {
     /// Returns a template with the default settings.
     pub fn new(name: String, text: impl Into<Vec<u8>>) -> Self {
-        let delimiters = ("{{".to_owned(), "}}".to_owned());
-        let (text, absent_fields) = (text.into(), AbsentFields::Unprinted);
-        Self { name, text, delimiters, absent_fields, file: None, sandbox: None, denied: Vec::new() }
+        Self {
+            name,
+            text: text.into(),
+            delimiters: ("{{".to_owned(), "}}".to_owned()),
+            absent_fields: AbsentFields::Unprinted,
+            file: None,
+            sandbox: None,
+            denied: Vec::new(),
+        }
     }
 }
 
@@ -100,7 +106,8 @@ pub fn read(root: &mut Section) -> Result<(Vec<Template>, Option<Process>), Fail
 }
 
 fn content(section: &mut Section, name: &str, by_default: AbsentFields) -> Result<Content, Failure> {
-    let (source, contents) = (section.path("source")?, section.text("contents")?);
+    let source = section.path("source")?;
+    let contents = section.text("contents")?;
     let text = match (&source, contents) {
         (Some(path), None) => std::fs::read(path)
             .map_err(|error| Failure::local(format!("cannot read {}: {error}", path.display())))?,
@@ -145,7 +152,7 @@ fn template(mut section: Section) -> Result<Template, Failure> {
     };
 
     let command = command(&mut section)?;
-    wait(&mut section)?;
+    check_wait(&mut section)?;
 
     let destination = Destination {
         path,
@@ -178,7 +185,7 @@ fn command(section: &mut Section) -> Result<Option<(Vec<String>, Duration)>, Fai
 
 /// Validates `wait`, which is a block or `"MIN:MAX"`. The value is not used, because the agent batches
 /// changes anyway.
-fn wait(section: &mut Section) -> Result<(), Failure> {
+fn check_wait(section: &mut Section) -> Result<(), Failure> {
     if section.peek("wait").is_some() {
         let text = section.text("wait")?;
         let mut limits = text.iter().flat_map(|text| text.splitn(2, ':'));

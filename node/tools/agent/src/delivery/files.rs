@@ -37,13 +37,13 @@ pub async fn keep(
 ) -> Result<(), Failure> {
     let config = delivery.config;
     let mut targets = targets(&config.templates);
-    let mut is_for_all = true;
+    let mut renders_all = true;
     loop {
-        write_files(delivery, &mut targets, is_for_all, exits).await?;
+        write_files(delivery, &mut targets, renders_all, exits).await?;
         // In an init container, the program that a command is to reload does not run yet.
         let is_in_use = run_commands(&mut targets, config.exit_on_failure && !exits).await?;
         if let Some(sync) = &mut sync {
-            kubernetes::write_secrets(delivery, sync, is_for_all).await?;
+            kubernetes::write_secrets(delivery, sync, renders_all).await?;
         }
 
         if exits && delivery.retries.is_empty() {
@@ -53,7 +53,7 @@ pub async fn keep(
         if is_in_use && delivery.retries.is_empty() {
             delivery.source.report().await;
         }
-        is_for_all = delivery.wait(sync.as_ref().map(SecretSync::check_at)).await;
+        renders_all = delivery.wait(sync.as_ref().map(SecretSync::check_at)).await;
     }
 }
 
@@ -61,12 +61,21 @@ fn targets(templates: &[Template]) -> Vec<Target<'_>> {
     let targets = templates.iter().enumerate().map(|(index, template)| {
         let path = &template.destination.path;
         // Retries are tracked by name, so templates with the same destination need different names.
-        let name = match templates[..index].iter().any(|other| other.destination.path == *path) {
-            true => format!("{} (template {})", path.display(), index + 1),
-            false => path.display().to_string(),
+        let is_repeated = templates[..index].iter().any(|other| other.destination.path == *path);
+        let name = if is_repeated {
+            format!("{} (template {})", path.display(), index + 1)
+        } else {
+            path.display().to_string()
         };
-        let (state, queries) = (State::Unrendered, BTreeSet::new());
-        Target { template, name, state, queries, discarded: None, is_command_pending: false }
+
+        Target {
+            template,
+            name,
+            state: State::Unrendered,
+            queries: BTreeSet::new(),
+            discarded: None,
+            is_command_pending: false,
+        }
     });
     targets.collect()
 }
@@ -74,18 +83,18 @@ fn targets(templates: &[Template]) -> Vec<Target<'_>> {
 async fn write_files(
     delivery: &mut Delivery<'_>,
     targets: &mut [Target<'_>],
-    is_for_all: bool,
+    renders_all: bool,
     exits: bool,
 ) -> Result<(), Failure> {
     let mut rendered = Vec::new();
     for target in targets {
-        if is_for_all || delivery.retries.is_due(&target.name) {
+        if renders_all || delivery.retries.is_due(&target.name) {
             rendered.push((delivery.render(&target.name, &target.template.content).await, target));
         }
     }
 
     // A fatal failure is returned only after the other files were written.
-    let mut ended = Ok(());
+    let mut outcome = Ok(());
     for (rendering, target) in rendered {
         target.state = if rendering.is_ok() { State::Unwritten } else { State::Unrendered };
         let may_end = target.template.is_error_fatal;
@@ -93,12 +102,12 @@ async fn write_files(
             Ok(()) => delivery.retries.succeeded(&target.name),
             // The caller is waiting for the agent to exit, so it fails without retries.
             Err(DeliveryError::Write(failure)) if exits && may_end && delivery.config.exit_on_failure => {
-                ended = ended.and(Err(failure));
+                outcome = outcome.and(Err(failure));
             }
-            Err(fault) => ended = ended.and(delivery.failed(&target.name, fault, may_end)),
+            Err(fault) => outcome = outcome.and(delivery.failed(&target.name, fault, may_end)),
         }
     }
-    ended
+    outcome
 }
 
 impl Target<'_> {
@@ -108,12 +117,12 @@ impl Target<'_> {
 
         // Combine the `writeToFile` calls for each file, so that it is replaced only once.
         let mut files: Vec<(&Destination, Vec<u8>)> = Vec::new();
-        for one in &rendering.written {
-            let before = files.iter_mut().find(|(destination, _)| destination.path == one.destination.path);
+        for extra in &rendering.written {
+            let before = files.iter_mut().find(|(destination, _)| destination.path == extra.destination.path);
             match before {
-                Some((_, content)) if one.appends => content.extend(&one.content),
-                Some((_, content)) => content.clone_from(&one.content),
-                None => files.push((&one.destination, one.content.clone())),
+                Some((_, content)) if extra.appends => content.extend(&extra.content),
+                Some((_, content)) => content.clone_from(&extra.content),
+                None => files.push((&extra.destination, extra.content.clone())),
             }
         }
 
@@ -129,7 +138,10 @@ impl Target<'_> {
             let written = file::write(destination, &content);
             // A write can fail after the file was replaced.
             self.is_command_pending |= !matches!(written, Ok(false));
-            if written.map_err(|error| Failure::local(format!("cannot write {path}: {error}")))? {
+
+            let has_changed =
+                written.map_err(|error| Failure::local(format!("cannot write {path}: {error}")))?;
+            if has_changed {
                 info!("Wrote {path}");
                 if self.template.content.absent_fields == AbsentFields::Printed
                     && String::from_utf8_lossy(&content).contains("<no value>")
@@ -168,19 +180,17 @@ async fn run_commands(targets: &mut [Target<'_>], ends_on_failure: bool) -> Resu
     for index in 0..targets.len() {
         let target = &targets[index];
         let template = target.template;
-        let Some((argv, limit)) = template.command.as_ref().filter(|_| target.is_command_pending) else {
-            continue;
-        };
-        if targets.iter().any(|other| target.waits_for(other)) {
+        let Some((argv, limit)) = &template.command else { continue };
+        if !target.is_command_pending || targets.iter().any(|other| target.waits_for(other)) {
             continue;
         }
 
-        let ran = command::run(&target.name, argv, *limit).await;
+        let outcome = command::run(&target.name, argv, *limit).await;
         for target in targets.iter_mut().filter(|target| target.state == State::Written) {
             target.is_command_pending &= target.argv() != Some(argv);
         }
 
-        match ran {
+        match outcome {
             Ok(()) => {}
             Err(failure) if ends_on_failure => return Err(failure),
             Err(failure) => {

@@ -12,12 +12,12 @@ use crate::source::RenderError;
 pub async fn write_secrets(
     delivery: &mut Delivery<'_>,
     sync: &mut SecretSync<'_>,
-    is_for_all: bool,
+    renders_all: bool,
 ) -> Result<(), Failure> {
     let is_check = sync.begin_check_if_due();
     for secret in &delivery.config.kubernetes.secrets {
         let name = sync.title(secret);
-        if !(is_for_all || is_check || delivery.retries.is_due(&name)) {
+        if !(renders_all || is_check || delivery.retries.is_due(&name)) {
             continue;
         }
 

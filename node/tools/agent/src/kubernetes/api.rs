@@ -45,10 +45,10 @@ impl Api {
             })?,
         };
 
-        let of_pod = |path: &Option<PathBuf>, name: &str| {
+        let or_default_file = |path: &Option<PathBuf>, name: &str| {
             path.clone().unwrap_or_else(|| Path::new(ACCOUNT).join(name))
         };
-        let ca_cert = of_pod(&settings.ca_cert, "ca.crt");
+        let ca_cert = or_default_file(&settings.ca_cert, "ca.crt");
         let fault =
             |reason: &dyn std::fmt::Display| Failure::local(format!("{}: {reason}", ca_cert.display()));
         let authorities = std::fs::read_to_string(&ca_cert).map_err(|error| fault(&error))?;
@@ -57,7 +57,7 @@ impl Api {
         Ok(Self {
             http: kubernetes::client(&authorities).map_err(|error| fault(&error))?,
             host,
-            token_path: of_pod(&settings.token_path, "token"),
+            token_path: or_default_file(&settings.token_path, "token"),
             namespace: namespace.map_or_else(|_| "default".to_owned(), |name| name.trim().to_owned()),
         })
     }
@@ -128,11 +128,12 @@ impl Api {
         let token = std::fs::read_to_string(&self.token_path)
             .map_err(|error| Failure::local(format!("{}: {error}", self.token_path.display())))?;
         let fault = |error: conclave_cloud::Error| Failure::local(error.to_string());
-        let (url, body) = (format!("{}{path}", self.host), body.map(Value::to_string).unwrap_or_default());
+        let url = format!("{}{path}", self.host);
+        let body = body.map(Value::to_string).unwrap_or_default();
         let request = kubernetes::request(method, &url, token.trim(), body).map_err(fault)?;
         let answer = self.http.send(&request.limit(TIMEOUT)).await;
         let answer = answer.map_err(|error| fault(error).with_outcome(Some(Outcome::Unknown)))?;
-        Response::of(path, answer.status, answer.json().unwrap_or_default())
+        Response::classify(path, answer.status, answer.json().unwrap_or_default())
     }
 }
 
@@ -146,7 +147,7 @@ enum Response {
 impl Response {
     /// Classifies a response. Each response of the API is an object that names its kind, and each error is a `Status`.
     /// Anything else is from a proxy, and says nothing about the object.
-    fn of(path: &str, status: u16, body: Value) -> Result<Self, Failure> {
+    fn classify(path: &str, status: u16, body: Value) -> Result<Self, Failure> {
         let is_object = body["kind"].is_string() && body["apiVersion"].is_string();
         if is_object && (200..300).contains(&status) {
             return Ok(Self::Object(body));
@@ -176,15 +177,18 @@ mod tests {
     #[test]
     fn only_a_status_of_the_api_says_that_an_object_is_gone() {
         let status = |code: u16, reason: &str| json!({ "kind": "Status", "apiVersion": "v1", "code": code, "reason": reason });
-        assert!(matches!(Response::of("/a", 404, status(404, "NotFound")), Ok(Response::NotFound(_))));
-        assert!(Response::of("/a", 403, status(403, "Forbidden")).is_err_and(|failure| !failure.is_outage()));
+        assert!(matches!(Response::classify("/a", 404, status(404, "NotFound")), Ok(Response::NotFound(_))));
+        assert!(
+            Response::classify("/a", 403, status(403, "Forbidden"))
+                .is_err_and(|failure| !failure.is_outage())
+        );
         for (code, body) in [
             (404, Value::Null),
             (404, json!({ "code": 404, "reason": "NotFound" })),
             (200, json!({})),
             (503, status(503, "ServiceUnavailable")),
         ] {
-            assert!(Response::of("/a", code, body).is_err_and(|failure| failure.is_outage()), "{code}");
+            assert!(Response::classify("/a", code, body).is_err_and(|failure| failure.is_outage()), "{code}");
         }
     }
 }

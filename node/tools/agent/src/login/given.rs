@@ -43,6 +43,10 @@ pub async fn renew_given_token(upstream: &Upstream) -> Option<String> {
 
     renew(&client, upstream, &lease, 0.0).await;
     upstream.token.set_expiry(lease.borrow().expiry(None));
-    let left = lease.borrow().time_left().filter(|_| !upstream.token.is_refused())?;
+    if upstream.token.is_refused() {
+        return None;
+    }
+
+    let left = lease.borrow().time_left()?;
     Some(format!("cannot be renewed any further, and expires in {}", format_duration(left)))
 }

@@ -93,17 +93,16 @@ pub async fn renew(client: &Client, upstream: &Upstream, lease: &watch::Sender<T
         // Renewing after two thirds of the TTL leaves a third for an outage.
         before.reach(2.0 / 3.0).await;
         let began = SystemTime::now();
-        match Box::pin(client.send(Request::post("auth/token/renew-self", json!({}))))
-            .await
-            .map_err(Fault::from)
-        {
+        let request = Request::post("auth/token/renew-self", json!({}));
+        match Box::pin(client.send(request)).await.map_err(Fault::from) {
             Ok(answer) => {
                 backoff.reset();
                 let mut next = TokenLease::granted(answer.body(), began);
                 if next.is_last(before) {
                     // The full TTL is kept, because switching to a new token takes as long however short the
                     // last TTL is.
-                    (next.is_renewable, next.ttl) = (false, before.ttl);
+                    next.ttl = before.ttl;
+                    next.is_renewable = false;
                 }
                 next.ends_at = next.ends_at.or(before.ends_at);
                 lease.send_replace(next);
@@ -119,7 +118,7 @@ pub async fn renew(client: &Client, upstream: &Upstream, lease: &watch::Sender<T
                          give it the policy default, or \"update\" at auth/token/renew-self"
                     );
                 }
-                upstream.token.failed(fault.cause);
+                upstream.token.record_failure(fault.cause);
                 lease.send_modify(|lease| lease.is_renewable = false);
             }
         }

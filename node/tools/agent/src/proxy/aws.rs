@@ -40,7 +40,10 @@ pub async fn open(settings: Aws, proxy: Arc<Proxy>) -> Result<Serving, Failure> 
     let shared = Arc::new((settings, Secret::new(token.trim().to_owned()), proxy));
     Ok(serve(bound, None, move |request| {
         let shared = Arc::clone(&shared);
-        async move { answer(&shared.0, &shared.1, &shared.2, request).await }
+        async move {
+            let (settings, token, proxy) = &*shared;
+            answer(settings, token, proxy, request).await
+        }
     }))
 }
 
@@ -73,9 +76,9 @@ async fn answer(
     let by_path = head.uri.path().strip_prefix("/v1/");
     let by_path =
         by_path.map(|name| percent_encoding::percent_decode_str(name).decode_utf8_lossy().into_owned());
-    let Some(name) =
-        query.get("secretId").cloned().filter(|_| head.uri.path() == "/secretsmanager/get").or(by_path)
-    else {
+    let name =
+        if head.uri.path() == "/secretsmanager/get" { query.get("secretId").cloned() } else { by_path };
+    let Some(name) = name else {
         return refused(
             StatusCode::BAD_REQUEST,
             "secretId is missing: GET /secretsmanager/get?secretId=NAME",
@@ -96,11 +99,11 @@ async fn answer(
     };
     let version: String = [("versionId", "VersionId"), ("versionStage", "VersionStage")]
         .into_iter()
-        .filter_map(|(own, aws)| Some(format!("&{aws}={}", encoded(query.get(own)?))))
+        .filter_map(|(own, aws)| Some(format!("&{aws}={}", percent_encode(query.get(own)?))))
         .collect();
 
-    let mount = encoded(&settings.mount);
-    let asked = Query::get(format!("{AWS_VALUE}?mount={mount}&SecretId={}{version}", encoded(name)));
+    let mount = percent_encode(&settings.mount);
+    let asked = Query::get(format!("{AWS_VALUE}?mount={mount}&SecretId={}{version}", percent_encode(name)));
     let mut response = proxy.decide(&Identity::Agent, Some(&asked), asked.request(), wants_newest).await;
 
     // A node of the previous release answers at another path, and the cache may still hold its answer.
@@ -113,10 +116,10 @@ async fn answer(
             response = proxy.decide(&Identity::Agent, Some(&asked), asked.request(), wants_newest).await;
         }
     }
-    unwrapped(response).await
+    strip_envelope(response).await
 }
 
-fn encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, ENCODED).to_string()
 }
 
@@ -124,13 +127,14 @@ fn encoded(text: &str) -> String {
 /// `GetSecretValue`.
 fn earlier_target(mount: &str, id: &str) -> String {
     let in_arn = id.split_once(":secret:").and_then(|(_, end)| end.rsplit_once('-'));
-    let (name, arn) = in_arn.map_or((id, String::new()), |(name, _)| (name, format!("&arn={}", encoded(id))));
+    let (name, arn) =
+        in_arn.map_or((id, String::new()), |(name, _)| (name, format!("&arn={}", percent_encode(id))));
     let first = if name.starts_with('/') { "~" } else { "" };
-    format!("/v1/{mount}/data/{first}{}?action=secretsmanager%3AGetSecretValue{arn}", encoded(name))
+    format!("/v1/{mount}/data/{first}{}?action=secretsmanager%3AGetSecretValue{arn}", percent_encode(name))
 }
 
 /// Takes AWS's JSON out of the server's envelope.
-async fn unwrapped(response: Response<Payload>) -> Response<Payload> {
+async fn strip_envelope(response: Response<Payload>) -> Response<Payload> {
     let (head, body) = response.into_parts();
     let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let mut envelope = Value::Object(serde_json::from_slice(&body).unwrap_or_default());
@@ -145,7 +149,9 @@ async fn unwrapped(response: Response<Payload>) -> Response<Payload> {
         data["CreatedDate"] = data["CreatedDate"].as_f64().map(|seconds| format!("{seconds:.3}")).into();
     } else {
         if !data["__type"].is_string() {
-            status = if status == StatusCode::OK { StatusCode::BAD_GATEWAY } else { status };
+            if status == StatusCode::OK {
+                status = StatusCode::BAD_GATEWAY;
+            }
             data = own_error(
                 status,
                 envelope["errors"][0]
@@ -167,7 +173,9 @@ async fn unwrapped(response: Response<Payload>) -> Response<Payload> {
         HeaderName::from_static(conclave_proto::wire::HEADER_STALE_FOR),
         HeaderName::from_static(conclave_proto::wire::HEADER_ACCESS_TTL),
     ] {
-        response.headers_mut().extend(head.headers.get(&name).map(|value| (name.clone(), value.clone())));
+        if let Some(value) = head.headers.get(&name) {
+            response.headers_mut().insert(name, value.clone());
+        }
     }
     response
 }

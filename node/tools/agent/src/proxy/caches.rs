@@ -73,12 +73,14 @@ impl Caches {
 
         let logins =
             load_list(caches.disk.as_ref().map(|disk| disk.part(LOGINS)).as_ref(), LOGINS.as_bytes());
-        logins.into_iter().for_each(|token| caches.renew(&Secret::new(token)));
+        for token in logins {
+            caches.renew(&Secret::new(token));
+        }
         caches
     }
 
     /// Returns the cache for a client's token, and opens one if there is none.
-    pub fn of_token(&self, token: &Secret<String>) -> Answers {
+    pub fn for_token(&self, token: &Secret<String>) -> Answers {
         let mut others = self.others.lock();
         if let Some(caller) = others.get_mut(token.expose())
             && !caller.answers.token().is_refused()
@@ -118,7 +120,7 @@ impl Caches {
 
     /// Starts renewing a token that a client has obtained by a login through the proxy, and saves it for a
     /// restart.
-    pub fn logged_in(&self, token: &Secret<String>) {
+    pub fn record_login(&self, token: &Secret<String>) {
         self.renew(token);
         let others = self.others.lock();
         let tokens =
@@ -127,7 +129,7 @@ impl Caches {
     }
 
     fn renew(&self, token: &Secret<String>) {
-        let answers = self.of_token(token);
+        let answers = self.for_token(token);
         let upstream = Upstream { token: answers.token().clone(), ..self.upstream.clone() };
         let renewal = Task::spawn(async move {
             let Some(problem) = renew_given_token(&upstream).await else { return };
@@ -145,14 +147,15 @@ impl Caches {
 
     /// Records that `answers` has obtained a new lease with this token, so that its renewal resumes after a
     /// restart.
-    pub fn leased(&self, answers: &Answers, token: &Secret<String>) {
+    pub fn record_lease(&self, answers: &Answers, token: &Secret<String>) {
         if let Some(caller) = self.others.lock().get_mut(token.expose()) {
             caller.has_had_lease = true;
         }
 
-        let disk = match Arc::ptr_eq(answers, &self.own) {
-            true => self.own_disk.clone(),
-            false => self.disk.as_ref().map(|disk| disk.of_token(token.expose())),
+        let disk = if Arc::ptr_eq(answers, &self.own) {
+            self.own_disk.clone()
+        } else {
+            self.disk.as_ref().map(|disk| disk.of_token(token.expose()))
         };
         let names =
             answers.expiring().into_iter().filter_map(|(query, _)| String::from_utf8(query.name()).ok());
@@ -171,13 +174,13 @@ impl Caches {
             path.trim_end_matches('/').rsplit('/').next().unwrap_or_default()
         }
 
-        let is_wide = ["sys/", "auth/", "identity/"].iter().any(|area| path.starts_with(area));
+        let may_affect_all = ["sys/", "auth/", "identity/"].iter().any(|area| path.starts_with(area));
         let ends_leases = ["sys/leases/revoke", "sys/revoke"].iter().any(|area| path.starts_with(area));
         let affects_any =
             |request_path: &String| request_path.ends_with('/') || name(request_path) == name(path);
         let is_invalidated = |answer: &Answer| match answer.lease {
             Some(_) => ends_leases,
-            None => is_wide || answer.paths.iter().any(affects_any),
+            None => may_affect_all || answer.paths.iter().any(affects_any),
         };
 
         for answers in self.all() {
@@ -195,6 +198,8 @@ impl Caches {
 fn open(upstream: Upstream, disk: Option<OfflineCache>, settings: &Settings) -> Answers {
     let leases = load_list(disk.as_ref(), LEASES);
     let answers = Cache::open(upstream, Persistence::of_answers(disk), settings.clone());
-    leases.iter().filter_map(|name| Query::named(name.as_bytes())).for_each(|query| answers.resume(&query));
+    for query in leases.iter().filter_map(|name| Query::from_name(name.as_bytes())) {
+        answers.resume(&query);
+    }
     Arc::new(answers)
 }

@@ -12,13 +12,14 @@ use conclave_proto::wire::{
 };
 use conclave_toolkit::json::lenient;
 use http_body_util::{Either, Full};
-use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderName, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 
 use super::caches::Answers;
 use super::query::Query;
 use super::{
-    HEADER_CACHE, Identity, Payload, Proxy, error_code, failed, from_cache, refusal, secret_header, stale,
+    HEADER_CACHE, Identity, Payload, Proxy, error_code, forwarding_failure, from_cache, refusal,
+    secret_header, stale_answer,
 };
 use crate::cache::{ANSWER_BYTES_MAX, Access, CacheHit, Cause, Fault, Mark, collect_body, look_up};
 
@@ -62,7 +63,7 @@ impl Proxy {
         let read = self.caches.as_ref().zip(query).and_then(|(caches, query)| {
             let answers = match identity {
                 Identity::Agent => Arc::clone(&caches.own),
-                Identity::Client(token) => caches.of_token(token.as_ref()?),
+                Identity::Client(token) => caches.for_token(token.as_ref()?),
             };
             Some(Read { answers, query })
         });
@@ -70,7 +71,10 @@ impl Proxy {
 
         let takes_fresh =
             !wants_newest && self.caches.as_ref().is_some_and(|caches| caches.has_static_secrets);
-        if let Some(hit) = read.filter(|_| takes_fresh).and_then(|read| read.answers.fresh(read.query)) {
+        if takes_fresh
+            && let Some(read) = read
+            && let Some(hit) = read.answers.fresh(read.query)
+        {
             return self.respond_from_cache(hit);
         }
 
@@ -86,9 +90,9 @@ impl Proxy {
             // The client's own token must not be sent beside the agent's.
             request.headers_mut().remove(AUTHORIZATION);
             request.headers_mut().remove(HEADER_TOKEN);
-            request.headers_mut().extend(
-                secret_header(token.expose()).map(|token| (HeaderName::from_static(HEADER_TOKEN), token)),
-            );
+            if let Some(header) = secret_header(token.expose()) {
+                request.headers_mut().insert(HEADER_TOKEN, header);
+            }
 
             let (response, cause) = self.forward(Some(&token), read, request).await;
             let is_replaced = match cause {
@@ -135,7 +139,7 @@ impl Proxy {
             if !look_up(&client).await.is_err_and(|fault| fault.cause == Cause::InvalidToken) {
                 return false;
             }
-            self.upstream.token.failed(Cause::InvalidToken);
+            self.upstream.token.record_failure(Cause::InvalidToken);
             access.wait_for(|access| !access.has_token(token)).await.is_ok()
         };
         tokio::time::timeout(LOGIN_WAIT_MAX, noticed).await.unwrap_or(false)
@@ -152,7 +156,10 @@ impl Proxy {
 
         let is_outage = !self.upstream.connectivity.is_up()
             || matches!(*self.upstream.token.access.borrow(), Access::Offline);
-        if let Some(hit) = read.filter(|_| is_outage).and_then(|read| read.answers.last(read.query)) {
+        if is_outage
+            && let Some(read) = read
+            && let Some(hit) = read.answers.last(read.query)
+        {
             return self.respond_from_cache(hit);
         }
 
@@ -177,7 +184,7 @@ impl Proxy {
         }
 
         // During a known outage, serve the cached answer without waiting for the cluster.
-        let last = || {
+        let last_response = || {
             let read = read?;
             let hit = read.answers.last(read.query)?;
             // If this background request gets a response, that ends the outage.
@@ -185,15 +192,15 @@ impl Proxy {
             Some(self.respond_from_cache(hit))
         };
         if !connectivity.is_up()
-            && let Some(response) = last()
+            && let Some(response) = last_response()
         {
             return (response, None);
         }
 
         let names_consistency = request.headers().contains_key(HEADER_CONSISTENCY);
         let is_change = !matches!(request.method().as_str(), "GET" | "LIST" | "HEAD");
-        let changed = is_change.then(|| request.uri().path().trim_start_matches("/v1/").to_owned());
-        let is_login = changed.as_deref().is_some_and(is_login);
+        let changed_path = is_change.then(|| request.uri().path().trim_start_matches("/v1/").to_owned());
+        let is_login = changed_path.as_deref().is_some_and(is_login);
         let mark = read.map(|read| read.answers.mark());
         let has_last = read.is_some_and(|read| read.answers.last(read.query).is_some());
 
@@ -209,13 +216,15 @@ impl Proxy {
         };
 
         // A write invalidates the caches even after an error, because it may have taken effect.
-        if let Some((caches, path)) = self.caches.as_ref().zip(changed) {
+        if let Some(caches) = &self.caches
+            && let Some(path) = changed_path
+        {
             caches.invalidate(&percent_encoding::percent_decode_str(&path).decode_utf8_lossy());
         }
 
         let error = match sent {
             Ok(response) if !names_consistency && stale_for(&response).is_some() => {
-                return (self.newer_of(response, read), None);
+                return (self.newest_stale_response(response, read), None);
             }
             Ok(response) => match self.handle_response(response, read.zip(token).zip(mark), is_login).await {
                 Some(handled) => return handled,
@@ -227,16 +236,16 @@ impl Proxy {
         // There is no usable response, so fall back to the cached answer.
         connectivity.record_failure();
         let is_local = error.as_ref().map(Error::outcome) == Some(Outcome::Local);
-        if !is_local && let Some(response) = last() {
+        if !is_local && let Some(response) = last_response() {
             return (response, None);
         }
         count(&self.counters.failed);
-        (failed(error), None)
+        (forwarding_failure(error), None)
     }
 
     /// Returns the stale response of a node that is cut off, or the cached answer if that is newer. The cache
     /// is not updated.
-    fn newer_of(&self, response: Response<Body>, read: Option<&Read<'_>>) -> Response<Payload> {
+    fn newest_stale_response(&self, response: Response<Body>, read: Option<&Read<'_>>) -> Response<Payload> {
         self.upstream.connectivity.record_failure();
         let last = read.and_then(|read| read.answers.last(read.query));
         if let Some(hit) = last.filter(|hit| Some(hit.age) < stale_for(&response)) {
@@ -256,7 +265,7 @@ impl Proxy {
     ) -> Option<(Response<Payload>, Option<Cause>)> {
         count(&self.counters.cluster);
         let status = response.status();
-        let cause = error_code(&response).map(Cause::of);
+        let cause = error_code(&response).map(Cause::from_code);
         let length = response
             .headers()
             .get(CONTENT_LENGTH)
@@ -273,7 +282,8 @@ impl Proxy {
 
         // The body is needed to cache the answer, or to find a login's token.
         let mut answer = Response::new(());
-        (*answer.status_mut(), *answer.headers_mut()) = (status, response.headers().clone());
+        *answer.status_mut() = status;
+        *answer.headers_mut() = response.headers().clone();
         let body = collect_body(response).await?;
 
         match (cacheable, cause, &self.caches) {
@@ -282,19 +292,19 @@ impl Proxy {
             }
             (Some(((read, token), mark)), None, Some(caches)) if is_proven(answer.headers(), &body) => {
                 let settings = &caches.settings;
-                let cacheable = read.query.answer(body.clone(), mark.time(), settings.refresh);
-                let has_lease = cacheable.lease.is_some();
+                let to_cache = read.query.answer(body.clone(), mark.time(), settings.refresh);
+                let has_lease = to_cache.lease.is_some();
                 let is_useful = has_lease
                     || caches.has_static_secrets
-                    || cacheable.names().all(|names| !(settings.offline_max)(&names).is_zero());
+                    || to_cache.names().all(|names| !(settings.offline_max)(&names).is_zero());
                 if is_useful {
-                    read.answers.insert(read.query, cacheable, token, mark);
+                    read.answers.insert(read.query, to_cache, token, mark);
                 } else {
                     // An earlier answer may be from before a rename or a new reference brought this limit.
                     read.answers.fail(read.query, Fault::new(Cause::Other, "its answer is not kept"));
                 }
                 if has_lease {
-                    caches.leased(&read.answers, token);
+                    caches.record_lease(&read.answers, token);
                 }
                 answer.headers_mut().insert(HEADER_CACHE, HeaderValue::from_static("MISS"));
             }
@@ -302,7 +312,7 @@ impl Proxy {
                 let login: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
                 let token = lenient::<Envelope>(&login).auth.unwrap_or_default().client_token;
                 if !token.is_empty() {
-                    caches.logged_in(&Secret::new(token.to_string()));
+                    caches.record_login(&Secret::new(token.to_string()));
                 }
             }
             _ => {}
@@ -313,7 +323,7 @@ impl Proxy {
     fn respond_from_cache(&self, mut hit: CacheHit) -> Response<Payload> {
         count(if hit.is_stale { &self.counters.stale } else { &self.counters.cache });
         let ttl_ms = update_access_ttl(&mut hit);
-        let mut response = if hit.is_stale { stale(hit) } else { from_cache(hit, "HIT") };
+        let mut response = if hit.is_stale { stale_answer(hit) } else { from_cache(hit, "HIT") };
         if let Some(ttl_ms) = ttl_ms {
             response.headers_mut().insert(HEADER_ACCESS_TTL, ttl_ms.into());
         }

@@ -77,16 +77,18 @@ pub async fn open(listener: Listener, proxy: Arc<Proxy>) -> Result<Serving, Fail
         }
     };
 
-    let tls = listener.tls.clone().map(|(certificate, key)| reloaded(certificate, key)).transpose()?;
+    let tls =
+        listener.tls.clone().map(|(certificate, key)| reloading_acceptor(certificate, key)).transpose()?;
     let listener = Arc::new(listener);
     Ok(serve(bound, tls, move |request| {
-        let (proxy, listener) = (Arc::clone(&proxy), Arc::clone(&listener));
+        let proxy = Arc::clone(&proxy);
+        let listener = Arc::clone(&listener);
         async move { proxy.answer(request, &listener).await }
     }))
 }
 
 /// Returns a TLS acceptor whose certificate and key are read again on each SIGHUP.
-fn reloaded(certificate: PathBuf, key: PathBuf) -> Result<watch::Receiver<TlsAcceptor>, Failure> {
+fn reloading_acceptor(certificate: PathBuf, key: PathBuf) -> Result<watch::Receiver<TlsAcceptor>, Failure> {
     let (sender, receiver) = watch::channel(acceptor(&certificate, &key)?);
     let mut hangups =
         signal(SignalKind::hangup()).map_err(|error| Failure::local(format!("cannot start: {error}")))?;
@@ -132,7 +134,8 @@ where
                 continue;
             };
 
-            let (tls, answer) = (tls.as_ref().map(|tls| tls.borrow().clone()), answer.clone());
+            let tls = tls.as_ref().map(|tls| tls.borrow().clone());
+            let answer = answer.clone();
             tokio::spawn(async move {
                 match tls {
                     None => connection(stream, answer).await,

@@ -77,10 +77,17 @@ pub async fn serve(
     has_login: bool,
     undelivered: Undelivered,
 ) -> Result<(), Failure> {
-    let (own_token, counters) = (settings.own_token, Counters::default());
     let lenient_client = upstream.client.requiring_proof(false);
-    let proxy =
-        Arc::new(Proxy { upstream, lenient_client, own_token, caches, has_login, undelivered, counters });
+    let proxy = Arc::new(Proxy {
+        upstream,
+        lenient_client,
+        own_token: settings.own_token,
+        caches,
+        has_login,
+        undelivered,
+        counters: Counters::default(),
+    });
+
     let mut serving = Vec::new();
     for listener in settings.listeners {
         serving.push(listener::open(listener, Arc::clone(&proxy)).await?);
@@ -89,10 +96,8 @@ pub async fn serve(
         serving.push(aws::open(aws, Arc::clone(&proxy)).await?);
     }
 
-    futures::future::select_all(serving)
-        .await
-        .0
-        .map_err(|error| Failure::local(format!("a listener has ended: {error}")))
+    let (outcome, _, _) = futures::future::select_all(serving).await;
+    outcome.map_err(|error| Failure::local(format!("a listener has ended: {error}")))
 }
 
 impl Proxy {
@@ -115,11 +120,11 @@ impl Proxy {
             return error_answer(StatusCode::PRECONDITION_FAILED, ErrorCode::Invalid, &body);
         }
 
-        let identity = match (self.own_token, token_of(&head.headers)) {
+        let identity = match (self.own_token, client_token(&head.headers)) {
             (UseAgentToken::Always, _) | (UseAgentToken::IfAbsent, None) => Identity::Agent,
             (_, token) => Identity::Client(token.map(Secret::new)),
         };
-        let query = Query::of(&head);
+        let query = Query::from_request(&head);
         let body = match head.headers.get(CONTENT_LENGTH) {
             None if query.is_some() => Bytes::new(),
             _ => match Limited::new(body, BODY_BYTES_MAX).collect().await {
@@ -134,7 +139,7 @@ impl Proxy {
     }
 }
 
-fn token_of(headers: &HeaderMap) -> Option<String> {
+fn client_token(headers: &HeaderMap) -> Option<String> {
     let text = |value: &HeaderValue| Some(value.to_str().ok()?.to_owned()).filter(|token| !token.is_empty());
     let bearer = || text(headers.get(AUTHORIZATION)?)?.strip_prefix("Bearer ").map(str::to_owned);
     headers.get(HEADER_TOKEN).and_then(text).or_else(bearer)
@@ -146,19 +151,19 @@ fn secret_header(token: &str) -> Option<HeaderValue> {
     Some(value)
 }
 
-fn from_cache(found: CacheHit, how: &'static str) -> Response<Payload> {
+fn from_cache(found: CacheHit, cache_status: &'static str) -> Response<Payload> {
     let mut response = Response::new(Either::Left(Full::new(found.body)));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(HEADER_CACHE, HeaderValue::from_static(how));
+    headers.insert(HEADER_CACHE, HeaderValue::from_static(cache_status));
     // Clients subtract the age from `lease_duration` to learn how long the secret lasts.
     headers.insert(AGE, found.age.max(found.lease_age).as_secs().into());
     response
 }
 
 /// Builds the response for a cached answer, and marks it as stale in its headers and its warnings.
-fn stale(found: CacheHit) -> Response<Payload> {
+fn stale_answer(found: CacheHit) -> Response<Payload> {
     let age_s = found.age.as_secs();
     let body = match serde_json::from_slice::<Value>(&found.body) {
         Ok(mut body) if body.is_object() => {
@@ -181,7 +186,7 @@ fn stale(found: CacheHit) -> Response<Payload> {
 }
 
 /// Builds the response for a request that could not be forwarded: the cluster's last error, or 503.
-fn failed(error: Option<Error>) -> Response<Payload> {
+fn forwarding_failure(error: Option<Error>) -> Response<Payload> {
     let Some(error) = error else { return refusal(StatusCode::SERVICE_UNAVAILABLE, "no node responds") };
     if let Some(sent) = error.refusal()
         && sent.caveat().is_none()

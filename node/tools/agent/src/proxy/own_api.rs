@@ -105,7 +105,8 @@ fn metrics(proxy: &Proxy) -> String {
 /// and a `value`.
 fn clear(proxy: &Proxy, body: &Bytes) -> Response<Payload> {
     let request: Value = serde_json::from_slice(body).unwrap_or_default();
-    let (kind, value) = (request["type"].as_str(), request["value"].as_str().unwrap_or_default());
+    let kind = request["type"].as_str();
+    let value = request["value"].as_str().unwrap_or_default();
     let Some(caches) = &proxy.caches else { return json_answer(StatusCode::OK, &json!({})) };
 
     let prefix = value.trim_start_matches("/v1/");

@@ -27,7 +27,7 @@ pub struct Query {
 
 impl Query {
     /// Returns the query of a request, or `None` if the request is a write or its answer must not be cached.
-    pub fn of(head: &Parts) -> Option<Self> {
+    pub fn from_request(head: &Parts) -> Option<Self> {
         let is_list = head.method.as_str() == "LIST";
         let headers = &head.headers;
         let is_special = headers.contains_key(HEADER_WRAP_TTL)
@@ -48,7 +48,7 @@ impl Query {
     }
 
     /// Parses the [name](cache::Query::name) of a plain read.
-    pub fn named(name: &[u8]) -> Option<Self> {
+    pub fn from_name(name: &[u8]) -> Option<Self> {
         let (target, namespace) = str::from_utf8(name).ok()?.strip_prefix("GET ")?.split_once('\n')?;
         let namespace = HeaderValue::from_str(namespace).ok().filter(|name| !name.is_empty());
         Some(Self { namespace, ..Self::get(target.to_owned()) })
@@ -69,9 +69,9 @@ impl Query {
     pub fn answer(&self, body: Bytes, asked_at: SystemTime, refresh: Refresh) -> Answer {
         let response: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
         // Only the server knows which secret an AWS name or ARN stands for.
-        let named = response["path"].as_str().filter(|_| self.target.starts_with(AWS_VALUE));
-        let answer = Answer::new(named.unwrap_or(&self.path()), body, &response, asked_at, refresh);
-        if named.is_some() {
+        let aws_path = if self.target.starts_with(AWS_VALUE) { response["path"].as_str() } else { None };
+        let answer = Answer::new(aws_path.unwrap_or(&self.path()), body, &response, asked_at, refresh);
+        if aws_path.is_some() {
             Answer { kind: Kind::Watched, refresh_after: refresh.interval, ..answer }
         } else {
             answer
@@ -110,7 +110,7 @@ impl cache::Query for Query {
             let asked_at = SystemTime::now();
             let response = caller.client.forward(request).await?;
             if response.status() != StatusCode::OK {
-                let cause = error_code(&response).map_or(Cause::Refused, Cause::of);
+                let cause = error_code(&response).map_or(Cause::Refused, Cause::from_code);
                 return Err(Fault::new(cause, "it is refused"));
             }
 
@@ -125,7 +125,8 @@ impl cache::Query for Query {
 /// cached.
 fn is_cacheable_path(path: &str) -> bool {
     let mut parts = path.splitn(3, '/');
-    let (first, second) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let first = parts.next().unwrap_or_default();
+    let second = parts.next().unwrap_or_default();
     match first {
         "sys" => path.starts_with("sys/internal/ui/mounts"),
         "identity" => !path.starts_with("identity/oidc/token/"),
@@ -138,7 +139,9 @@ mod tests {
     use super::*;
 
     fn of(method: &str, target: &str) -> Option<Query> {
-        Query::of(&hyper::Request::builder().method(method).uri(target).body(()).unwrap().into_parts().0)
+        Query::from_request(
+            &hyper::Request::builder().method(method).uri(target).body(()).unwrap().into_parts().0,
+        )
     }
 
     #[test]

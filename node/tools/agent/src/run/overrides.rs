@@ -18,7 +18,9 @@ struct Expansion<'a> {
 /// Returns the fields of a secret, with references to overridden keys resolved to the values in `overrides`.
 pub fn apply(secret: &CacheHit, overrides: &Map<String, Value>) -> Map<String, Value> {
     let mut fields: Map<String, Value> = serde_json::from_slice(&secret.body).unwrap_or_default();
-    if let Some(templates) = secret.templates.as_ref().filter(|_| !overrides.is_empty()) {
+    if !overrides.is_empty()
+        && let Some(templates) = &secret.templates
+    {
         let expansion = Expansion { fields: &fields, templates, overrides };
         let expanded: Vec<_> =
             templates.keys().map(|key| (key.clone(), expansion.text(key, 0).into())).collect();
@@ -32,15 +34,18 @@ impl Expansion<'_> {
         if let Some(own) = self.overrides.get(key) {
             return variable_text(own);
         }
-        let Some(template) = self.templates.get(key).filter(|_| depth <= DEPTH_MAX) else {
-            return self.fields.get(key).map(variable_text).unwrap_or_default();
+        let template = match self.templates.get(key) {
+            Some(template) if depth <= DEPTH_MAX => template,
+            _ => return self.fields.get(key).map(variable_text).unwrap_or_default(),
         };
 
         // A template alternates between literal text and the names of other keys.
         let mut text = String::new();
         for pair in template.chunks(2) {
             text += &pair[0];
-            text.extend(pair.get(1).map(|other| self.text(other, depth + 1)));
+            if let Some(other_key) = pair.get(1) {
+                text += &self.text(other_key, depth + 1);
+            }
         }
         text
     }

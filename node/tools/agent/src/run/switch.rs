@@ -20,7 +20,7 @@ pub async fn next_session(
     loop {
         let next = session.with_credential(session.new_credential().await);
         let ready = async {
-            let values = readable(&next, paths, overrides).await;
+            let values = wait_until_readable(&next, paths, overrides).await;
             // Cache the service's environment for a start during an outage. Only a project's service has one.
             let _is_cached = next.service_environment().await.is_ok();
             values
@@ -34,14 +34,19 @@ pub async fn next_session(
 }
 
 /// Waits until a new session can read the secrets.
-async fn readable(session: &RunSession, paths: &[String], overrides: Option<&Map<String, Value>>) -> Values {
+async fn wait_until_readable(
+    session: &RunSession,
+    paths: &[String],
+    overrides: Option<&Map<String, Value>>,
+) -> Values {
     let values = Values::open(session, paths, overrides);
     let mut has_warned = false;
     while let Err(fault) = values.first().await {
         if let Some(renamed) = open_if_renamed(session, paths, overrides).await {
             return renamed;
         }
-        if !std::mem::replace(&mut has_warned, true) {
+        if !has_warned {
+            has_warned = true;
             eprintln!("The new secret ID is not in use yet: {fault}");
         }
         tokio::time::sleep(RETRY_PAUSE).await;

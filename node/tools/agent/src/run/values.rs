@@ -47,7 +47,8 @@ impl Query for SecretQuery {
         refresh: Refresh,
     ) -> BoxFuture<'a, Result<Answer, Fault>> {
         Box::pin(async move {
-            let (client, at) = (&caller.client, SystemTime::now());
+            let client = &caller.client;
+            let at = SystemTime::now();
             let location = Location::find(client, None, &self.path).await?.with_key()?;
             let path = location.path(Kind::Data);
             let mut body =
@@ -102,15 +103,17 @@ impl Values {
             })
             .collect();
 
-        let cache =
-            session.cache(if let [path] = paths { path.trim_matches('/').to_owned() } else { String::new() });
-        if let Some(answer) = session
-            .legacy_owner
-            .as_ref()
-            .and_then(|(folder, token)| take_legacy(&legacy_file(folder, &command, token)))
+        // With a single secret, the watch is limited to its path.
+        let scope = if let [path] = paths { path.trim_matches('/').to_owned() } else { String::new() };
+        let cache = session.cache(scope);
+        if let Some((folder, token)) = &session.legacy_owner
+            && let Some(answer) = take_legacy(&legacy_file(folder, &command, token))
         {
-            queries.iter().for_each(|query| cache.adopt(query, answer.clone()));
+            for query in &queries {
+                cache.adopt(query, answer.clone());
+            }
         }
+
         let overrides = overrides.cloned().unwrap_or_default();
         Self { updates: cache.updates(), cache, queries, overrides, countdowns: Vec::new() }
     }
@@ -134,17 +137,17 @@ impl Values {
         let read = self.queries.iter().map(|query| first(&self.cache, query));
         let hits = futures::future::try_join_all(read).await?;
 
-        let age = hits.iter().filter(|one| one.is_stale).map(|one| one.age).max();
+        let age = hits.iter().filter(|hit| hit.is_stale).map(|hit| hit.age).max();
         if let Some(age) = age {
             eprintln!("Using the values of {} ago", format_duration(age));
         }
-        if !self.overrides.is_empty() && hits.iter().any(|one| one.templates.is_none()) {
+        if !self.overrides.is_empty() && hits.iter().any(|hit| hit.templates.is_none()) {
             eprintln!(
                 "Warning: the cluster has not said which values refer to your overrides. If one does, override it too"
             );
         }
 
-        let fields = self.merged(&hits);
+        let fields = self.merge(&hits);
         let unmatched: Vec<_> =
             self.overrides.keys().map(String::as_str).filter(|key| !fields.contains_key(*key)).collect();
         if !unmatched.is_empty() {
@@ -177,7 +180,7 @@ impl Values {
             let fields: Value = serde_json::from_slice(&hit.body).unwrap_or_default();
             self.countdowns.extend(countdown::FIELDS.map(|name| (name, variable_text(&fields[name]))));
         }
-        Ok(self.merged(&hits))
+        Ok(self.merge(&hits))
     }
 
     /// Whether the variables from the current fields differ from the `given` ones in more than a countdown.
@@ -193,7 +196,7 @@ impl Values {
     }
 
     /// Merges the fields of all secrets. If several secrets have the same field, the last secret wins.
-    fn merged(&self, hits: &[CacheHit]) -> Map<String, Value> {
+    fn merge(&self, hits: &[CacheHit]) -> Map<String, Value> {
         hits.iter().flat_map(|secret| overrides::apply(secret, &self.overrides)).collect()
     }
 }
@@ -217,8 +220,9 @@ fn take_legacy(file: &SealedFile) -> Option<Answer> {
 
     let saved: Saved = serde_json::from_slice(&file.read()?).ok()?;
     file.remove();
-    let (body, at) =
-        (saved.fields.to_string().into(), UNIX_EPOCH + Duration::from_secs(saved.saved_at.into()));
+
+    let body = saved.fields.to_string().into();
+    let at = UNIX_EPOCH + Duration::from_secs(saved.saved_at.into());
     Some(Answer::new("", body, &Value::Null, at, Refresh::default()))
 }
 

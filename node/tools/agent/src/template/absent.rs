@@ -34,7 +34,7 @@ struct Absent(Mutex<BTreeMap<String, Fields>>);
 
 impl Absent {
     /// Returns the name of the absent field, if `value` is a placeholder.
-    fn name_of(&self, value: &Value) -> Option<String> {
+    fn placeholder_name(&self, value: &Value) -> Option<String> {
         let Value::Map(fields) = value else { return None };
         self.0.lock().iter().find(|(_, absent)| Arc::ptr_eq(absent, fields)).map(|(name, _)| name.clone())
     }
@@ -46,7 +46,7 @@ impl Absent {
         for name in names.iter().filter_map(Value::as_str) {
             value = match value.field(name) {
                 Some(found) => found.clone(),
-                None if matches!(value, Value::Nil) || self.name_of(&value).is_some() => break,
+                None if matches!(value, Value::Nil) || self.placeholder_name(&value).is_some() => break,
                 None if matches!(value, Value::Map(_)) => {
                     Value::Map(Arc::clone(self.0.lock().entry(name.to_owned()).or_default()))
                 }
@@ -58,12 +58,13 @@ impl Absent {
 
     fn refuse(&self, args: &[Value]) -> FuncResult {
         let value = one(args)?;
-        self.name_of(value).map_or_else(|| Ok(value.clone()), |key| Err(TemplateError::MissingKey { key }))
+        self.placeholder_name(value)
+            .map_or_else(|| Ok(value.clone()), |key| Err(TemplateError::MissingKey { key }))
     }
 
     fn as_nil(&self, args: &[Value]) -> FuncResult {
         let value = one(args)?;
-        Ok(if self.name_of(value).is_some() { Value::Nil } else { value.clone() })
+        Ok(if self.placeholder_name(value).is_some() { Value::Nil } else { value.clone() })
     }
 }
 
@@ -84,9 +85,9 @@ pub fn add_functions(functions: &mut FuncMap) {
 pub fn add_calls(pipe: &mut PipeNode, is_printed: bool) {
     for mut command in std::mem::take(&mut pipe.commands) {
         command.args.iter_mut().for_each(look_up_fields);
-        if let Some(guard) = command.args.first().and_then(guard_of) {
+        if let Some(guard) = command.args.first().and_then(argument_guard) {
             for argument in &mut command.args[1..] {
-                *argument = value_of(call(command.pos, guard, [argument.clone()]));
+                *argument = into_expression(call(command.pos, guard, [argument.clone()]));
             }
             if !pipe.commands.is_empty() {
                 pipe.commands.push(call(command.pos, guard, []));
@@ -100,10 +101,16 @@ pub fn add_calls(pipe: &mut PipeNode, is_printed: bool) {
 }
 
 /// Returns the function that the arguments of a call to `function` must pass through, if any.
-fn guard_of(function: &Expr) -> Option<&'static str> {
+fn argument_guard(function: &Expr) -> Option<&'static str> {
     let Expr::Identifier(_, name) = function else { return None };
     let is_among = |names: &str| names.split(' ').any(|known| known == name.as_str());
-    (!is_among(SELECTORS)).then(|| if is_among(PREDICATES) { AS_NIL } else { REFUSE })
+    if is_among(SELECTORS) {
+        None
+    } else if is_among(PREDICATES) {
+        Some(AS_NIL)
+    } else {
+        Some(REFUSE)
+    }
 }
 
 /// Rewrites a field access into a call of the function `FIELD`.
@@ -119,7 +126,7 @@ fn look_up_fields(expression: &mut Expr) {
     };
 
     let names = names.iter().map(|name| Expr::String(at, name.as_str().into()));
-    *expression = value_of(call(at, FIELD, std::iter::once(first).chain(names)));
+    *expression = into_expression(call(at, FIELD, std::iter::once(first).chain(names)));
 }
 
 fn call(pos: Pos, function: &str, arguments: impl IntoIterator<Item = Expr>) -> CommandNode {
@@ -129,7 +136,7 @@ fn call(pos: Pos, function: &str, arguments: impl IntoIterator<Item = Expr>) -> 
     }
 }
 
-fn value_of(command: CommandNode) -> Expr {
+fn into_expression(command: CommandNode) -> Expr {
     let pos = command.pos;
     Expr::Pipe(pos, PipeNode { pos, decl: Vec::new(), commands: vec![command], is_assign: false })
 }

@@ -14,22 +14,23 @@ const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b
 pub const BUILTINS: [(&str, Function); 4] = [
     ("len", |args| {
         let value = one(args)?;
-        let length = value.as_str().map(|text| bytes::of_text(text).len()).or_else(|| value.len());
+        let length = value.as_str().map(|text| bytes::from_text(text).len()).or_else(|| value.len());
         let length = length.ok_or_else(|| exec_error("len needs a text, a list or a map"))?;
         Ok(Value::Int(length.try_into().unwrap_or(i64::MAX)))
     }),
     ("slice", slice),
     ("printf", printf),
     ("urlquery", |args| {
-        let value = bytes::of_text(&one(args)?.to_string());
+        let value = bytes::from_text(&one(args)?.to_string());
         Ok(text(percent_encode(&value, IN_QUERY).to_string().replace("%20", "+")))
     }),
 ];
 
 fn slice(args: &[Value]) -> FuncResult {
     let (value, limits) = args.split_first().ok_or_else(|| exec_error("slice needs a text or a list"))?;
-    let (from, to) = (limits.first().map(integer).transpose()?, limits.get(1).map(integer).transpose()?);
-    let Some(all) = value.as_str().map(bytes::of_text) else { return value.slice(from, to) };
+    let from = limits.first().map(integer).transpose()?;
+    let to = limits.get(1).map(integer).transpose()?;
+    let Some(all) = value.as_str().map(bytes::from_text) else { return value.slice(from, to) };
 
     let index =
         |limit: Option<i64>, default| limit.map_or(Some(default), |index| usize::try_from(index).ok());
@@ -46,14 +47,15 @@ fn printf(args: &[Value]) -> FuncResult {
     if let Some((Value::String(form), values)) = args.split_first_mut()
         && values.iter().any(is_binary)
     {
-        let (mut values, mut is_possible) = (values.iter_mut(), true);
+        let mut values = values.iter_mut();
+        let mut is_possible = true;
         let plain = VERB.replace_all(form, |found: &Captures<'_>| {
             let verb = &found[0];
             let value = if verb == "%%" { None } else { values.next() };
             let Some(value) = value.filter(|value| is_binary(value)) else { return verb.to_owned() };
             match verb {
-                "%x" => *value = text(hex::encode(bytes::of_text(&value.to_string()))),
-                "%X" => *value = text(hex::encode_upper(bytes::of_text(&value.to_string()))),
+                "%x" => *value = text(hex::encode(bytes::from_text(&value.to_string()))),
+                "%X" => *value = text(hex::encode_upper(bytes::from_text(&value.to_string()))),
                 other => is_possible &= matches!(other, "%s" | "%v"),
             }
             "%s".to_owned()

@@ -31,7 +31,7 @@ pub fn to_text(bytes: &[u8]) -> String {
 }
 
 /// Converts a template string back to bytes.
-pub fn of_text(text: &str) -> Vec<u8> {
+pub fn from_text(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     for character in text.chars() {
         match original_byte(character) {
@@ -44,7 +44,7 @@ pub fn of_text(text: &str) -> Vec<u8> {
 
 /// Replaces invalid UTF-8 by U+FFFD, as Go does in JSON.
 pub fn to_lossy(text: &str) -> String {
-    String::from_utf8_lossy(&of_text(text)).into_owned()
+    String::from_utf8_lossy(&from_text(text)).into_owned()
 }
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ mod tests {
         #[test]
         fn all_comes_out_as_it_came_in(raw in any::<Vec<u8>>(), text in "[a\u{e4}\u{10ff7f}-\u{10ffff}]{0,8}") {
             let bytes = [&raw[..], text.as_bytes()].concat();
-            prop_assert_eq!(of_text(&to_text(&bytes)), bytes);
+            prop_assert_eq!(from_text(&to_text(&bytes)), bytes);
         }
     }
 }

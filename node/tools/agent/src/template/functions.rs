@@ -29,7 +29,7 @@ pub fn secret(body: &Json) -> TemplateData {
         })
     });
 
-    TemplateData::of(&json!({
+    TemplateData::from_json(&json!({
         "RequestID": body["request_id"], "LeaseID": body["lease_id"], "LeaseDuration": body["lease_duration"],
         "Renewable": body["renewable"], "Data": body["data"], "Warnings": body["warnings"], "Auth": auth,
         "WrapInfo": body["wrap_info"],
@@ -66,10 +66,10 @@ pub fn all(
     let mut functions = FuncMap::new();
 
     // Encoders need to know which strings were numbers in the secrets.
-    let numbers = Arc::new(Numbers::of(known.values().flatten()));
+    let numbers = Arc::new(Numbers::from_secrets(known.values().flatten()));
     let encoders: [(&str, Encoder); 6] = [
-        ("toJSON", |value| Ok(escaped(&value.to_string()))),
-        ("toJSONPretty", |value| Ok(escaped(&format!("{value:#}")))),
+        ("toJSON", |value| Ok(escape_for_html(&value.to_string()))),
+        ("toJSONPretty", |value| Ok(escape_for_html(&format!("{value:#}")))),
         ("toUnescapedJSON", |value| Ok(value.to_string())),
         ("toUnescapedJSONPretty", |value| Ok(format!("{value:#}"))),
         ("toYAML", |value| Ok(conclave_toolkit::yaml::write(value))),
@@ -77,20 +77,20 @@ pub fn all(
             toml::to_string(&NativeNumbers(value)).map_err(|_| exec_error("it does not become TOML"))
         }),
     ];
-    for (name, form) in encoders {
+    for (name, encode) in encoders {
         let numbers = Arc::clone(&numbers);
         let function = move |args: &[Value]| {
-            let written = form(&numbers.to_json(one(args)?))?;
-            Ok(text(bytes::to_text(written.trim().as_bytes())))
+            let encoded = encode(&numbers.to_json(one(args)?))?;
+            Ok(text(bytes::to_text(encoded.trim().as_bytes())))
         };
         functions.insert(name.into(), Arc::new(function));
     }
 
-    let written = Arc::clone(effects);
+    let write_effects = Arc::clone(effects);
     functions.insert(
         "writeToFile".into(),
         Arc::new(move |args| {
-            written.lock().written.push(to_write(args)?);
+            write_effects.lock().written.push(parse_write_to_file(args)?);
             Ok(text(""))
         }),
     );
@@ -179,7 +179,7 @@ fn path_and_fields(args: &[Value]) -> Result<(String, BTreeMap<String, String>),
 }
 
 /// Escapes the characters that Go's JSON encoder escapes for HTML.
-fn escaped(json: &str) -> String {
+fn escape_for_html(json: &str) -> String {
     let character = |character| match character {
         '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => format!("\\u{:04x}", u32::from(character)),
         other => other.to_string(),
@@ -188,7 +188,7 @@ fn escaped(json: &str) -> String {
 }
 
 /// Parses the arguments of `writeToFile PATH USER GROUP MODE [FLAGS] CONTENT`.
-fn to_write(args: &[Value]) -> Result<ExtraFile, TemplateError> {
+fn parse_write_to_file(args: &[Value]) -> Result<ExtraFile, TemplateError> {
     let texts: Vec<String> = args.iter().map(ToString::to_string).collect();
     let (path, user, group, mode, flags, content) = match &texts[..] {
         [path, user, group, mode, content] => (path, user, group, mode, "", content),
@@ -198,16 +198,16 @@ fn to_write(args: &[Value]) -> Result<ExtraFile, TemplateError> {
     let mode =
         u32::from_str_radix(mode, 8).map_err(|_| exec_error("the mode of writeToFile must be like 0644"))?;
 
-    let named = |name: &String| Some(name.clone()).filter(|name| !name.is_empty());
+    let non_empty = |name: &String| Some(name.clone()).filter(|name| !name.is_empty());
     let end = if flags.contains("newline") { "\n" } else { "" };
     let destination = Destination {
         path: path.into(),
         creates_folders: true,
         mode: Some(mode),
-        user: named(user),
-        group: named(group),
+        user: non_empty(user),
+        group: non_empty(group),
         keeps_backup: false,
     };
-    let content = bytes::of_text(&format!("{content}{end}"));
+    let content = bytes::from_text(&format!("{content}{end}"));
     Ok(ExtraFile { destination, appends: flags.contains("append"), content })
 }

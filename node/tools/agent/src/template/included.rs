@@ -43,9 +43,12 @@ pub fn read(args: &[Value], sandbox: Option<&Path>, effects: &Mutex<SideEffects>
     // The stamp is taken first, so that a change during the read is noticed later.
     let stamp = stamp(&path);
     let real = path.canonicalize().map_err(unreadable)?;
-    if sandbox.is_some_and(|sandbox| !sandbox.canonicalize().is_ok_and(|sandbox| real.starts_with(sandbox))) {
+    if let Some(sandbox) = sandbox
+        && !sandbox.canonicalize().is_ok_and(|sandbox| real.starts_with(sandbox))
+    {
         return Err(exec_error("a file is outside of sandbox_path"));
     }
+
     let content = std::fs::read(real).map_err(unreadable)?;
     effects.lock().included.push(Included { path, stamp });
     Ok(text(bytes::to_text(&content)))

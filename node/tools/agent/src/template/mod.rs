@@ -111,7 +111,7 @@ impl std::io::Write for Output {
     /// Converts the text to bytes and appends it. The library writes whole strings, so each call has valid
     /// UTF-8.
     fn write(&mut self, text: &[u8]) -> std::io::Result<usize> {
-        let bytes = bytes::of_text(std::str::from_utf8(text).map_err(std::io::Error::other)?);
+        let bytes = bytes::from_text(std::str::from_utf8(text).map_err(std::io::Error::other)?);
         if self.0.len() + bytes.len() > OUTPUT_BYTES_MAX {
             return Err(std::io::Error::other(format!("it prints more than {OUTPUT_BYTES_MAX} bytes")));
         }
@@ -152,7 +152,7 @@ pub fn render(content: &Content, known: &Arc<SecretMap>) -> RenderResult {
         }
 
         let template = Arc::new(template);
-        nested.within(&template);
+        nested.set_template(&template);
         // The library does not register a template that consists only of white space.
         match template.lookup(&content.name) {
             Some(_) => template.execute_template(&mut output, &content.name, &Value::Nil),

@@ -27,7 +27,7 @@ pub struct Nested {
 
 impl Nested {
     /// Sets the template in which calls look up their names.
-    pub fn within(&self, template: &Arc<Template>) {
+    pub fn set_template(&self, template: &Arc<Template>) {
         self.template.get_or_init(|| Arc::downgrade(template));
     }
 

@@ -14,7 +14,7 @@ use serde_json::Value as Json;
 
 use super::sockaddr::sockaddr;
 use super::timestamp::timestamp;
-use super::value::{Numbers, of_parsed};
+use super::value::{Numbers, from_parsed_json};
 use super::{ERROR_PREFIX, bytes};
 
 pub type FuncResult = Result<Value, TemplateError>;
@@ -39,11 +39,11 @@ pub const PLAIN: [(&str, Function); 49] = [
     ("sockaddr", sockaddr),
     ("base64Encode", |args| raw(args).map(|[value]| text(STANDARD.encode(value)))),
     ("base64URLEncode", |args| raw(args).map(|[value]| text(URL_SAFE.encode(value)))),
-    ("base64Decode", |args| decoded(args, &alphabet::STANDARD)),
-    ("base64URLDecode", |args| decoded(args, &alphabet::URL_SAFE)),
+    ("base64Decode", |args| decode_base64(args, &alphabet::STANDARD)),
+    ("base64URLDecode", |args| decode_base64(args, &alphabet::URL_SAFE)),
     ("toUpper", |args| texts(args).map(|[value]| text(value.to_uppercase()))),
     ("toLower", |args| texts(args).map(|[value]| text(value.to_lowercase()))),
-    ("toTitle", |args| texts(args).map(|[value]| text(titled(&value)))),
+    ("toTitle", |args| texts(args).map(|[value]| text(to_title_case(&value)))),
     ("trimSpace", |args| texts(args).map(|[value]| text(value.trim()))),
     ("trim", |args| texts(args).map(|[set, value]| text(value.trim_matches(|c| set.contains(c))))),
     ("trimPrefix", |args| texts(args).map(|[cut, value]| text(value.strip_prefix(&cut).unwrap_or(&value)))),
@@ -94,7 +94,7 @@ pub const PLAIN: [(&str, Function); 49] = [
             return Ok(Value::Map(Arc::default()));
         }
         yaml_serde::from_str(&bytes::to_lossy(&value))
-            .map(|value: Json| of_parsed(&value))
+            .map(|value: Json| from_parsed_json(&value))
             .map_err(|_| exec_error("it is not YAML"))
     }),
     ("splitToMap", |args| {
@@ -115,7 +115,7 @@ pub const PLAIN: [(&str, Function); 49] = [
             }
             *at = Numbers::default().to_json(value);
         }
-        Ok(of_parsed(&deep))
+        Ok(from_parsed_json(&deep))
     }),
     ("mergeMap", |args| {
         let [Value::Map(more), Value::Map(first)] = args else {
@@ -137,7 +137,7 @@ pub const PLAIN: [(&str, Function); 49] = [
             return Ok(Value::Map(Arc::default()));
         }
         serde_json::from_str(&bytes::to_lossy(&value))
-            .map(|json: Json| of_parsed(&json))
+            .map(|json: Json| from_parsed_json(&json))
             .map_err(|_| exec_error("it is not JSON"))
     }),
     ("parseInt", parse_integer),
@@ -206,7 +206,7 @@ pub fn texts<const COUNT: usize>(arguments: &[Value]) -> Result<[String; COUNT],
 
 /// Like [`texts`], for functions that work on bytes.
 pub fn raw<const COUNT: usize>(arguments: &[Value]) -> Result<[Vec<u8>; COUNT], TemplateError> {
-    texts(arguments).map(|texts: [String; COUNT]| texts.map(|text| bytes::of_text(&text)))
+    texts(arguments).map(|texts: [String; COUNT]| texts.map(|text| bytes::from_text(&text)))
 }
 
 /// Parses an integer. An empty string, such as a variable that is not set, is 0.
@@ -230,18 +230,18 @@ pub fn one(args: &[Value]) -> Result<&Value, TemplateError> {
 }
 
 /// Decodes Base64. The input may have line breaks, as the command `base64` prints it.
-fn decoded(args: &[Value], alphabet: &Alphabet) -> FuncResult {
+fn decode_base64(args: &[Value], alphabet: &Alphabet) -> FuncResult {
     let [value] = texts(args)?;
     let forgiving = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
     let decoded = GeneralPurpose::new(alphabet, forgiving).decode(value.trim().replace(['\r', '\n'], ""));
     decoded.map(|decoded| text(bytes::to_text(&decoded))).map_err(|_| exec_error("it is not Base64"))
 }
 
-fn titled(value: &str) -> String {
-    let mut begins = true;
+fn to_title_case(value: &str) -> String {
+    let mut is_word_start = true;
     let character = |character: char| {
-        let shown = if begins { character.to_uppercase().to_string() } else { character.to_string() };
-        begins = character.is_whitespace();
+        let shown = if is_word_start { character.to_uppercase().to_string() } else { character.to_string() };
+        is_word_start = character.is_whitespace();
         shown
     };
     value.chars().map(character).collect()

@@ -72,34 +72,36 @@ pub const SPRIG: [(&str, Function); 68] = [
     ("sprig_hasSuffix", |args| texts(args).map(|[part, value]| Value::Bool(value.ends_with(&part)))),
     ("sprig_trunc", |args| {
         let [count, value] = two(args)?;
-        let (count, value) = (integer(count)?, bytes::of_text(&value.to_string()));
+        let count = integer(count)?;
+        let value = bytes::from_text(&value.to_string());
         let length = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
         Ok(text(match value.len().checked_sub(length) {
-            Some(cut) if count < 0 => part_of(&value, cut, value.len())?,
-            Some(_) => part_of(&value, 0, length)?,
+            Some(cut) if count < 0 => substring(&value, cut, value.len())?,
+            Some(_) => substring(&value, 0, length)?,
             None => bytes::to_text(&value),
         }))
     }),
     ("sprig_substr", |args| {
         let [from, to, value] = args else { return Err(exec_error("substr needs two numbers and a text")) };
-        let value = bytes::of_text(&value.to_string());
+        let value = bytes::from_text(&value.to_string());
         let from = usize::try_from(integer(from)?).unwrap_or(0);
         let to = usize::try_from(integer(to)?).unwrap_or(usize::MAX).min(value.len());
-        part_of(&value, from, to).map(text)
+        substring(&value, from, to).map(text)
     }),
     ("sprig_repeat", |args| {
         let [count, value] = two(args)?;
-        let (count, value) = (usize::try_from(integer(count)?).unwrap_or(0), value.to_string());
+        let count = usize::try_from(integer(count)?).unwrap_or(0);
+        let value = value.to_string();
         if value.len().saturating_mul(count) > REPEATED_BYTES_MAX {
             return Err(exec_error("repeat gives too long a text"));
         }
         Ok(text(value.repeat(count)))
     }),
-    ("sprig_indent", |args| indented(args).map(text)),
-    ("sprig_nindent", |args| indented(args).map(|value| text(format!("\n{value}")))),
-    ("sprig_quote", |args| Ok(text(joined(args, |value| quoted(&value))))),
-    ("sprig_squote", |args| Ok(text(joined(args, |value| format!("'{value}'"))))),
-    ("sprig_cat", |args| Ok(text(joined(args, |value| value)))),
+    ("sprig_indent", |args| indent(args).map(text)),
+    ("sprig_nindent", |args| indent(args).map(|value| text(format!("\n{value}")))),
+    ("sprig_quote", |args| Ok(text(join_non_nil(args, |value| quote(&value))))),
+    ("sprig_squote", |args| Ok(text(join_non_nil(args, |value| format!("'{value}'"))))),
+    ("sprig_cat", |args| Ok(text(join_non_nil(args, |value| value)))),
     ("sprig_toString", |args| Ok(text(one(args)?.to_string()))),
     ("sprig_sha1sum", |args| {
         let [value] = raw(args)?;
@@ -252,8 +254,8 @@ pub const SPRIG: [(&str, Function); 68] = [
         Ok(Value::List(maps.into_iter().flat_map(BTreeMap::keys).map(|name| text(&**name)).collect()))
     }),
     ("sprig_values", |args| Ok(Value::List(fields(one(args)?)?.values().cloned().collect()))),
-    ("sprig_pick", |args| chosen(args, true)),
-    ("sprig_omit", |args| chosen(args, false)),
+    ("sprig_pick", |args| select_keys(args, true)),
+    ("sprig_omit", |args| select_keys(args, false)),
     ("sprig_merge", |args| {
         // Reversed, because the first map that has a key wins.
         let maps = args.iter().rev().map(fields).collect::<Result<Vec<_>, _>>()?;
@@ -281,7 +283,7 @@ fn fields(value: &Value) -> Result<&BTreeMap<Arc<str>, Value>, TemplateError> {
     Ok(fields)
 }
 
-fn chosen(args: &[Value], are_kept: bool) -> FuncResult {
+fn select_keys(args: &[Value], are_kept: bool) -> FuncResult {
     let (from, names) = args.split_first().ok_or_else(|| exec_error("a map is needed"))?;
     let names: Vec<String> = names.iter().map(ToString::to_string).collect();
     let is_kept = |name: &str| names.iter().any(|named| named == name) == are_kept;
@@ -307,24 +309,24 @@ fn arithmetic(args: &[Value], next: fn(i64, i64) -> Option<i64>) -> FuncResult {
     result.map(Value::Int)
 }
 
-fn part_of(value: &[u8], from: usize, to: usize) -> Result<String, TemplateError> {
+fn substring(value: &[u8], from: usize, to: usize) -> Result<String, TemplateError> {
     value.get(from..to).map(bytes::to_text).ok_or_else(|| exec_error("a text has no such part"))
 }
 
-fn indented(args: &[Value]) -> Result<String, TemplateError> {
+fn indent(args: &[Value]) -> Result<String, TemplateError> {
     let [spaces, value] = two(args)?;
     let spaces = " ".repeat(usize::try_from(integer(spaces)?).unwrap_or(0).min(1_000));
     Ok(format!("{spaces}{}", value.to_string().replace('\n', &format!("\n{spaces}"))))
 }
 
 /// Joins the arguments that are not nil, with spaces.
-fn joined(args: &[Value], shown: fn(String) -> String) -> String {
-    let there = args.iter().filter(|value| !matches!(value, Value::Nil));
-    there.map(|value| shown(value.to_string())).collect::<Vec<_>>().join(" ")
+fn join_non_nil(args: &[Value], decorate: fn(String) -> String) -> String {
+    let values = args.iter().filter(|value| !matches!(value, Value::Nil));
+    values.map(|value| decorate(value.to_string())).collect::<Vec<_>>().join(" ")
 }
 
 /// Formats a value as a Go string literal.
-fn quoted(value: &str) -> String {
+fn quote(value: &str) -> String {
     let mut quoted = String::from('"');
     for character in value.chars() {
         match character {

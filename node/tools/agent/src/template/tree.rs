@@ -28,9 +28,15 @@ fn in_list(list: &mut ListNode, change: Change) {
             Node::If(branch) | Node::Range(branch) | Node::With(branch) => {
                 in_pipe(&mut branch.pipe, false, change);
                 in_list(&mut branch.body, change);
-                branch.else_body.iter_mut().for_each(|list| in_list(list, change));
+                if let Some(list) = &mut branch.else_body {
+                    in_list(list, change);
+                }
             }
-            Node::Template(call) => call.pipe.iter_mut().for_each(|pipe| in_pipe(pipe, false, change)),
+            Node::Template(call) => {
+                if let Some(pipe) = &mut call.pipe {
+                    in_pipe(pipe, false, change);
+                }
+            }
             Node::Define(_) | Node::Text(_) | Node::Break(_) | Node::Continue(_) => {}
         }
     }

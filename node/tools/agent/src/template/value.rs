@@ -24,16 +24,16 @@ impl Default for TemplateData {
 }
 
 impl TemplateData {
-    pub fn of(json: &Json) -> Self {
+    pub fn from_json(json: &Json) -> Self {
         let mut numbers = Vec::new();
-        Self { value: of_json(json, &mut numbers), numbers }
+        Self { value: with_numbers_as_text(json, &mut numbers), numbers }
     }
 
     /// Returns a part of `self.value` as text. A string is returned as it is, and anything else as JSON.
     pub fn text(&self, value: &Value) -> String {
         match value {
             Value::String(text) => bytes::to_lossy(text),
-            other => Numbers::of(std::iter::once(self)).to_json(other).to_string(),
+            other => Numbers::from_secrets(std::iter::once(self)).to_json(other).to_string(),
         }
     }
 }
@@ -44,8 +44,8 @@ impl TemplateData {
 pub struct Numbers(HashSet<usize>);
 
 impl Numbers {
-    pub fn of<'f>(found: impl Iterator<Item = &'f TemplateData>) -> Self {
-        Self(found.flat_map(|found| found.numbers.iter().map(|number| number.as_ptr().addr())).collect())
+    pub fn from_secrets<'f>(secrets: impl Iterator<Item = &'f TemplateData>) -> Self {
+        Self(secrets.flat_map(|secret| secret.numbers.iter().map(|number| number.as_ptr().addr())).collect())
     }
 
     pub fn to_json(&self, value: &Value) -> Json {
@@ -71,7 +71,7 @@ impl Numbers {
 }
 
 /// Converts JSON to a template value in which numbers are strings. Those strings are also added to `numbers`.
-fn of_json(json: &Json, numbers: &mut Vec<Arc<str>>) -> Value {
+fn with_numbers_as_text(json: &Json, numbers: &mut Vec<Arc<str>>) -> Value {
     convert(json, &mut |number| {
         let text: Arc<str> = number.to_string().into();
         numbers.push(Arc::clone(&text));
@@ -80,7 +80,7 @@ fn of_json(json: &Json, numbers: &mut Vec<Arc<str>>) -> Value {
 }
 
 /// Converts JSON that a template has parsed. Numbers become floats, as in Go.
-pub fn of_parsed(json: &Json) -> Value {
+pub fn from_parsed_json(json: &Json) -> Value {
     convert(json, &mut |number| number.as_f64().map_or(Value::Nil, Value::Float))
 }
 

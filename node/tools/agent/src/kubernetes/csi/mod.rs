@@ -94,8 +94,11 @@ pub async fn run(args: Csi, environment: Environment) -> Result<(), Failure> {
     let path = &args.endpoint;
     let fault =
         |error: std::io::Error| Failure::local(format!("cannot listen on {}: {error}", path.display()));
-    path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(fault)?;
+    if let Some(folder) = path.parent() {
+        std::fs::create_dir_all(folder).map_err(fault)?;
+    }
     let listener = file::listen(path).map_err(fault)?;
+
     let service = TowerToHyperService::new(CsiDriverProviderServer::new(provider));
     let serving = async {
         loop {
@@ -151,7 +154,7 @@ impl CsiDriverProvider for Provider {
 
 impl Provider {
     async fn files(&self, mount: &Arc<Mount>, mode: i32) -> Result<MountResponse, Fault> {
-        let volume = self.volumes.of(mount)?;
+        let volume = self.volumes.record_call(mount)?;
         let responses = volume.read(mount).await?;
         volume.warn_of_modes(mount).await;
 

@@ -46,11 +46,10 @@ pub struct Mode {
 fn mode<'d, D: Deserializer<'d>>(deserializer: D) -> Result<Option<Mode>, D::Error> {
     let value = Value::deserialize(deserializer)?;
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let readings = [
-        text.parse().ok().filter(|_| value.is_number()),
-        i32::from_str_radix(text.trim_start_matches("0o"), 8).ok(),
-    ];
-    let bits = readings.into_iter().flatten().find(|bits| (0..=0o777).contains(bits));
+
+    let as_decimal = if value.is_number() { text.parse().ok() } else { None };
+    let as_octal = i32::from_str_radix(text.trim_start_matches("0o"), 8).ok();
+    let bits = [as_decimal, as_octal].into_iter().flatten().find(|bits| (0..=0o777).contains(bits));
     let bits =
         bits.ok_or_else(|| D::Error::custom(format!("filePermission {text} must be a mode, such as 0400")))?;
 
@@ -99,10 +98,12 @@ fn check_pairs(objects: &[(Object, Query)]) -> Result<(), String> {
     let issued = |field: &'static str| {
         objects.iter().filter(move |(object, query)| object.secret_key == field && !query.is_read())
     };
-    for (key, own) in issued("private_key") {
-        if issued("certificate").all(|(_, query)| query != own)
+
+    for (key, key_query) in issued("private_key") {
+        let has_certificate = issued("certificate").any(|(_, query)| query == key_query);
+        if !has_certificate
             && let Some((certificate, _)) =
-                issued("certificate").find(|(_, query)| query.path() == own.path())
+                issued("certificate").find(|(_, query)| query.path() == key_query.path())
         {
             return Err(format!(
                 "{} would not be the key of {}: give both the same secretArgs",
@@ -125,9 +126,10 @@ impl Object {
         match self.method.to_uppercase().as_str() {
             "" | "GET" => Ok(Query::Read { path: self.path().to_owned() }),
             "POST" | "PUT" => {
-                let mut alike = std::iter::once(self).chain(all).filter(|other| other.path() == self.path());
+                let mut same_path =
+                    std::iter::once(self).chain(all).filter(|other| other.path() == self.path());
                 let mut body =
-                    Value::from(alike.find_map(|other| other.secret_args.clone()).unwrap_or_default());
+                    Value::from(same_path.find_map(|other| other.secret_args.clone()).unwrap_or_default());
                 body.sort_all_objects();
                 let path = self.path().split('?').next().unwrap_or_default();
                 Ok(Query::Write { path: path.to_owned(), body: body.to_string() })

@@ -82,11 +82,8 @@ impl Mount {
     /// the same login.
     pub fn volume_id(&self) -> String {
         let Parameters { pod_uid, audience, client_cert, .. } = &self.parameters;
-        fingerprint(
-            json!([pod_uid, self.target_path, self.parameters.account(), audience, client_cert])
-                .to_string()
-                .as_bytes(),
-        )
+        let identity = json!([pod_uid, self.target_path, self.parameters.account(), audience, client_cert]);
+        fingerprint(identity.to_string().as_bytes())
     }
 }
 
@@ -110,8 +107,8 @@ impl Parameters {
     pub fn connection(&self, own: Environment) -> Result<Environment, String> {
         let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let path = |text: &String| given(text).map(Into::into);
-        let addresses =
-            given(&self.address).map(|list| list.split(',').map(|one| one.trim().to_owned()).collect());
+        let addresses = given(&self.address)
+            .map(|list| list.split(',').map(|address| address.trim().to_owned()).collect());
 
         Ok(Environment {
             addresses: addresses.unwrap_or(own.addresses),
@@ -138,9 +135,13 @@ impl Parameters {
     /// Returns the audience that the token must have, if it is known. For a project's service, the audience
     /// defaults to the name of its role.
     pub fn audience(&self) -> Option<&str> {
-        Some(self.audience.as_str())
-            .filter(|given| !given.is_empty())
-            .or(self.role.starts_with("project.").then_some(&self.role))
+        if !self.audience.is_empty() {
+            Some(&self.audience)
+        } else if self.role.starts_with("project.") {
+            Some(&self.role)
+        } else {
+            None
+        }
     }
 
     /// Returns the pod's own token from the driver, or the reason why there is none.

@@ -55,11 +55,8 @@ impl Volumes {
             Self { environment, api: Arc::new(api), disk, calls, settings, by_id: Mutex::default() };
 
         for id in load_list(volumes.calls.as_ref(), INDEX) {
-            let Ok([attributes, target_path]) =
-                <[String; 2]>::try_from(load_list(volumes.calls.as_ref(), id.as_bytes()))
-            else {
-                continue;
-            };
+            let call = load_list(volumes.calls.as_ref(), id.as_bytes());
+            let Ok([attributes, target_path]) = <[String; 2]>::try_from(call) else { continue };
             let mount = Mount::parse(attributes, target_path).map_err(Failure::usage);
             match mount.and_then(|mount| volumes.find_or_add(&Arc::new(mount))) {
                 Ok(volume) => volume.resume(),
@@ -70,11 +67,12 @@ impl Volumes {
     }
 
     /// Returns the volume that a call of the driver is about, and records the call for a restart.
-    pub fn of(&self, mount: &Arc<Mount>) -> Result<Arc<Volume>, Failure> {
+    pub fn record_call(&self, mount: &Arc<Mount>) -> Result<Arc<Volume>, Failure> {
         let id = mount.volume_id();
         let is_new = !self.by_id.lock().contains_key(&id);
         let volume = self.find_or_add(mount)?;
-        (*volume.mount.lock(), *volume.seen_at.lock()) = (Arc::clone(mount), Instant::now());
+        *volume.mount.lock() = Arc::clone(mount);
+        *volume.seen_at.lock() = Instant::now();
 
         save_list(self.calls.clone(), id.as_bytes(), [mount.attributes.clone(), mount.target_path.clone()]);
         if is_new {
@@ -84,11 +82,10 @@ impl Volumes {
     }
 
     fn find_or_add(&self, mount: &Arc<Mount>) -> Result<Arc<Volume>, Failure> {
-        let (id, connection) = (
-            mount.volume_id(),
-            mount.parameters.connection(self.environment.clone()).map_err(Failure::usage)?,
-        );
-        // The ID covers the contents of the certificate files, so that a new CA or client certificate is
+        let id = mount.volume_id();
+        let connection = mount.parameters.connection(self.environment.clone()).map_err(Failure::usage)?;
+
+        // The connection's ID covers the contents of the certificate files, so that a new CA or client certificate is
         // used.
         let files = [&connection.ca_cert, &connection.client_cert]
             .map(|path| std::fs::read_to_string(path.as_ref()?).ok());
@@ -115,7 +112,8 @@ impl Volumes {
             ..disk.of_login(&format!("volume {id}"))
         });
 
-        let (mount, api) = (Arc::clone(mount), Arc::clone(&self.api));
+        let mount = Arc::clone(mount);
+        let api = Arc::clone(&self.api);
         let volume =
             Arc::new(Volume::open(mount, (upstream, connection_id), api, persistence, self.settings.clone()));
         by_id.insert(id, Arc::clone(&volume));
@@ -137,7 +135,9 @@ impl Volumes {
                 if self.is_over(&volume).await {
                     self.by_id.lock().remove(&id);
                     volume.forget();
-                    self.calls.iter().for_each(|calls| calls.forget(id.as_bytes()));
+                    if let Some(calls) = &self.calls {
+                        calls.forget(id.as_bytes());
+                    }
                     self.save_index();
                 }
             }

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use self::secret::{Data, SecretName, data_of};
+use self::secret::{Data, SecretName, decode_data};
 use self::state::State;
 pub use self::values::Values;
 use super::api::{Api, Severity};
@@ -64,8 +64,14 @@ impl<'s> SecretSync<'s> {
             return Ok(None);
         }
 
-        let (api, statuses, inventory) = (Api::new(settings)?, BTreeMap::new(), BTreeMap::new());
-        let mut sync = Self { settings, api, state: None, statuses, inventory, check_at: Instant::now() };
+        let mut sync = Self {
+            settings,
+            api: Api::new(settings)?,
+            state: None,
+            statuses: BTreeMap::new(),
+            inventory: BTreeMap::new(),
+            check_at: Instant::now(),
+        };
         let state = settings
             .state_secret
             .clone()
@@ -146,7 +152,9 @@ impl<'s> SecretSync<'s> {
         let name = self.name(secret);
         let status = self.statuses.entry(name.clone()).or_default();
         let is_delivered = status.delivered.as_ref().is_some_and(|delivered| values.matches(delivered));
-        if !(std::mem::take(&mut status.is_checked) && is_delivered) {
+        // The flag is cleared first, so that the Secret is read back again if the write fails.
+        let was_checked = std::mem::take(&mut status.is_checked);
+        if !was_checked || !is_delivered {
             let written = self.write(secret, values, is_delivered).await?;
             let uid = &written["metadata"]["uid"];
             if self.inventory.insert(name.clone(), uid.clone()).as_ref() != Some(uid) {
@@ -183,9 +191,9 @@ impl<'s> SecretSync<'s> {
     ) -> Result<Value, Failure> {
         let name = self.name(secret);
         let present = name.read(&self.api).await?;
-        let unchanged = present.as_ref().map(data_of).filter(|data| values.matches(data));
+        let unchanged = present.as_ref().map(decode_data).filter(|data| values.matches(data));
         let mut desired =
-            name.desired(present.as_ref(), &secret.kind, unchanged.as_ref().unwrap_or(&values.data));
+            name.desired_object(present.as_ref(), &secret.kind, unchanged.as_ref().unwrap_or(&values.data));
         if let Some(owner) = &secret.owner {
             desired["metadata"]["ownerReferences"] = json!([self.owner(&name.namespace, owner).await?]);
         }
@@ -235,10 +243,12 @@ impl<'s> SecretSync<'s> {
         let annotations = written["metadata"]["annotations"].as_object_mut();
         let Some(at) = annotations.and_then(|all| all.remove(RESTART_PENDING)) else { return Ok(()) };
 
-        let (name, mut outcome) = (self.name(secret), Ok(()));
+        let name = self.name(secret);
         // Each Secret has its own annotation, so that the retries for two Secrets do not undo each other.
         let key = format!("{RESTARTED_AT}-{}", &fingerprint(name.name.as_bytes())[..8]);
         let patch = json!({ "spec": { "template": { "metadata": { "annotations": { key: at } } } } });
+
+        let mut outcome = Ok(());
         for workload in &secret.restart {
             match self.api.send_if_present(Method::PATCH, &workload.path(&name.namespace), Some(&patch)).await
             {
@@ -300,21 +310,18 @@ impl<'s> SecretSync<'s> {
     pub async fn tidy(&mut self, are_all_current: bool) {
         let configured = BTreeSet::from_iter(self.settings.secrets.iter().map(|secret| self.name(secret)));
         for name in Vec::from_iter(self.inventory.keys().filter(|name| !configured.contains(name)).cloned()) {
-            let deleted = match self.settings.prunes {
-                true => self.delete(&name).await,
-                false => Err(Failure::refused("prune is off")),
+            let deleted = if self.settings.prunes {
+                self.delete(&name).await
+            } else {
+                Err(Failure::refused("prune is off"))
             };
-            // The next check tries again.
+            // After an outage the Secret stays in the inventory, so that the next check tries again.
             if deleted.as_ref().is_err_and(Failure::is_outage) {
                 continue;
             }
             if let Err(failure) = deleted {
-                self.warn(
-                    &name,
-                    "Abandoned",
-                    &format!("It is no longer kept current. Delete it yourself: {failure}"),
-                )
-                .await;
+                let message = format!("It is no longer kept current. Delete it yourself: {failure}");
+                self.warn(&name, "Abandoned", &message).await;
             }
             self.inventory.remove(&name);
             self.save_inventory();
@@ -330,10 +337,10 @@ impl<'s> SecretSync<'s> {
     }
 
     fn save_inventory(&self) {
+        let Some(partition) = self.inventory_partition() else { return };
         let content = json!(Vec::from_iter(&self.inventory)).to_string();
-        let _is_in_memory = self
-            .inventory_partition()
-            .map(|partition| partition.keep(INVENTORY.as_bytes(), content.as_bytes()));
+        // The partition is a mirror in memory, so the write cannot fail.
+        let _infallible = partition.keep(INVENTORY.as_bytes(), content.as_bytes());
     }
 }
 

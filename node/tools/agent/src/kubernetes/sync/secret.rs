@@ -47,27 +47,26 @@ impl SecretName {
 
     /// Reads the Secret, and fails if it exists but is not managed by the agent.
     pub async fn read(&self, api: &Api) -> Result<Option<Value>, Failure> {
-        match api.find(&self.path()).await? {
-            Some(present)
-                if present["metadata"]["labels"][LABEL] != MANAGER && present["type"] != STATE_TYPE =>
-            {
-                Err(Failure::refused(format!(
-                    "the {self} exists, and is not the agent's: delete it, or give it the label {LABEL}={MANAGER}"
-                )))
-            }
-            present => Ok(present),
+        let Some(present) = api.find(&self.path()).await? else { return Ok(None) };
+
+        let is_managed = present["metadata"]["labels"][LABEL] == MANAGER || present["type"] == STATE_TYPE;
+        if !is_managed {
+            return Err(Failure::refused(format!(
+                "the {self} exists, and is not the agent's: delete it, or give it the label {LABEL}={MANAGER}"
+            )));
         }
+        Ok(Some(present))
     }
 
     /// Returns the Secret object with these values. Labels and annotations that others have added are kept.
-    pub fn desired(&self, present: Option<&Value>, kind: &str, data: &Data) -> Value {
+    pub fn desired_object(&self, present: Option<&Value>, kind: &str, data: &Data) -> Value {
         let mut desired = present.cloned().unwrap_or_else(|| {
             let metadata =
                 json!({ "name": self.name, "namespace": self.namespace, "labels": { LABEL: MANAGER } });
             json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata })
         });
         desired["type"] = kind.into();
-        if data_of(&desired) != *data {
+        if decode_data(&desired) != *data {
             desired["data"] = data.iter().map(|(key, value)| (key.clone(), STANDARD.encode(value))).collect();
         }
         desired
@@ -102,7 +101,7 @@ impl SecretName {
     }
 }
 
-pub fn data_of(secret: &Value) -> Data {
+pub fn decode_data(secret: &Value) -> Data {
     let values = secret["data"].as_object().into_iter().flatten();
     values.filter_map(|(key, value)| Some((key.clone(), STANDARD.decode(value.as_str()?).ok()?))).collect()
 }

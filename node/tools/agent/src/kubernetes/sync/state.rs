@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use conclave_toolkit::failure::Failure;
 
-use super::secret::{Data, STATE_TYPE, SecretName, data_of};
+use super::secret::{Data, STATE_TYPE, SecretName, decode_data};
 use crate::cache::{Backoff, Mirror, Mirrored, Partition, Task};
 use crate::kubernetes::api::{Api, Severity};
 use crate::undelivered::Undelivered;
@@ -21,14 +21,15 @@ impl State {
     /// Reads the state Secret, and starts a task that saves each change. Fails if the Secret cannot be read,
     /// because starting without it would let its leases expire.
     pub async fn open(api: Api, name: SecretName, undelivered: Undelivered) -> Result<Self, Failure> {
-        let data = name.read(&api).await?.as_ref().map(data_of).unwrap_or_default();
+        let data = name.read(&api).await?.as_ref().map(decode_data).unwrap_or_default();
         let mirror = Mirror::new(
             data.into_iter().map(|(key, content)| (key, Mirrored { content, is_used: false })).collect(),
         );
 
         let mut records = mirror.subscribe();
         let saving = Task::spawn(async move {
-            let (mut backoff, mut is_failing) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), false);
+            let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+            let mut is_failing = false;
             while is_failing || records.changed().await.is_ok() {
                 let data = Data::from_iter(
                     records
@@ -37,7 +38,9 @@ impl State {
                         .map(|(key, record)| (key.clone(), record.content.clone())),
                 );
                 let saved = save(&api, &name, &data).await;
-                if let (Err(failure), false) = (&saved, is_failing) {
+
+                // Only the first of several failures in a row is reported.
+                if !is_failing && let Err(failure) = &saved {
                     let message = format!("Leases would not survive a restart: {failure}");
                     warn!("{message}");
                     api.event(name.reference(), Severity::Warning, "SyncFailed", &message).await;
@@ -65,5 +68,5 @@ impl State {
 
 async fn save(api: &Api, name: &SecretName, data: &Data) -> Result<(), Failure> {
     let present = name.read(api).await?;
-    name.write(api, present.as_ref(), name.desired(present.as_ref(), STATE_TYPE, data)).await.map(drop)
+    name.write(api, present.as_ref(), name.desired_object(present.as_ref(), STATE_TYPE, data)).await.map(drop)
 }
