@@ -49,6 +49,7 @@ impl Certificate {
         (!stored.key.is_empty() && stored.has_requested_names(request)).then_some(stored)
     }
 
+    /// Whether the certificate has exactly the names that the fields of `request` ask for.
     fn has_requested_names(&self, request: &BTreeMap<String, String>) -> bool {
         let lists = ["alt_names", "ip_sans", "uri_sans"].into_iter().filter_map(|field| request.get(field));
         let wanted: BTreeSet<String> = lists
@@ -57,7 +58,7 @@ impl Certificate {
             .filter(|name| !name.is_empty())
             .collect();
 
-        // The server may repeat the common name among the others.
+        // The server may repeat the common name among the alternative names.
         let common_name = normalize_name(&self.common_name);
         request.get("common_name").is_none_or(|name| *name == self.common_name)
             && wanted.symmetric_difference(&self.alternative_names).all(|name| *name == common_name)
@@ -96,8 +97,10 @@ impl Certificate {
             found.alternative_names =
                 names.iter().flat_map(|names| &names.value.general_names).filter_map(name_text).collect();
 
+            // Leading zero bytes only pad the DER encoding of the serial number.
             let digits = certificate.raw_serial().iter().skip_while(|byte| **byte == 0);
             found.serial = digits.map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":");
+
             let key_id =
                 certificate.extensions().iter().find_map(|extension| match extension.parsed_extension() {
                     ParsedExtension::AuthorityKeyIdentifier(id) => id.key_identifier.as_ref(),

@@ -19,7 +19,7 @@ use crate::cache::{self, Answer, Caller, Cause, Fault, Lease, REFRESH_MIN, Refre
 use crate::certificate::Certificate;
 use crate::template::{Query, TemplateData, secret};
 
-/// The first path segments below a KV version 2 mount.
+/// The segments that can follow the mount in an API path of KV version 2.
 const FOLDERS: [&str; 6] = ["data/", "metadata/", "subkeys/", "delete/", "destroy/", "undelete/"];
 
 #[derive(Default, Serialize, Deserialize)]
@@ -111,6 +111,7 @@ impl Fetched {
         Revocable::from_x509(path, &parsed, replace_at)
     }
 
+    /// Builds the cached answer to `query` from this response, which is from the time `at`.
     fn answer(&self, query: &Query, at: SystemTime, refresh: Refresh) -> Answer {
         let body = serde_json::to_vec(self).expect("JSON becomes JSON").into();
         let answer = Answer::new(&self.secret_path.path, body, &self.response, at, refresh);
@@ -171,7 +172,8 @@ impl cache::Query for Query {
             if let Self::Certificate { fields, file, .. } = self {
                 // A node that is cut off cannot confirm that a certificate is not revoked.
                 let client = &client.without_stale_fallback();
-                // A certificate with a lease is fetched again only if it must be replaced.
+                // A certificate with a lease is fetched again only if it must be replaced, so the copy in the
+                // file is not reused.
                 let has_lease = before.is_some_and(|before| before.lease.is_some());
                 let file = if has_lease { None } else { file.as_deref() };
                 return certificate(client, self, fields, file, refresh).await;
@@ -208,6 +210,7 @@ pub async fn take_legacy(client: &Client, query: &Query, refresh: Refresh) -> Op
     Some(Fetched { secret_path, response: stored.into_body() }.answer(query, at, refresh))
 }
 
+/// Builds the request for a query whose path has been resolved.
 fn request(query: &Query, secret_path: &SecretPath) -> Request {
     match query {
         Query::List { .. } => Request::list(&secret_path.path),
@@ -225,7 +228,7 @@ fn request(query: &Query, secret_path: &SecretPath) -> Request {
 async fn read(client: &Client, query: &Query, secret_path: &SecretPath) -> Result<Json, Fault> {
     let SecretPath { path, key } = secret_path;
     let answer = match client.send(request(query, secret_path)).await {
-        // An empty folder is not found, while a missing mount has no route.
+        // The server reports an empty folder as not found. A missing mount has another error code.
         Err(error) if matches!(query, Query::List { .. }) && error.code() == Some(ErrorCode::NotFound) => {
             return Ok(json!({ "data": { "keys": [] } }));
         }
@@ -240,6 +243,7 @@ async fn read(client: &Client, query: &Query, secret_path: &SecretPath) -> Resul
         return Err(Fault { paths: vec![path.clone()], ..fault });
     }
 
+    // KV version 2 nests the fields one level deeper.
     let pointer = if answer.data()["metadata"].is_object() { "/data/data" } else { "/data" };
     let mut response = answer.into_body();
     if let Some(Json::Object(data)) = response.pointer_mut(pointer)
@@ -272,6 +276,7 @@ async fn certificate(
 
     let stored = file.and_then(|file| Certificate::from_file(file, fields));
     let stored = stored.filter(|stored| good_for(stored) >= Some(REFRESH_MIN));
+
     let path = &secret_path.path;
     let asked_at = SystemTime::now();
     let status = match stored.as_ref().and_then(|stored| Revocable::from_x509(path, stored, asked_at)) {

@@ -48,6 +48,7 @@ pub fn replace(path: &Path, content: &[u8], prepare: impl FnOnce(&File) -> io::R
     File::open(folder)?.sync_all()
 }
 
+/// Returns the folder of a file, which is `.` for a bare name.
 pub fn parent_folder(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
@@ -76,13 +77,14 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
     let (uid, gid) = owner(destination.user.as_deref(), destination.group.as_deref())?;
     let present = match path.symlink_metadata() {
         Ok(found) if found.is_file() => Some((std::fs::read(path)?, found)),
-        // The link is replaced, not followed: it may point anywhere.
+        // A symbolic link is replaced, not followed, because it may point anywhere.
         Ok(found) if found.is_symlink() => None,
         Ok(_) if is_null(path) => return Ok(false),
         Ok(_) => return Err(io::Error::other("what is there is no file")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(error),
     };
+
     let present_mode = present.as_ref().map(|(_, metadata)| metadata.permissions().mode() & MODE_BITS);
     let mode = destination.mode.or(present_mode).unwrap_or(MODE);
 

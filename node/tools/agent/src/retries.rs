@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use crate::undelivered::Undelivered;
 
-/// This and `READ_PAUSE_MAX` are Vault Agent's values, so that `num_retries` covers the same time.
+/// The first pause. It and `READ_PAUSE_MAX` are the same as in Vault Agent, so that `num_retries` covers the
+/// same time.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 pub const READ_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The longest pause after a failed write. It is shorter than for reads, because a local write puts no load
@@ -30,6 +31,7 @@ impl Retries {
         Self { undelivered: undelivered.clone(), failing: BTreeMap::new() }
     }
 
+    /// Records that the delivery called `name` has succeeded, which ends its retries.
     pub fn succeeded(&mut self, name: &str) {
         self.failing.remove(name);
         self.undelivered.set(name, false);

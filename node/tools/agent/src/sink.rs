@@ -54,6 +54,7 @@ impl<'s> Sinks<'s> {
         Ok(())
     }
 
+    /// Writes each new token to all sinks, and retries failed writes without a limit.
     pub async fn keep(&mut self) -> Infallible {
         loop {
             let token = self.access.borrow_and_update().token().cloned();
@@ -88,6 +89,7 @@ impl<'s> Sinks<'s> {
         }
     }
 
+    /// Writes the token to the sinks that lack it. Fails if a sink has used up its `retries`.
     async fn write_all(&mut self, token: &Secret<String>, retries: u32) -> Result<(), Failure> {
         // Wrapping needs the cluster and may be slow, so plain sinks come first.
         self.sinks.sort_by_key(|(sink, _)| sink.wrap_ttl.is_some());
@@ -131,7 +133,7 @@ async fn write(sink: &Sink, client: &Client, token: &Secret<String>) -> Result<(
     write_text(sink, wrapped.as_deref().unwrap_or(token.expose()))
 }
 
-/// Writes this text, encrypted if the sink asks for it.
+/// Writes `text` to the file of a sink, encrypted if the sink has a recipient.
 pub fn write_text(sink: &Sink, text: &str) -> Result<(), Failure> {
     let text = match &sink.recipient {
         None => text.to_owned(),

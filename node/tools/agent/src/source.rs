@@ -12,7 +12,7 @@ use crate::usage::UsageReports;
 
 /// A delay that batches changes which arrive together.
 const CHANGES_SETTLE: Duration = Duration::from_millis(100);
-/// Stops a template that needs further secrets in every round.
+/// The most rounds of rendering. The limit stops a template that needs further secrets in every round.
 const ROUNDS_MAX: usize = 50;
 
 pub enum RenderError {

@@ -141,10 +141,12 @@ impl Answer {
         })
     }
 
+    /// Returns the time since the cluster last confirmed the answer.
     pub fn age(&self) -> Duration {
         self.verified_at.elapsed().unwrap_or_default()
     }
 
+    /// Returns when the lease or the secret expires, or `None` if neither does.
     pub fn ends_at(&self) -> Option<SystemTime> {
         self.lease.as_ref().map(|lease| lease.ends_at).or(self.expires_at)
     }
@@ -163,6 +165,7 @@ impl Answer {
         self.is_read() || self.revocable.is_some()
     }
 
+    /// Whether the request can be repeated without having a new credential issued.
     pub fn is_read(&self) -> bool {
         matches!(self.kind, Kind::Watched | Kind::Read)
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// A lower bound, so that no configuration causes a busy loop.
+/// The shortest pause, so that no configuration causes a busy loop.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy)]

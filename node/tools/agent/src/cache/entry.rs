@@ -9,7 +9,8 @@ use super::answer::Answer;
 use super::backoff::Backoff;
 use super::fault::Fault;
 
-/// Deliveries use the same backoff, so that each of their retries finds a newer result.
+/// The first pause before a failed request is repeated. Deliveries use the same backoff, so that each of
+/// their retries finds a newer result.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// The length of the change log. If more changes arrive while a request is in flight, the request is
@@ -34,7 +35,9 @@ pub struct Entry {
     /// Whether the maintenance task has a request for this entry queued or in flight.
     pub is_busy: bool,
     pub backoff: Backoff,
+    /// When the answer was last saved, or `None` if the saved copy is missing or outdated.
     pub saved_at: Option<Instant>,
+    /// When the entry was last requested. The proxy evicts the least recently used entries.
     pub used_at: Instant,
 }
 
@@ -70,6 +73,7 @@ impl Entry {
         self.answer.as_ref().is_some_and(|answer| answer.lease.is_some())
     }
 
+    /// Whether the entry can be checked for changes without replacing a credential that is in use.
     pub fn can_be_checked(&self) -> bool {
         self.has_lease() || self.answer.as_ref().is_none_or(Answer::can_be_checked)
     }
@@ -101,12 +105,14 @@ pub struct Mark {
 }
 
 impl Mark {
+    /// Returns the wall-clock time at which the request began.
     pub fn time(self) -> SystemTime {
         SystemTime::now() - self.at.elapsed()
     }
 }
 
 impl ChangeLog {
+    /// Records a change at `path`. `None` means that anything may have changed.
     pub fn add(&mut self, path: Option<&str>) {
         if self.latest.len() == CHANGES_KEPT {
             self.latest.pop_front();
@@ -128,7 +134,8 @@ impl ChangeLog {
     }
 }
 
-/// Whether a change of the secret at `changed` may affect a request for one of these paths, which may be folders.
+/// Whether a change of the secret at `changed` may affect a request for one of the paths in `asked`. A path
+/// that ends with a slash is a listed folder.
 pub fn affects_any(changed: &str, asked: &[String]) -> bool {
     let metadata = changed.replacen("/data/", "/metadata/", 1);
     asked.iter().any(|asked| {

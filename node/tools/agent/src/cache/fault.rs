@@ -9,7 +9,7 @@ pub enum Cause {
     Outage,
     /// The token is unknown, has expired, or was revoked.
     InvalidToken,
-    /// The token is valid, and its policies do not allow this.
+    /// The token is valid, and its policies do not allow the request.
     Forbidden,
     /// Either `InvalidToken` or `Forbidden`, from a server such as OpenBao that does not say which.
     Denied,
@@ -17,9 +17,11 @@ pub enum Cause {
     Refused,
     /// The configuration is wrong.
     Local,
+    /// Any other failure, such as a response that cannot be used.
     Other,
 }
 
+/// The failure of a request, in the form in which a cache keeps it.
 #[derive(Clone, Debug)]
 pub struct Fault {
     pub cause: Cause,
@@ -50,6 +52,7 @@ impl Fault {
         Self { cause, refusal: None, message: message.into(), is_too_old: false, paths: Vec::new() }
     }
 
+    /// Converts the error of a request for `path`, which is retried when that path changes.
     pub fn at(path: &str, error: Error) -> Self {
         Self { paths: vec![path.to_owned()], ..Failure::at(path, error).into() }
     }

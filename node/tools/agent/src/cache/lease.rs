@@ -53,15 +53,16 @@ impl Lease {
         !self.is_renewable && time_until(self.due_at).is_zero()
     }
 
-    /// Returns when the lease is renewed or replaced. A new token causes a replacement too, so the lease waits
-    /// for that if it can. Otherwise the application would be restarted twice in a row.
+    /// Returns when the lease is renewed or replaced, given the expiry of its token. A new token replaces all
+    /// leases too, so the replacement is postponed until the next login if possible. Otherwise the application
+    /// would be restarted twice in a row.
     pub fn due_with(&self, token: Option<TokenExpiry>) -> SystemTime {
         let Some(token) = token else { return self.due_at };
         if self.is_renewable {
             return self.due_at;
         }
 
-        // A successor would end with the token, and so would gain no time.
+        // A new lease would expire with the token, and so would last no longer than this lease.
         if token.expires_at <= self.ends_at + TTL_TOLERANCE {
             return self.ends_at;
         }

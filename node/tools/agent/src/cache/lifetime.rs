@@ -15,7 +15,7 @@ pub const REFRESH_MIN: Duration = Duration::from_secs(1);
 /// When secrets are read again: the settings of `template_config`.
 #[derive(Clone, Copy)]
 pub struct Refresh {
-    /// For secrets that do not expire, if no event reports a change.
+    /// How often a secret that does not expire is read again, if no event reports a change.
     pub interval: Duration,
     /// The fraction of its lifetime after which a secret that cannot be renewed is replaced.
     pub threshold: f64,
@@ -49,7 +49,8 @@ impl Refresh {
     }
 }
 
-/// The time until the certificate, secret ID or token in this answer expires.
+/// Returns the time until the certificate, secret ID or token in this answer expires. Returns `None` if the
+/// answer has no such credential, or if the credential has no time left or no expiry.
 pub fn lifetime(answer: &Json, now: Timestamp) -> Option<Duration> {
     let data = &answer["data"];
 

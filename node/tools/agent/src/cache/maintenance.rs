@@ -24,7 +24,7 @@ const REQUESTS_AT_ONCE: usize = 16;
 const TICK: Duration = Duration::from_secs(1);
 const WATCH_PAUSE_MIN: Duration = Duration::from_millis(500);
 const WATCH_PAUSE_MAX: Duration = Duration::from_secs(10);
-/// A refused watch is retried, because policies may change.
+/// The first pause after a watch was refused. The watch is retried, because policies may change.
 const REFUSED_PAUSE_MIN: Duration = Duration::from_secs(60);
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
 
@@ -41,11 +41,13 @@ pub struct Caller {
 enum Verdict {
     /// The answer has no certificate to check, or its certificate is due for replacement.
     NotChecked,
+    /// The certificate is not known to be revoked, and stays in use.
     Keep,
     Revoked,
 }
 
 impl<Q: Query> Store<Q> {
+    /// Returns the current token with a client that sends it, or `None` if there is no token.
     pub fn caller(&self) -> Option<Caller> {
         let token = self.token.token()?;
         Some(Caller { client: self.client.with_token(&token).ok()?, holder: holder(&token), token })
@@ -88,9 +90,10 @@ impl<Q: Query> Store<Q> {
         }
     }
 
-    /// Resets the entries for a new token. Requests in flight with the previous one have been cancelled.
+    /// Resets the entries for a new token. Requests in flight with the previous token have been cancelled.
     fn switch_token(&self, caller: Option<&Caller>) {
         let Some(caller) = caller else { return };
+        // A credential that was issued to another token expires with that token, and must be replaced.
         let is_foreign =
             |answer: &Answer| answer.kind == Kind::Issued && answer.holder.as_ref() != Some(&caller.holder);
 
@@ -202,7 +205,7 @@ impl<Q: Query> Store<Q> {
             let is_kept = match verdict {
                 Verdict::Revoked => false,
                 Verdict::Keep if !has_lease => true,
-                // A lease also stays if its state is unknown.
+                // The answer is kept if its lease is confirmed, and also if the state of the lease is unknown.
                 _ => self.confirm_lease(query, caller).await != Ok(false),
             };
             if is_kept {
@@ -239,7 +242,7 @@ impl<Q: Query> Store<Q> {
                     self.connectivity.record_response();
                 }
 
-                // With a new token, all requests are sent again.
+                // If the login replaces the token, all requests are sent again, so the refusal is not recorded.
                 if matches!(fault.cause, Cause::Forbidden | Cause::Denied)
                     && Box::pin(self.token.is_replaced_after_refusal(&caller.token)).await
                 {
@@ -302,6 +305,7 @@ impl<Q: Query> Store<Q> {
         if status == Status::Leased && answer.kind == Kind::Certificate {
             return Verdict::NotChecked;
         }
+
         answer.revocable = Some(Revocable { is_in_doubt: false, ..revocable });
         entry.due = self.next_check(answer);
 
@@ -348,6 +352,7 @@ impl<Q: Query> Store<Q> {
         // The answer may have been replaced while the lock was released.
         let is_same = |answer: &&mut Answer| answer.lease.as_ref().is_some_and(|known| known.id == before.id);
         let Some(answer) = entry.answer.as_mut().filter(is_same) else { return Ok(false) };
+
         let Some(lease) = lease else {
             if !self.is_proxy() {
                 warn!("The lease of {} is no longer valid: asking for a new secret", query.path());
@@ -365,6 +370,8 @@ impl<Q: Query> Store<Q> {
         if lease != before {
             entry.saved_at = None;
         }
+
+        // An exhausted lease stays in use while its replacement is postponed until the next login.
         let waits_for_new_token = !time_until(self.due_at(&lease)).is_zero();
         let is_usable = !lease.is_exhausted() || waits_for_new_token;
         answer.lease = Some(lease);

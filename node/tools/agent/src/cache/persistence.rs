@@ -75,6 +75,7 @@ impl Partition {
     }
 }
 
+/// Returns the key of a record in a mirror. All keys of one owner have the same prefix.
 fn key(owner: &str, name: &[u8]) -> String {
     format!("{}.{}", fingerprint(owner.as_bytes()), fingerprint(name))
 }
@@ -100,6 +101,7 @@ impl Persistence {
         Self { login: None, issued: disk.clone().map(Partition::Disk), reads: disk }
     }
 
+    /// Returns the store for this answer, or `None` if the answer is kept in memory only.
     pub(super) fn partition(&self, answer: &Answer) -> Option<Partition> {
         if !answer.is_read() {
             return self.issued.clone();

@@ -59,8 +59,8 @@ impl Revocable {
         })
     }
 
-    /// Describes an SSH certificate. Returns `None` for one of Vault or OpenBao, which revoke none, and do not
-    /// send its expiration.
+    /// Describes an SSH certificate. Returns `None` if the response has no expiration. Such a response is from
+    /// Vault or OpenBao, which never revoke SSH certificates.
     pub fn from_ssh(issued_at: &str, signed: &SshSignedKey, replace_at: SystemTime) -> Option<Self> {
         signed.expiration?;
         Some(Self {
@@ -102,14 +102,16 @@ impl Revocable {
         Some(if stored.leased { Status::Leased } else { Status::Valid })
     }
 
-    /// Reads the issuer's key and the revocation list, neither of which needs a permission.
+    /// Checks an SSH certificate against its issuer's key and the revocation list. Reading them needs no
+    /// permission.
     async fn ssh_status(&self, client: &Client, serial: u64) -> Option<Status> {
         let mount = self.path.strip_suffix("/trust")?;
         let issuer =
             download(client, &format!("{mount}/issuer/{}/public_key", self.authority_key_id)).await?;
         let list = download(client, &format!("{mount}/krl")).await?;
 
-        // The list has each serial number as eight bytes. These are random, so they occur nowhere else in it.
+        // The list has each serial number as eight bytes. Serial numbers are random, so a search for those
+        // bytes finds nothing else, and the list need not be parsed.
         let is_listed = list.windows(size_of::<u64>()).any(|bytes| bytes == serial.to_be_bytes());
         Some(if issuer.is_empty() || is_listed { Status::Revoked } else { Status::Valid })
     }
@@ -124,6 +126,7 @@ fn issuing_mount(issued_at: &str) -> Option<String> {
         return None;
     };
 
+    // A path may name its issuer, as in `MOUNT/issuer/NAME/issue/ROLE`.
     let mount = match before {
         [mount @ .., "issuer", _] if !mount.is_empty() => mount,
         mount => mount,

@@ -44,6 +44,7 @@ const SPREAD: Duration = Duration::from_secs(5);
 /// The number of entries from which a refresh is spread.
 const SPREAD_FROM: usize = 20;
 
+/// The state of a cache, which its users share with its maintenance task.
 pub struct Store<Q> {
     pub settings: Settings,
     /// A client without a token.
@@ -105,6 +106,7 @@ impl<Q: Query> Store<Q> {
         Some(entry)
     }
 
+    /// Creates an entry with the saved answer to `query`, unless that answer may not be used.
     fn load(&self, query: &Q) -> Entry {
         let mut entry = Entry::new();
         let kept = self.persistence.find(&query.name());
@@ -161,6 +163,7 @@ impl<Q: Query> Store<Q> {
         }
     }
 
+    /// Drops the entry's answer from memory and from disk, and makes the entry due at once.
     pub fn drop_answer(&self, query: &Q, entry: &mut Entry) {
         entry.answer = None;
         entry.saved_at = None;
@@ -168,6 +171,7 @@ impl<Q: Query> Store<Q> {
         self.persistence.forget(&query.name());
     }
 
+    /// Drops an answer whose secret has expired, and records that as the failure of the entry.
     pub fn expire(&self, query: &Q, entry: &mut Entry) {
         self.drop_answer(query, entry);
         let message = format!("The secret of {} has expired, and there is no new one yet", query.path());
@@ -192,6 +196,7 @@ impl<Q: Query> Store<Q> {
             // The same data may be on disk with a later expiry, or with none.
             entry.saved_at = None;
         }
+
         let is_same = |before: &&Answer| before.digest == answer.digest && before.paths == answer.paths;
         let unchanged = entry.answer.as_ref().filter(is_same);
         // The body of a new lease must be delivered, because it has the lease's ID.
@@ -201,9 +206,10 @@ impl<Q: Query> Store<Q> {
         {
             answer.body = before.body.clone();
         }
+
         if !unchanged.is_some_and(Answer::is_read) {
-            // A later request has overtaken this one. The cached answer is probably the newer of the two, and
-            // another read makes sure.
+            // If a later request has overtaken this request, the cached answer is probably the newer of the
+            // two. It is kept, and another read makes sure.
             if answer.is_read() && entry.answer.is_some() && entry.asked_at > Some(mark.at) {
                 entry.invalidate(now);
                 return self.due.notify_one();
@@ -211,7 +217,8 @@ impl<Q: Query> Store<Q> {
             entry.saved_at = None;
         }
 
-        // A rename or a new reference can bring the answer under another limit, which the disk must follow.
+        // A rename or a new reference can change the answer's age limit. The saved copy is dropped, because the
+        // new limit may forbid saving the answer.
         if entry.answer.as_ref().is_some_and(|before| self.offline_max(before) != self.offline_max(&answer)) {
             self.persistence.forget(&query.name());
             entry.saved_at = None;
@@ -311,10 +318,11 @@ impl<Q: Query> Store<Q> {
             }
             // The answer stays until the next login has succeeded or was refused.
             Cause::InvalidToken => {}
-            // Access was withdrawn or the secret is gone, so the answer is dropped. A delivered lease stays in use until it ends.
+            // A delivered lease stays in use until it ends.
             _ if entry.has_lease() && !self.is_proxy() => {
                 warn!("{}: {fault}\n  The last answer stays in use", query.path());
             }
+            // Access was withdrawn, or the secret is gone.
             _ => self.drop_answer(query, entry),
         }
 

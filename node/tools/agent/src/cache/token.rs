@@ -69,11 +69,12 @@ impl Access {
 #[derive(Clone)]
 pub struct TokenState {
     pub access: watch::Sender<Access>,
-    /// The token, if no login replaces it.
+    /// The token that the agent was given, or `None` if its tokens come from a login.
     fixed: Option<Secret<String>>,
     /// Why the last login has failed.
     login_failure: Arc<Mutex<Option<Fault>>>,
     check_now: Arc<Notify>,
+    /// When the open watch last showed a sign of life, or `None` if no watch is open.
     watched_at: Arc<Mutex<Option<Instant>>>,
     expiry: Arc<Mutex<Option<TokenExpiry>>>,
     /// Whether a refused request waits for the login to decide on a new token.
@@ -153,12 +154,13 @@ impl TokenState {
         !self.access.borrow().has_token(token)
     }
 
-    /// Resolves when a refused request waits for a decision. [`TokenState::decided`] ends its wait.
+    /// Resolves when a refused request waits for a decision. [`TokenState::decided`] ends that wait.
     pub async fn questioned(&self) {
         // The channel cannot close: `self` owns the sender.
         let _is_open = self.is_questioned.subscribe().wait_for(|is_questioned| *is_questioned).await.is_ok();
     }
 
+    /// Tells the refused requests that the login has decided whether to replace the token.
     pub fn decided(&self) {
         self.is_questioned.send_replace(false);
     }
@@ -187,7 +189,7 @@ impl TokenState {
         self.access.send_replace(Access::Refused);
     }
 
-    /// Resolves when the cluster refuses the token of `client`.
+    /// Checks the token of `client` at each `interval` and on request. Resolves when the cluster refuses it.
     pub async fn until_refused(&self, client: &Client, connectivity: &Connectivity, mut interval: Duration) {
         let mut was_allowed = false;
         let mut backoff = Backoff::new(CHECK_PAUSE, CHECK_INTERVAL);
@@ -238,7 +240,7 @@ impl TokenState {
                 _ = async { access.wait_for(|access| access.token().is_none()).await.is_ok() } => {}
             }
 
-            // Restoring a backup can make the token valid again.
+            // The checks go on, because restoring a backup can make the token valid again.
             let mut backoff = Backoff::new(interval, REFUSED_PAUSE_MAX);
             backoff.wait().await;
             while look_up(&client).await.is_err_and(|fault| fault.cause != Cause::Forbidden) {
@@ -249,6 +251,7 @@ impl TokenState {
     }
 }
 
+/// Looks up the token of `client`.
 pub async fn look_up(client: &Client) -> Result<Answer, Fault> {
     Ok(Box::pin(client.send(Request::get("auth/token/lookup-self").unwrapped())).await?)
 }

@@ -32,13 +32,14 @@ pub struct Kubernetes {
 pub struct KubernetesSecret {
     pub name: String,
     pub namespace: Option<String>,
+    /// The `type` of the Secret.
     pub kind: String,
     pub owner: Option<ObjectName>,
     /// The workloads that are restarted when the Secret changes.
     pub restart: Vec<ObjectName>,
-    /// A secret whose fields are all copied.
+    /// The path of a secret whose fields are all copied.
     pub path: Option<String>,
-    /// Further values, by their keys.
+    /// Further keys of the Secret, each with the template for its value.
     pub data: Vec<(String, Content)>,
 }
 
@@ -50,6 +51,7 @@ pub struct ObjectName {
 }
 
 impl ObjectName {
+    /// Parses `KIND/NAME`, where the kind must be among `kinds`. `key` names the setting in the error message.
     fn parse(key: &str, text: &str, kinds: &[(&'static str, &'static str)]) -> Result<Self, Failure> {
         let found = text.split_once('/').filter(|(_, name)| !name.is_empty()).and_then(|(typed, name)| {
             let (kind, version) = kinds.iter().find(|(kind, _)| kind.eq_ignore_ascii_case(typed))?;
@@ -61,6 +63,7 @@ impl ObjectName {
         })
     }
 
+    /// Returns the object's path in Kubernetes' API.
     pub fn path(&self, namespace: &str) -> String {
         let group = if self.version == "v1" { "api" } else { "apis" };
         format!(
@@ -88,6 +91,7 @@ pub fn read(root: &mut Section) -> Result<Kubernetes, Failure> {
             kubernetes.login_as = Some((login.required("service_account")?, login.required("audience")?));
             login.end_strictly()?;
         }
+
         kubernetes.state_secret = section.text("state_secret")?;
         kubernetes.prunes = section.boolean("prune")?.unwrap_or(false);
         if kubernetes.prunes && kubernetes.state_secret.is_none() {

@@ -37,6 +37,7 @@ pub fn read(root: &mut Section, flags: &LogFlags) -> Result<Settings, Failure> {
     let variable = ["CONCLAVE", "VAULT", "BAO"].into_iter().find_map(|prefix| {
         std::env::var(format!("{prefix}_LOG_FORMAT")).ok().filter(|value| !value.is_empty())
     });
+    // Each key is read even if a flag overrides it, so that the key is checked and consumed.
     let format = flags.log_format.clone().or(variable).or(root.text("log_format")?);
     let is_json = match format.map(|format| format.trim().to_lowercase()).as_deref() {
         None | Some("standard" | "") => false,

@@ -53,11 +53,11 @@ pub struct Cache {
     pub offline_max: Duration,
     /// Overrides of `offline_max` for single paths. A final `*` in a path matches any text.
     pub paths: Vec<(String, Duration)>,
-    /// Serve static secrets from memory until they change.
+    /// Whether static secrets are served from memory until they change.
     pub has_static_secrets: bool,
 }
 
-/// The interface of AWS's agent for Secrets Manager.
+/// The settings of the listener that imitates AWS's agent for Secrets Manager.
 pub struct Aws {
     pub address: String,
     /// The file with the token that requests must send.
@@ -95,6 +95,7 @@ pub fn read(root: &mut Section) -> Result<Proxy, Failure> {
     }
 
     let cache = root.section("cache")?.map(|mut section| {
+        // Older configurations have `use_auto_auth_token` in the block `cache`.
         let deprecated = use_agent_token(&mut section)?;
         if own_token == UseAgentToken::Never {
             own_token = deprecated;

@@ -16,7 +16,7 @@ pub struct Section {
     /// The block's name in error messages, such as `auto_auth.method`.
     location: String,
     fields: Map<String, Value>,
-    /// Shared by all blocks of the configuration.
+    /// The warnings about the configuration, which all of its blocks share.
     warnings: Rc<RefCell<Vec<String>>>,
 }
 
@@ -33,6 +33,7 @@ impl Section {
         self.fields.contains_key(field)
     }
 
+    /// Returns the full name of a key of this block, for error messages.
     fn name(&self, field: &str) -> String {
         if self.location.is_empty() { field.to_owned() } else { format!("{}.{field}", self.location) }
     }
@@ -41,6 +42,7 @@ impl Section {
         Failure::usage(format!("{} must be {expected}", self.name(field)))
     }
 
+    /// Consumes a scalar, and returns it as text. An empty string counts as absent.
     pub fn text(&mut self, field: &str) -> Result<Option<String>, Failure> {
         Ok(self.scalar(field)?.map(|(text, _)| text))
     }
@@ -63,6 +65,7 @@ impl Section {
         self.fields.get(field).and_then(Value::as_str)
     }
 
+    /// Like [`Section::text`], but fails if the key is absent.
     pub fn required(&mut self, field: &str) -> Result<String, Failure> {
         let missing = format!("{} is missing", self.name(field));
         self.text(field)?.ok_or_else(|| Failure::usage(missing))
@@ -137,14 +140,15 @@ impl Section {
         Ok(sections.pop())
     }
 
-    /// Consumes the blocks with this name, and returns each with its label. The label is written as `sink
-    /// "file" {...}` or as `sink { type = "file" ... }`.
+    /// Consumes the blocks with this name, and returns each with its label. The label is written as
+    /// `sink "file" {...}` or as `sink { type = "file" ... }`.
     pub fn labelled(&mut self, field: &str) -> Result<Vec<(String, Self)>, Failure> {
         let found = self.sections(field)?.into_iter().map(Self::by_label).collect::<Result<Vec<_>, _>>()?;
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// Like [`Section::labelled`], but for this one block.
+    /// Returns this block with its `type` as the label. Without a `type`, returns each block inside this block,
+    /// with its key as the label.
     pub fn by_label(mut self) -> Result<Vec<(String, Self)>, Failure> {
         if self.has("type") {
             return Ok(vec![(self.required("type")?, self)]);
@@ -164,7 +168,8 @@ impl Section {
         Ok(found)
     }
 
-    /// Strips a meaningless label. A block whose values are all blocks is taken to be labelled.
+    /// Returns the blocks below the labels, for a kind of block whose label has no meaning. A block is taken to
+    /// be labelled if all its values are blocks. Any other block is returned as it is.
     pub fn without_label(self) -> Result<Vec<Self>, Failure> {
         if self.fields.is_empty() || !self.fields.values().all(Value::is_object) {
             return Ok(vec![self]);

@@ -78,6 +78,7 @@ impl Content {
 pub struct Process {
     /// The program and its arguments. The list is never empty.
     pub command: Vec<String>,
+    /// Whether the process is restarted when its variables change.
     pub restarts: bool,
     pub stop_signal: i32,
     /// The name of each variable, with the template for its value.
@@ -105,6 +106,8 @@ pub fn read(root: &mut Section) -> Result<(Vec<Template>, Option<Process>), Fail
     Ok((templates, exec.map(|section| process(section, variables)).transpose()?))
 }
 
+/// Reads the keys that `template` and `env_template` share. `by_default` applies if `error_on_missing_key` is
+/// not set.
 fn content(section: &mut Section, name: &str, by_default: AbsentFields) -> Result<Content, Failure> {
     let source = section.path("source")?;
     let contents = section.text("contents")?;
@@ -114,6 +117,7 @@ fn content(section: &mut Section, name: &str, by_default: AbsentFields) -> Resul
         (None, Some(text)) => text.into_bytes(),
         _ => return Err(Failure::usage(format!("the template for {name} needs either source or contents"))),
     };
+
     let name = source.map_or_else(|| name.to_owned(), |path| path.display().to_string());
     if matches!(text[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
         // The delimiters would not be found in UTF-16, and the template would be copied unrendered.
@@ -143,7 +147,8 @@ fn content(section: &mut Section, name: &str, by_default: AbsentFields) -> Resul
 
 fn template(mut section: Section) -> Result<Template, Failure> {
     let path: PathBuf = section.required("destination")?.into();
-    // Vault's injector runs `vault`, and has no way to say `error_on_missing_key = false`.
+    // When the program is called by another name, absent fields are printed as by Vault Agent. Vault's injector
+    // runs `vault`, and has no way to say `error_on_missing_key = false`.
     let absent_fields =
         if conclave_toolkit::called_as().is_some() { AbsentFields::Printed } else { AbsentFields::Unprinted };
     let content = Content {
@@ -167,6 +172,7 @@ fn template(mut section: Section) -> Result<Template, Failure> {
     Ok(Template { content, destination, command, is_error_fatal })
 }
 
+/// Reads a template's command and its timeout, from the key `command` or from the block `exec`.
 fn command(section: &mut Section) -> Result<Option<(Vec<String>, Duration)>, Failure> {
     let mut words = section.texts("command")?;
     let mut limit = section.duration("command_timeout")?;

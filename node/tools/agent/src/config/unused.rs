@@ -1,8 +1,9 @@
 //! Keys that Vault Agent accepts without using them, or that have no meaning here. They are ignored with a
 //! warning.
 //!
-//! Vault Agent takes any key anywhere outside of templates, so working configurations have keys of Vault's server, and keys in the wrong
-//! block. A word that is in none of these lists is more likely misspelt, and is refused. So is a key that limits who has access.
+//! Vault Agent accepts any key anywhere outside of templates, so working configurations have keys of Vault's
+//! server, and keys in the wrong block. A key that is in none of these lists is more likely misspelt, and is
+//! refused. Keys that limit who has access are left out of the lists, because ignoring them would be unsafe.
 
 const OF_AGENT: &str = "address agent_api ca_cert ca_path client_cert client_key command disable_idle_connections \
     disable_keep_alives enable_quit enable_reauth_on_new_credentials enforce_consistency error_on_missing_key \

@@ -19,13 +19,16 @@ struct Target<'t> {
     queries: BTreeSet<Query>,
     /// The last output for `/dev/null`, which cannot be read back for comparison.
     discarded: Option<Vec<u8>>,
+    /// Whether a file has changed since the command last ran.
     is_command_pending: bool,
 }
 
+/// How far the last attempt to deliver a template has come.
 #[derive(PartialEq)]
 enum State {
     Written,
     Unrendered,
+    /// The template was rendered, but its files were not written.
     Unwritten,
 }
 
@@ -40,7 +43,9 @@ pub async fn keep(
     let mut renders_all = true;
     loop {
         write_files(delivery, &mut targets, renders_all, exits).await?;
-        // In an init container, the program that a command is to reload does not run yet.
+
+        // A failed command is not fatal for an agent that exits. In an init container, the program that the
+        // command is to reload does not run yet.
         let is_in_use = run_commands(&mut targets, config.exit_on_failure && !exits).await?;
         if let Some(sync) = &mut sync {
             kubernetes::write_secrets(delivery, sync, renders_all).await?;
@@ -80,6 +85,7 @@ fn targets(templates: &[Template]) -> Vec<Target<'_>> {
     targets.collect()
 }
 
+/// Renders and writes all templates if `renders_all` is set, and otherwise only those whose retry is due.
 async fn write_files(
     delivery: &mut Delivery<'_>,
     targets: &mut [Target<'_>],
@@ -100,7 +106,7 @@ async fn write_files(
         let may_end = target.template.is_error_fatal;
         match rendering.and_then(|rendering| target.write(rendering).map_err(DeliveryError::Write)) {
             Ok(()) => delivery.retries.succeeded(&target.name),
-            // The caller is waiting for the agent to exit, so it fails without retries.
+            // Somebody is waiting for the agent to exit, so a failed write is not retried.
             Err(DeliveryError::Write(failure)) if exits && may_end && delivery.config.exit_on_failure => {
                 outcome = outcome.and(Err(failure));
             }
@@ -157,8 +163,8 @@ impl Target<'_> {
         Ok(())
     }
 
-    /// Whether the command must wait for `other`. Otherwise it could find one file new and one old, such as a
-    /// certificate and its key.
+    /// Whether this target's command must wait until `other` is written. Otherwise the command could find one
+    /// file new and one old, such as a certificate and its key.
     fn waits_for(&self, other: &Self) -> bool {
         let shares_secret = !self.queries.is_disjoint(&other.queries);
         match other.state {

@@ -9,6 +9,8 @@ use crate::config::KubernetesSecret;
 use crate::kubernetes::sync::{SecretSync, Values};
 use crate::source::RenderError;
 
+/// Writes all Secrets if `renders_all` is set or the periodic check is due, and otherwise only those whose
+/// retry is due.
 pub async fn write_secrets(
     delivery: &mut Delivery<'_>,
     sync: &mut SecretSync<'_>,
@@ -38,6 +40,7 @@ pub async fn write_secrets(
     Ok(())
 }
 
+/// Collects the values of one Secret, from its path and then from its templates, and writes the Secret.
 async fn write(
     delivery: &mut Delivery<'_>,
     sync: &mut SecretSync<'_>,
@@ -50,6 +53,7 @@ async fn write(
         if fields.as_ref().is_err_and(|failure| failure.refusal() == Some(ErrorCode::NotFound)) {
             sync.source_is_gone(secret).await.map_err(DeliveryError::Write)?;
         }
+
         let fields = fields.map_err(|failure| DeliveryError::Render(RenderError::Unavailable(failure)))?;
         for (key, value) in fields.values {
             values.insert(key, value.into_bytes());
@@ -60,6 +64,7 @@ async fn write(
     }
 
     for (key, content) in &secret.data {
+        // A template replaces the field of the same name, so a change of that key is a real change.
         values.countdowns.retain(|countdown| countdown != key);
         values.insert(key.clone(), delivery.render(&format!("{name}, {key}"), content).await?.content);
     }

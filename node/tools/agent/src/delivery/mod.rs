@@ -82,6 +82,7 @@ enum DeliveryError {
     Write(Failure),
 }
 
+/// The state that the deliveries to files, to Kubernetes Secrets and to a process share.
 struct Delivery<'d> {
     config: &'d Config,
     source: Source<'d>,
@@ -91,6 +92,7 @@ struct Delivery<'d> {
 }
 
 impl Delivery<'_> {
+    /// Renders a template, and records the files that it includes, so that their changes are noticed.
     async fn render(&mut self, name: &str, content: &Content) -> Result<Rendering, DeliveryError> {
         self.included.remove(name);
         let mut rendering = self.source.render(content).await.map_err(DeliveryError::Render)?;
@@ -119,7 +121,8 @@ impl Delivery<'_> {
         Ok(())
     }
 
-    /// Waits for work. Returns true if all templates must be rendered again, and false if only a retry or the check is due.
+    /// Waits for work. Returns true if all templates must be rendered again. Returns false if only a retry is
+    /// due, or the check of the Kubernetes Secrets at `check_at`.
     async fn wait(&mut self, check_at: Option<Instant>) -> bool {
         let included = async {
             if self.included.is_empty() {

@@ -124,6 +124,7 @@ impl Api {
         }
     }
 
+    /// Sends one request, and classifies its response.
     async fn exchange(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Response, Failure> {
         let token = std::fs::read_to_string(&self.token_path)
             .map_err(|error| Failure::local(format!("{}: {error}", self.token_path.display())))?;
@@ -131,6 +132,7 @@ impl Api {
         let url = format!("{}{path}", self.host);
         let body = body.map(Value::to_string).unwrap_or_default();
         let request = kubernetes::request(method, &url, token.trim(), body).map_err(fault)?;
+
         let answer = self.http.send(&request.limit(TIMEOUT)).await;
         let answer = answer.map_err(|error| fault(error).with_outcome(Some(Outcome::Unknown)))?;
         Response::classify(path, answer.status, answer.json().unwrap_or_default())
@@ -140,7 +142,7 @@ impl Api {
 /// What Kubernetes itself has said about an object.
 enum Response {
     Object(Value),
-    /// The object does not exist. The failure is for callers that need it to.
+    /// The object does not exist. Callers that need the object return this failure.
     NotFound(Failure),
 }
 

@@ -41,6 +41,7 @@ pub async fn renew_given_token(upstream: &Upstream) -> Option<String> {
         }
     };
 
+    // With a threshold of 0, this returns as soon as no renewal can extend the token.
     renew(&client, upstream, &lease, 0.0).await;
     upstream.token.set_expiry(lease.borrow().expiry(None));
     if upstream.token.is_refused() {

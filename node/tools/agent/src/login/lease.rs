@@ -64,7 +64,7 @@ impl TokenLease {
         Some(TokenExpiry { replace_at, expires_at })
     }
 
-    /// Resolves when this fraction of the TTL has passed.
+    /// Resolves when the fraction `part` of the TTL has passed.
     async fn reach(self, part: f64) {
         match self.ends_at {
             Some(end) => sleep(time_until(end).saturating_sub(self.ttl.mul_f64(1.0 - part))).await,

@@ -1,4 +1,4 @@
-//! Replaces a valid token whose role gives other policies by now.
+//! Replaces a valid token if the policies of its role have changed since the login.
 //!
 //! A new token means new leases, and so restarts of applications. The role is therefore checked only at the
 //! agent's start, and after a refusal.
@@ -15,7 +15,7 @@ use crate::cache::{CHECK_INTERVAL, Cause, Fault, look_up};
 /// Limits the requests that the refusals of one token cause.
 pub struct RoleCheck {
     /// Whether the token is from before a restart. Such a token gets one login even if its lookup shows no
-    /// change, because not every server and login method can tell.
+    /// change, because not every server and login method can report that a role has changed.
     is_resumed: bool,
     /// The earliest time of the next check, or `None` if further checks would be in vain.
     next_at: Option<Instant>,
@@ -42,6 +42,7 @@ impl Login<'_> {
             Err(fault) if fault.cause == Cause::Outage => return None,
             Err(_) => None,
         };
+
         let is_outdated = present.as_ref().is_some_and(|present| present.outdated);
         if !is_outdated && !check.is_resumed {
             // Repeated lookups that are refused would raise an alert.

@@ -20,6 +20,7 @@ use super::query::AWS_VALUE;
 use super::{HEADER_CACHE, HEADER_STALE, Identity, Payload, Proxy, Query, error_code, json_answer};
 use crate::config::Aws;
 
+/// The headers in which a request may send the token.
 const HEADERS: [&str; 2] = ["x-aws-parameters-secrets-token", "x-vault-token"];
 const HEADER_FORWARDED: &str = "x-forwarded-for";
 /// AWS's limit on a name, ARN or label, in bytes. Several such parameters, percent-encoded, fit into a URI.
@@ -88,10 +89,12 @@ async fn answer(
         return refused(StatusCode::BAD_REQUEST, "A parameter is too long");
     }
 
-    // Earlier releases have given out ARNs of this form, and a mount without a region has no others.
+    // An ARN of this form is reduced to its name. Earlier releases have given out such ARNs, and a mount
+    // without a region still does.
     let name = name
         .strip_prefix(&format!("arn:aws:secretsmanager:conclave:{}:secret:", settings.mount))
         .unwrap_or(&name);
+
     let wants_newest = match query.get("refreshNow").map(|text| text.to_ascii_lowercase()).as_deref() {
         None | Some("false" | "0") => false,
         Some("true" | "1") => true,

@@ -22,12 +22,13 @@ use crate::login::renew_given_token;
 /// The number of tokens whose answers are kept in memory.
 const CALLERS_MAX: usize = 1_000;
 
-/// Records on disk, from which renewals go on after a restart without waiting for a request.
+/// The names of the records on disk from which renewals go on after a restart without waiting for a request.
 const LEASES: &[u8] = b"leases of the proxy";
 const LOGINS: &str = "logins of the proxy";
 
 pub type Answers = Arc<Cache<Query>>;
 
+/// A client's token, with its cache and the tasks that check and renew the token.
 struct Caller {
     answers: Answers,
     used_at: Instant,
@@ -41,7 +42,7 @@ struct Caller {
 pub struct Caches {
     pub own: Answers,
     pub settings: Settings,
-    /// Serve static secrets from memory until they change.
+    /// Whether static secrets are served from memory until they change.
     pub has_static_secrets: bool,
     upstream: Upstream,
     disk: Option<DiskCache>,
@@ -128,6 +129,7 @@ impl Caches {
         save_list(self.disk.as_ref().map(|disk| disk.part(LOGINS)), LOGINS.as_bytes(), tokens);
     }
 
+    /// Starts the task that renews a client's token, and that warns when the renewal stops.
     fn renew(&self, token: &Secret<String>) {
         let answers = self.for_token(token);
         let upstream = Upstream { token: answers.token().clone(), ..self.upstream.clone() };
@@ -162,6 +164,7 @@ impl Caches {
         save_list(disk, LEASES, names);
     }
 
+    /// Returns the caches of all tokens, including the agent's own.
     pub fn all(&self) -> Vec<Answers> {
         let others = self.others.lock();
         others.values().map(|caller| &caller.answers).chain([&self.own]).cloned().collect()
@@ -186,6 +189,7 @@ impl Caches {
         for answers in self.all() {
             answers.invalidate(is_invalidated);
             if ends_leases {
+                // A lease that cannot be looked up may be among the revoked leases.
                 answers.forget(|answer| answer.lease.as_ref().is_some_and(|lease| !lease.allows_lookup));
             }
             if path.starts_with("auth/token/revoke") {
@@ -195,6 +199,7 @@ impl Caches {
     }
 }
 
+/// Opens the cache of one token, and resumes the renewal of the leases that it had before a restart.
 fn open(upstream: Upstream, disk: Option<OfflineCache>, settings: &Settings) -> Answers {
     let leases = load_list(disk.as_ref(), LEASES);
     let answers = Cache::open(upstream, Persistence::of_answers(disk), settings.clone());

@@ -46,6 +46,7 @@ fn is_login(path: &str) -> bool {
         && path.split('/').any(|part| part == "login")
 }
 
+/// Returns the age that a node reports with a stale read, or `None` if the response is current.
 fn stale_for(response: &Response<Body>) -> Option<Duration> {
     conclave_proto::duration::parse(response.headers().get(HEADER_STALE_FOR)?.to_str().ok()?).ok()
 }
@@ -110,7 +111,8 @@ impl Proxy {
         }
     }
 
-    /// Returns the agent's token, after waiting for a login in progress.
+    /// Returns the agent's token, after waiting for a login in progress. The wait is cut short by an outage, or
+    /// if a cached answer can be served instead.
     async fn own_token(&self, read: Option<&Read<'_>>) -> Option<Secret<String>> {
         let token = &self.upstream.token;
         let connectivity = &self.upstream.connectivity;
@@ -130,7 +132,8 @@ impl Proxy {
         token.token()
     }
 
-    /// Whether the agent's token is indeed refused, and the login has noticed that.
+    /// Checks whether the agent's token is invalid, and if so waits for the login to drop it. Returns whether
+    /// the token was dropped in time.
     async fn is_replaced(&self, token: &Secret<String>) -> bool {
         let Ok(client) = self.upstream.client.with_token(token) else { return false };
         let mut access = self.upstream.token.access.subscribe();
@@ -204,6 +207,7 @@ impl Proxy {
         let mark = read.map(|read| read.answers.mark());
         let has_last = read.is_some_and(|read| read.answers.last(read.query).is_some());
 
+        // Only reads stop waiting for the cluster. `Err(None)` means that the wait was given up.
         let outage_timeout = async {
             connectivity.lost().await;
             tokio::time::sleep(FALLBACK_DELAY).await;
@@ -223,6 +227,7 @@ impl Proxy {
         }
 
         let error = match sent {
+            // A client that has chosen a consistency gets the response as it is.
             Ok(response) if !names_consistency && stale_for(&response).is_some() => {
                 return (self.newest_stale_response(response, read), None);
             }
@@ -270,6 +275,7 @@ impl Proxy {
             .headers()
             .get(CONTENT_LENGTH)
             .and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+
         let is_cacheable = status == StatusCode::OK
             && (cacheable.is_some() || is_login)
             && length.is_some_and(|length| length <= ANSWER_BYTES_MAX);
@@ -300,7 +306,8 @@ impl Proxy {
                 if is_useful {
                     read.answers.insert(read.query, to_cache, token, mark);
                 } else {
-                    // An earlier answer may be from before a rename or a new reference brought this limit.
+                    // An earlier answer is dropped too. It may have been cached before a rename or a new
+                    // reference made the age limit zero.
                     read.answers.fail(read.query, Fault::new(Cause::Other, "its answer is not kept"));
                 }
                 if has_lease {
@@ -308,6 +315,7 @@ impl Proxy {
                 }
                 answer.headers_mut().insert(HEADER_CACHE, HeaderValue::from_static("MISS"));
             }
+            // The response is from a successful login.
             (None, None, Some(caches)) => {
                 let login: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
                 let token = lenient::<Envelope>(&login).auth.unwrap_or_default().client_token;

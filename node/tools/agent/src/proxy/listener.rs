@@ -165,6 +165,6 @@ async fn connection<F>(
 
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_BYTES_MAX);
-    // An error here is a client that has disconnected.
+    // An error concerns only this connection, and usually means that the client has disconnected.
     let _ended = http.serve_connection(TokioIo::new(stream), service).await;
 }

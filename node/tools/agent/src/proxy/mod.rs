@@ -52,7 +52,8 @@ struct Counters {
 
 pub struct Proxy {
     upstream: Upstream,
-    /// Forwards the requests that have no cached answer to protect. Their responses may be of any format.
+    /// The client for requests that have no cached answer. It accepts responses without proof that they are
+    /// from the cluster, so they may be of any format.
     lenient_client: Client,
     own_token: UseAgentToken,
     caches: Option<Caches>,
@@ -124,6 +125,7 @@ impl Proxy {
             (UseAgentToken::Always, _) | (UseAgentToken::IfAbsent, None) => Identity::Agent,
             (_, token) => Identity::Client(token.map(Secret::new)),
         };
+
         let query = Query::from_request(&head);
         let body = match head.headers.get(CONTENT_LENGTH) {
             None if query.is_some() => Bytes::new(),
@@ -139,18 +141,21 @@ impl Proxy {
     }
 }
 
+/// Returns the token that a request carries, in Vault's header or as a bearer token.
 fn client_token(headers: &HeaderMap) -> Option<String> {
     let text = |value: &HeaderValue| Some(value.to_str().ok()?.to_owned()).filter(|token| !token.is_empty());
     let bearer = || text(headers.get(AUTHORIZATION)?)?.strip_prefix("Bearer ").map(str::to_owned);
     headers.get(HEADER_TOKEN).and_then(text).or_else(bearer)
 }
 
+/// Returns a header value that is marked as sensitive, or `None` if the token cannot be sent in a header.
 fn secret_header(token: &str) -> Option<HeaderValue> {
     let mut value = HeaderValue::from_str(token).ok()?;
     value.set_sensitive(true);
     Some(value)
 }
 
+/// Builds the response for a cached answer. `cache_status` is the value of the header `X-Cache`.
 fn from_cache(found: CacheHit, cache_status: &'static str) -> Response<Payload> {
     let mut response = Response::new(Either::Left(Full::new(found.body)));
     let headers = response.headers_mut();
@@ -221,7 +226,7 @@ fn error_answer(status: StatusCode, code: ErrorCode, body: &Value) -> Response<P
     response
 }
 
-/// Returns the code of a forwarded response or of the agent's own, or `None` if it is no error.
+/// Returns the error code of a response, whether forwarded or the agent's own, or `None` if it is not an error.
 fn error_code<B>(response: &Response<B>) -> Option<ErrorCode> {
     let name = response.headers().get(HEADER_ERROR)?.to_str().ok()?;
     Some(ErrorCode::parse(name).unwrap_or_else(|| ErrorCode::infer(response.status().as_u16(), &[])))

@@ -29,7 +29,7 @@ pub async fn answer(
         _ if listener.is_metrics_only => refusal(StatusCode::NOT_FOUND, "this listener has metrics alone"),
         ("GET", "health") => health(proxy),
         ("POST" | "PUT", "quit") if listener.allows_quit => {
-            // The signal takes the same shutdown path as one from outside.
+            // The agent signals itself, so that it shuts down as it does for a signal from outside.
             match kill_process(getpid(), Signal::TERM) {
                 Ok(()) => json_answer(StatusCode::OK, &json!({})),
                 Err(_) => refusal(StatusCode::INTERNAL_SERVER_ERROR, "the agent cannot be ended"),

@@ -101,6 +101,7 @@ impl cache::Query for Query {
         refresh: Refresh,
     ) -> BoxFuture<'a, Result<Answer, Fault>> {
         Box::pin(async move {
+            // A refresh must not get a stale read, which could be older than the cached answer.
             let mut request = self.request();
             request.headers_mut().insert(HEADER_CONSISTENCY, HeaderValue::from_static("linearizable"));
             if let Some(token) = secret_header(caller.token.expose()) {

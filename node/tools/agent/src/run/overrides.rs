@@ -30,6 +30,7 @@ pub fn apply(secret: &CacheHit, overrides: &Map<String, Value>) -> Map<String, V
 }
 
 impl Expansion<'_> {
+    /// Returns the value of `key`: its override, or else its template with the references resolved.
     fn text(&self, key: &str, depth: usize) -> String {
         if let Some(own) = self.overrides.get(key) {
             return variable_text(own);

@@ -46,7 +46,8 @@ impl<L: ProjectLookup> Query for ProjectQuery<L> {
 }
 
 impl RunSession {
-    /// Returns the result of `lookup`. It is no secret, so during an outage an earlier one of any age is used.
+    /// Returns the result of `lookup`. The result is not secret, so during an outage a cached result of any
+    /// age is used.
     pub async fn project(&self, lookup: impl ProjectLookup) -> Result<Project, Failure> {
         let cache = self.cache_for(Purpose::Once, Duration::MAX, String::new());
         let hit = first(&cache, &ProjectQuery(lookup)).await?;

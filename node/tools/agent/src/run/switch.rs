@@ -55,7 +55,7 @@ async fn wait_until_readable(
 }
 
 /// Waits until the secrets have other paths, and can be read there. The paths are checked after each read or
-/// refusal that `updates` reports, because a rename causes a read, and a released name a refusal.
+/// refusal that `updates` reports. A rename causes a read, and the release of an old name causes a refusal.
 pub async fn renamed(
     session: &RunSession,
     paths: &[String],
@@ -71,6 +71,7 @@ pub async fn renamed(
     }
 }
 
+/// Returns the values at the present paths, if those differ from `paths` and can be read.
 async fn open_if_renamed(
     session: &RunSession,
     paths: &[String],

@@ -82,6 +82,7 @@ impl Query for SecretQuery {
     }
 }
 
+/// The secrets of one command, with the personal overrides that apply to them.
 pub struct Values {
     cache: Cache<SecretQuery>,
     queries: Vec<SecretQuery>,
@@ -210,6 +211,7 @@ fn legacy_file(folder: &Path, command: &str, token: &Secret<String>) -> SealedFi
     SealedFile::new(folder.join(hex::encode(&name.as_ref()[..16])), key, "")
 }
 
+/// Reads the values that an earlier release has saved in `file`, and deletes the file.
 fn take_legacy(file: &SealedFile) -> Option<Answer> {
     #[derive(Deserialize)]
     struct Saved {

@@ -56,12 +56,14 @@ impl Absent {
         Ok(value)
     }
 
+    /// Returns its argument, or fails if the argument is a placeholder.
     fn refuse(&self, args: &[Value]) -> FuncResult {
         let value = one(args)?;
         self.placeholder_name(value)
             .map_or_else(|| Ok(value.clone()), |key| Err(TemplateError::MissingKey { key }))
     }
 
+    /// Returns its argument, or `nil` if the argument is a placeholder.
     fn as_nil(&self, args: &[Value]) -> FuncResult {
         let value = one(args)?;
         Ok(if self.placeholder_name(value).is_some() { Value::Nil } else { value.clone() })
@@ -89,6 +91,7 @@ pub fn add_calls(pipe: &mut PipeNode, is_printed: bool) {
             for argument in &mut command.args[1..] {
                 *argument = into_expression(call(command.pos, guard, [argument.clone()]));
             }
+            // The value that is piped in is an argument too.
             if !pipe.commands.is_empty() {
                 pipe.commands.push(call(command.pos, guard, []));
             }

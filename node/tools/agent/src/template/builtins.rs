@@ -9,6 +9,7 @@ use regex::{Captures, Regex};
 use super::bytes;
 use super::plain::{FuncResult, Function, exec_error, integer, one, text};
 
+/// The characters that `urlquery` percent-encodes.
 const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 pub const BUILTINS: [(&str, Function); 4] = [

@@ -17,7 +17,7 @@ use super::{ExtraFile, Query, SecretMap, SideEffects, absent, bytes, included, s
 use crate::config::Content;
 use crate::file::Destination;
 
-/// Writes a value as text.
+/// A function that encodes a value as text, such as JSON or YAML.
 type Encoder = fn(&Json) -> Result<String, TemplateError>;
 
 /// Converts the body of a response to the secret that templates see.
@@ -140,6 +140,7 @@ pub fn all(
     let sandbox = content.sandbox.clone();
     let effects = Arc::clone(effects);
     functions.insert("file".into(), Arc::new(move |args| included::read(args, sandbox.as_deref(), &effects)));
+
     let nested = Arc::clone(nested);
     functions.insert("executeTemplate".into(), Arc::new(move |args| nested.execute(args)));
     scratch::add_methods(&mut functions);

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::plain::{FuncResult, exec_error, text, texts};
 use super::{SideEffects, bytes};
 
+/// A file that a template has included, with its state at that time.
 pub struct Included {
     path: PathBuf,
     stamp: Option<Stamp>,

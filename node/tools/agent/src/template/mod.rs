@@ -77,6 +77,7 @@ pub struct ExtraFile {
     pub content: Vec<u8>,
 }
 
+/// The output of a template, and what the template has used and written.
 pub struct Rendering {
     pub content: Vec<u8>,
     pub written: Vec<ExtraFile>,
@@ -91,6 +92,7 @@ pub struct SideEffects {
     queries: BTreeSet<Query>,
     written: Vec<ExtraFile>,
     included: Vec<Included>,
+    /// Why an included file could not be read.
     unreadable: Option<String>,
 }
 

@@ -178,8 +178,7 @@ pub const PLAIN: [(&str, Function); 49] = [
         }
         Ok(Value::List((from..to).map(Value::Int).collect()))
     }),
-    // The piped value is the left operand: `6
-    // divide 2` is 3.
+    // The piped value is the left operand: `6 | divide 2` is 3.
     ("add", |args| arithmetic(args, |by, value| value.checked_add(by), |by, value| value + by)),
     ("subtract", |args| arithmetic(args, |by, value| value.checked_sub(by), |by, value| value - by)),
     ("multiply", |args| arithmetic(args, |by, value| value.checked_mul(by), |by, value| value * by)),
@@ -224,6 +223,7 @@ pub fn map(fields: impl Iterator<Item = (Arc<str>, Value)>) -> Value {
     Value::Map(Arc::new(fields.collect()))
 }
 
+/// Returns the only argument, or fails if there is not exactly one.
 pub fn one(args: &[Value]) -> Result<&Value, TemplateError> {
     let [value] = args else { return Err(exec_error("one argument is needed")) };
     Ok(value)
@@ -251,6 +251,7 @@ pub fn regex(pattern: &str) -> Result<Regex, TemplateError> {
     Regex::new(pattern).map_err(|_| exec_error("the pattern is no regular expression"))
 }
 
+/// Whether `wanted` is an item of a list, or a part of a string.
 fn has(list: &Value, wanted: &Value) -> bool {
     match (list, wanted) {
         (Value::List(items), _) => items.iter().any(|item| item == wanted),
@@ -259,6 +260,8 @@ fn has(list: &Value, wanted: &Value) -> bool {
     }
 }
 
+/// Counts the items of the first list that the second list contains. Returns what `holds` says about that count
+/// and the length of the first list.
 fn count_contained(args: &[Value], holds: fn(usize, usize) -> bool) -> FuncResult {
     let [Value::List(wanted), list] = args else { return Err(exec_error("two lists are needed")) };
     let found = wanted.iter().filter(|wanted| has(list, wanted)).count();

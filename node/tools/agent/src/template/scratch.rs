@@ -43,6 +43,7 @@ fn key(value: &Value) -> Arc<str> {
     value.to_string().into()
 }
 
+/// Stores `NAME VALUE`. An existing value is overwritten only if `replaces` is set.
 fn set(values: &mut Values, args: &[Value], replaces: bool) -> FuncResult {
     let [name, value] = args else { return Err(exec_error("a name and a value are needed")) };
     let name = key(name);

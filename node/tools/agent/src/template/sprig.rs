@@ -283,6 +283,7 @@ fn fields(value: &Value) -> Result<&BTreeMap<Arc<str>, Value>, TemplateError> {
     Ok(fields)
 }
 
+/// Returns a map with only the named keys if `are_kept` is set, and otherwise without them.
 fn select_keys(args: &[Value], are_kept: bool) -> FuncResult {
     let (from, names) = args.split_first().ok_or_else(|| exec_error("a map is needed"))?;
     let names: Vec<String> = names.iter().map(ToString::to_string).collect();
@@ -300,6 +301,7 @@ fn integer(value: &Value) -> Result<i64, TemplateError> {
     }
 }
 
+/// Combines all arguments from left to right with `next`, which returns `None` if there is no result.
 fn arithmetic(args: &[Value], next: fn(i64, i64) -> Option<i64>) -> FuncResult {
     let mut numbers = args.iter().map(integer);
     let first = numbers.next().unwrap_or(Ok(0))?;

@@ -7,6 +7,7 @@ use gotmpl::parse::{Expr, ListNode, Node, PipeNode};
 /// printed.
 pub type Change = fn(&mut PipeNode, bool);
 
+/// Applies `change` to each pipeline of the template, and of the templates that it defines.
 pub fn change(mut template: Template, change: Change) -> Template {
     let names: Vec<String> = template.templates().into_iter().map(str::to_owned).collect();
     for name in names {

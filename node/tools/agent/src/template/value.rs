@@ -53,6 +53,7 @@ impl Numbers {
             Value::Bool(boolean) => (*boolean).into(),
             Value::Int(number) => (*number).into(),
             Value::Uint(number) => (*number).into(),
+            // As in Go, a whole number below 1e21 is written without a fraction or an exponent.
             Value::Float(number) if number.fract() == 0.0 && number.abs() < 1e21 => {
                 serde_json::from_str(&format!("{number:.0}")).unwrap_or_default()
             }

@@ -153,6 +153,7 @@ impl CsiDriverProvider for Provider {
 }
 
 impl Provider {
+    /// Reads the secrets of a volume, and returns its files. `mode` is for files that have no mode of their own.
     async fn files(&self, mount: &Arc<Mount>, mode: i32) -> Result<MountResponse, Fault> {
         let volume = self.volumes.record_call(mount)?;
         let responses = volume.read(mount).await?;

@@ -37,7 +37,7 @@ pub struct Object {
 #[derive(Clone, Copy)]
 pub struct Mode {
     pub bits: i32,
-    /// Whether it was given as a decimal number that looks like a usual octal mode, such as `400`.
+    /// Whether the mode was given as a decimal number that looks like a usual octal mode, such as `400`.
     pub lacks_zero: bool,
 }
 

@@ -88,6 +88,7 @@ impl Mount {
 }
 
 impl Parameters {
+    /// Returns the path of the auth mount at which the pod logs in.
     pub fn mount(&self) -> &str {
         [&self.auth_mount, &self.kubernetes_mount]
             .into_iter()
@@ -163,7 +164,7 @@ impl Parameters {
         })
     }
 
-    /// The pod's path in Kubernetes' API.
+    /// Returns the pod's path in Kubernetes' API. Fails if a name is missing, or is not safe to use in a path.
     pub fn pod_path(&self) -> Result<String, String> {
         let is_name = |name: &String| {
             name.starts_with(|first: char| first.is_ascii_alphanumeric())

@@ -31,6 +31,7 @@ pub struct Volumes {
     environment: Environment,
     api: MaybeApi,
     disk: Option<DiskCache>,
+    /// The driver's last call about each volume, from which the volumes are resumed after a restart.
     calls: Option<OfflineCache>,
     settings: Settings,
     by_id: Mutex<BTreeMap<String, Arc<Volume>>>,
@@ -81,6 +82,7 @@ impl Volumes {
         Ok(volume)
     }
 
+    /// Returns the volume for `mount`. Opens a new volume if there is none, or if its connection has changed.
     fn find_or_add(&self, mount: &Arc<Mount>) -> Result<Arc<Volume>, Failure> {
         let id = mount.volume_id();
         let connection = mount.parameters.connection(self.environment.clone()).map_err(Failure::usage)?;
@@ -103,6 +105,7 @@ impl Volumes {
             _ => {}
         }
 
+        // Volumes with the same connection share a client, but each has its own token.
         let upstream = match by_id.values().find(|other| other.connection_id == connection_id) {
             Some(other) => Upstream { token: TokenState::new(None), ..other.upstream.clone() },
             None => Upstream::new(connect(connection)?, None),
@@ -160,6 +163,7 @@ impl Volumes {
         volume.seen_at.lock().elapsed() > UNSEEN_MAX
     }
 
+    /// Whether the pod still runs. A later pod of the same name does not count.
     async fn pod_runs(&self, parameters: &Parameters) -> Result<bool, String> {
         let api = self.api.as_ref().as_ref()?;
         let pod = api.find(&parameters.pod_path()?).await.map_err(|failure| failure.to_string())?;

@@ -1,4 +1,5 @@
-//! Keeps Kubernetes' Secrets equal to what templates and paths give, restarts the workloads that use them, and records Events.
+//! Keeps Kubernetes Secrets up to date with their templates and paths, restarts the workloads that use them,
+//! and records Events.
 
 mod secret;
 mod state;
@@ -36,12 +37,14 @@ const RESTARTED_AT: &str = "conclave/restarted-at";
 /// Both the owner and the name of the state record that lists all Secrets that were written.
 const INVENTORY: &str = "inventory";
 
+/// What the sync knows about one Secret.
 #[derive(Default)]
 struct Status {
     /// The values that the workloads were last given.
     delivered: Option<Data>,
     /// Whether the Secret was seen to have the delivered values since the last check began.
     is_checked: bool,
+    /// When an Event last reported a failure, or `None` if the Secret has been written since.
     reported_at: Option<Instant>,
     /// The keys that an Event has named as left out.
     refused_keys: BTreeSet<String>,
@@ -77,6 +80,7 @@ impl<'s> SecretSync<'s> {
             .clone()
             .map(|name| SecretName { namespace: sync.api.namespace.clone(), name });
 
+        // The state Secret counts too, so that no block overwrites it.
         let mut names = BTreeSet::from_iter(state.clone());
         for name in settings.secrets.iter().map(|secret| sync.name(secret)) {
             undelivered.set(&name.to_string(), true);
@@ -173,6 +177,7 @@ impl<'s> SecretSync<'s> {
         if before.reported_at.is_some() {
             self.api.event(name.reference(), Severity::Normal, "Synced", "The Secret is current again").await;
         }
+
         if !values.refused_keys.is_subset(&before.refused_keys) {
             let keys = Vec::from_iter(values.refused_keys.iter().map(|key| key_name::quoted(key))).join(", ");
             let message = format!("{}. Rename these, which are left out: {keys}", key_name::KUBERNETES_RULE);
@@ -269,7 +274,7 @@ impl<'s> SecretSync<'s> {
         self.api.send(Method::PUT, &name.path(), Some(&written)).await.map(drop)
     }
 
-    /// Records a failure as an Event.
+    /// Records a failure as an Event, unless a recent Event has reported one for this Secret.
     pub async fn report(&mut self, secret: &KubernetesSecret, failure: &Failure) {
         let name = self.name(secret);
         let status = self.statuses.entry(name.clone()).or_default();

@@ -1,4 +1,4 @@
-//! Reads and writes one Secret, if it is the agent's.
+//! Reads and writes one Kubernetes Secret. A Secret that the agent does not manage is refused.
 
 use std::collections::BTreeMap;
 
@@ -101,6 +101,7 @@ impl SecretName {
     }
 }
 
+/// Returns the values of a Secret object, decoded from Base64.
 pub fn decode_data(secret: &Value) -> Data {
     let values = secret["data"].as_object().into_iter().flatten();
     values.filter_map(|(key, value)| Some((key.clone(), STANDARD.decode(value.as_str()?).ok()?))).collect()
