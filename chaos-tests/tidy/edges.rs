@@ -52,7 +52,11 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-kms", &["conclave-cloud", "conclave-proto"], &[]),
     ("conclave-scan", &[], &[]),
     ("conclave-vault-storage", &[], &[]),
-    ("conclave-toolkit", &[API, "conclave-client conclave-cloud conclave-proto conclave-vault-storage"], &[]),
+    (
+        "conclave-toolkit",
+        &[API, "conclave-client conclave-cloud conclave-proto conclave-scan conclave-vault-storage"],
+        &[],
+    ),
     (
         "conclave-agent",
         &[

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use conclave_client::Environment;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform::Child;
 use conclave_toolkit::service_manager::{self, State};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -13,7 +14,7 @@ use crate::config::{Config, LogFlags};
 use crate::kubernetes::csi::Csi;
 use crate::kubernetes::hooks::Hook;
 use crate::usage::UsageReports;
-use crate::{child, file, kubernetes, log, shutdown, supervisor, template};
+use crate::{file, kubernetes, log, shutdown, supervisor, template};
 
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -123,7 +124,7 @@ async fn deliver(args: Delivery, environment: Environment, is_for_kubernetes: bo
     let ending = async {
         shutdown::requested().await;
         // The signal is forwarded to the child, and the agent exits with its exit code.
-        if child::was_started() {
+        if Child::was_started() {
             std::future::pending::<()>().await;
         }
     };

@@ -1,11 +1,14 @@
 //! The agent's encrypted cache on disk, in partitions that each have a key of their own.
 
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use conclave_client::{OfflineCache, Secret};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform;
+use tempfile::NamedTempFile;
 
 use crate::cache::{Partition, Persistence};
 
@@ -20,14 +23,13 @@ impl DiskCache {
     /// has a limit for each path.
     pub fn open(folder: &Path) -> Result<Self, Failure> {
         let path = folder.join("key");
-        let fault = |error: std::io::Error| Failure::local(format!("{}: {error}", path.display()));
+        let fault = |error: io::Error| Failure::local(format!("{}: {error}", path.display()));
         let key = match std::fs::read(&path) {
             Ok(key) => key,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 std::fs::create_dir_all(folder).map_err(fault)?;
                 let key: [u8; 32] = rand::random();
-                // The file keeps the mode of a temporary file, 0600.
-                crate::file::replace(&path, &key, |_| Ok(())).map_err(fault)?;
+                write_key(folder, &path, &key).map_err(fault)?;
                 key.to_vec()
             }
             Err(error) => return Err(fault(error)),
@@ -60,6 +62,16 @@ impl DiskCache {
     pub fn part(&self, owner: &str) -> OfflineCache {
         self.answers.for_owner(Secret::new(hex::encode(hmac::sign(&self.key, owner.as_bytes()))))
     }
+}
+
+/// Writes the key atomically and durably. The file stays as private as a temporary file in a cache is.
+fn write_key(folder: &Path, path: &Path, key: &[u8]) -> io::Result<()> {
+    let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
+    let mut draft = NamedTempFile::with_prefix_in(".agent-", folder)?;
+    draft.write_all(key)?;
+    draft.as_file().sync_all()?;
+    draft.persist(path)?;
+    platform::sync_folder(folder)
 }
 
 /// Loads a list of items that must be renewed after a restart. A missing or unreadable list is empty.

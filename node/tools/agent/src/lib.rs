@@ -9,31 +9,55 @@
 //!
 //! The configuration is that of Vault Agent. The cluster is reached through the client library only.
 
+#![cfg_attr(
+    windows,
+    allow(dead_code, unused_imports, reason = "`run` needs only a part of what it shares with the agent")
+)]
+
 #[macro_use]
 mod log;
 
 mod cache;
 mod certificate;
-mod child;
-mod command;
-mod config;
-mod delivery;
 mod disk_cache;
-mod fetch;
-mod file;
-mod kubernetes;
+mod environment;
 mod login;
-mod proxy;
-mod retries;
 mod run;
+
+// The rest is the agent, which exists only on Unix.
+#[cfg(unix)]
+mod command;
+#[cfg(unix)]
+mod config;
+#[cfg(unix)]
+mod delivery;
+#[cfg(unix)]
+mod fetch;
+#[cfg(unix)]
+mod file;
+#[cfg(unix)]
+mod kubernetes;
+#[cfg(unix)]
+mod proxy;
+#[cfg(unix)]
+mod retries;
+#[cfg(unix)]
 mod secrets;
+#[cfg(unix)]
 mod shutdown;
+#[cfg(unix)]
 mod sink;
+#[cfg(unix)]
 mod source;
+#[cfg(unix)]
 mod supervisor;
+#[cfg(unix)]
 mod template;
+#[cfg(unix)]
 mod undelivered;
+#[cfg(unix)]
 mod usage;
 
+#[cfg(unix)]
 pub use self::command::{Agent, run_agent};
 pub use self::run::{Credential, Identity, OWN_ENVIRONMENT, ProjectLookup, Run, RunSession, run_command};

@@ -1,11 +1,11 @@
 //! The agent's log: on standard error, as text or JSON, and also in a file that is rotated.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use conclave_toolkit::platform;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -120,8 +120,7 @@ impl LogFile {
     fn oversized(&self) -> Option<String> {
         let files = (self.rotation.files_max? as u64).saturating_add(1);
         let allowed = self.rotation.bytes_max.saturating_mul(files);
-        let disk = rustix::fs::statvfs(std::path::absolute(&self.path).ok()?.parent()?).ok()?;
-        let size = disk.f_blocks.saturating_mul(disk.f_frsize);
+        let size = platform::disk_bytes(std::path::absolute(&self.path).ok()?.parent()?)?;
         if size == 0 || allowed <= size {
             return None;
         }
@@ -132,7 +131,7 @@ impl LogFile {
     }
 
     fn append(&mut self, line: &str) -> io::Result<()> {
-        let open = |path: &Path| OpenOptions::new().create(true).append(true).mode(MODE).open(path);
+        let open = |path: &Path| platform::open_to_append(path, MODE);
         let mut file = open(&self.path)?;
         if self.is_full(&file)? {
             self.rotate()?;

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_client::Client;
@@ -10,13 +9,10 @@ use conclave_toolkit::failure::Failure;
 use gotmpl::Value;
 use tokio::sync::watch;
 
-use crate::cache::{Access, Cache, CacheHit, Persistence, Refresh, Settings, Upstream};
+use crate::cache::{Access, Cache, CacheHit, FALLBACK_DELAY, Persistence, Refresh, Settings, Upstream};
 use crate::fetch::{self, Fetched};
 use crate::template::{Query, SecretMap};
 use crate::usage::UsageReports;
-
-/// How long deliveries wait for the cluster if there are earlier answers.
-pub const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 
 /// The cached body that a secret was decoded from.
 struct Origin {

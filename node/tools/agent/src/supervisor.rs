@@ -7,15 +7,15 @@ use conclave_client::Environment;
 use conclave_toolkit::failure::Failure;
 
 use crate::cache::{CHECK_INTERVAL, Persistence, Purpose, Settings, Upstream, connect};
-use crate::config::{Config, Method};
+use crate::config::Config;
 use crate::disk_cache::DiskCache;
 use crate::kubernetes::sync::SecretSync;
-use crate::login::{Login, keep_given_token};
+use crate::login::{Login, Method, keep_given_token};
 use crate::proxy::Caches;
 use crate::secrets::Secrets;
 use crate::undelivered::Undelivered;
 use crate::usage::UsageReports;
-use crate::{delivery, proxy};
+use crate::{delivery, proxy, sink};
 
 /// The maximum age of answers in memory, if the configuration has no `cache` block.
 const OFFLINE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
@@ -68,8 +68,10 @@ pub async fn run(
     // With response wrapping the agent has no token itself, so it only writes the sinks.
     let ttl = config.method.as_ref().and_then(|method| method.wrap_ttl.as_ref());
     let login = match (login, ttl) {
-        (Some(login), Some(ttl)) => {
-            login.deliver_wrapped(ttl, &config.sinks).await?;
+        (Some(mut login), Some(ttl)) => {
+            let wrapped = login.log_in_wrapped(ttl).await?;
+            config.sinks.iter().try_for_each(|sink| sink::write_text(sink, &wrapped))?;
+            drop((login, wrapped));
             return if exits { Ok(0) } else { std::future::pending().await };
         }
         (login, _) => login,

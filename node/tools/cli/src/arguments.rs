@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use std::sync::LazyLock;
 
 use clap::{ArgAction, CommandFactory as _, Parser, Subcommand};
-use conclave_agent::Agent;
 
+use crate::agent::Agent;
 use crate::command::access::Access;
 use crate::command::access_key::AccessKey;
 use crate::command::audit::Audit;

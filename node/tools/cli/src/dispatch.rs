@@ -18,7 +18,7 @@ use crate::command::{pki, plugin, project, receiver, ssh, transit};
 use crate::local::Local;
 use crate::output::Report;
 use crate::session::Session;
-use crate::{dev, help, import};
+use crate::{agent, dev, help, import};
 
 pub async fn run(command: Command, session: &Session, local: &Local) -> Result<Report, Failure> {
     if session.wraps() && !can_be_wrapped(&command) {
@@ -97,7 +97,7 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Import(import) => import::run(import, session, local).await,
         Command::Export(export) => crate::export::run(export, session).await,
         Command::Agent(agent) => {
-            conclave_agent::run_agent(agent, session.environment()?).await?;
+            agent::run_agent(agent, session.environment()?).await?;
             Ok(Report::text(""))
         }
         Command::Run(args) => match crate::command::project::run::run(args, session).await? {},

@@ -10,6 +10,7 @@ use std::io::{BufRead as _, IsTerminal as _, Read};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform;
 use serde_json::{Map, Value};
 
 /// Maximum size of a file or input, in bytes; the server has the same limit for requests.
@@ -186,7 +187,7 @@ fn read_bytes(source: impl Read, name: &str) -> Result<Vec<u8>, Failure> {
 
 fn read(source: impl Read, name: &str) -> Result<String, Failure> {
     // JSON cannot contain other bytes, and replacing them would store a different value.
-    String::from_utf8(read_bytes(source, name)?).map_err(|_| {
+    String::from_utf8(platform::to_utf8(read_bytes(source, name)?)).map_err(|_| {
         Failure::usage(format!("{name} is not UTF-8 text: encode it first, for example with base64"))
     })
 }

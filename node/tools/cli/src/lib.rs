@@ -11,8 +11,10 @@
 
 mod arguments;
 mod command;
+#[cfg(unix)]
 mod dev;
 mod dispatch;
+#[cfg(unix)]
 mod editor;
 mod export;
 mod git;
@@ -29,12 +31,16 @@ mod terminal;
 #[cfg(test)]
 mod tests;
 mod trust;
+#[cfg(windows)]
+mod unix_only;
 
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
+#[cfg(unix)]
+use conclave_agent as agent;
 use conclave_toolkit::called_as;
 use conclave_toolkit::failure::{self, Failure};
 
@@ -42,6 +48,8 @@ use self::arguments::{Arguments, Command};
 pub use self::local::{Local, Server};
 use self::output::{Format, Report};
 use self::session::Session;
+#[cfg(windows)]
+use self::unix_only::{agent, dev, editor};
 use crate::command::operator::Operator;
 
 /// Runs the program. `args` begins with the program's name.

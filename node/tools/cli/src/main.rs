@@ -10,5 +10,5 @@ fn main() -> ExitCode {
         // cryptography.
         policy_format: |text| conclave_hcl::format_policy(text).map_err(|error| error.to_string()),
     };
-    conclave_cli::run(std::env::args_os(), &local)
+    conclave_toolkit::platform::with_large_stack(|| conclave_cli::run(std::env::args_os(), &local))
 }

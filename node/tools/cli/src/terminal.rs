@@ -7,13 +7,14 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform::{self, ERASE_LINE};
+use conclave_toolkit::shell;
 
 /// Progress is shown only for work that takes longer than this.
 const PROGRESS_DELAY: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum length of the text in a line of progress, because a line that wraps cannot be erased.
 const PROGRESS_CHARS_MAX: usize = 68;
-const ERASE_LINE: &str = "\r\x1b[K";
 
 static IS_INTERACTIVE: AtomicBool = AtomicBool::new(true);
 
@@ -63,12 +64,12 @@ pub fn printable_lines(text: &str) -> String {
 
 /// Quotes `word` if necessary, for a command that people paste into a shell.
 pub fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-@:+,=".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", printable(word).replace('\'', r"'\''"))
-    }
+    platform::quote_for_shell(&printable(word))
+}
+
+/// As [`quoted`], for a git hook, which `sh` runs on every system.
+pub fn quoted_for_hook(word: &str) -> String {
+    shell::quote_for_sh(&printable(word))
 }
 
 /// Whether [`confirm`] would ask. A command with any stream redirected is taken for part of a script.

@@ -5,12 +5,11 @@
 //! folder's name is a hash of all settings that decide which server answers. So a project file with another
 //! address or CA names another cluster, which has no token.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform::{self, HOME_VARIABLE};
 use conclave_toolkit::project_file::Cluster;
 use serde_json::json;
 
@@ -18,10 +17,8 @@ use crate::terminal;
 
 /// Returns the cluster's folder, which exists only if the user has agreed to the cluster.
 fn folder(cluster: &Cluster) -> Result<PathBuf, Failure> {
-    // Relative paths are ignored, because they would lead into the cloned repository.
-    let variable = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let base = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
-    let base = base.ok_or_else(|| Failure::local("HOME is not set: set it, or CONCLAVE_ADDR"))?;
+    let base = platform::config_folder()
+        .ok_or_else(|| Failure::local(format!("{HOME_VARIABLE} is not set: set it, or CONCLAVE_ADDR")))?;
 
     let mut addresses = cluster.addresses.clone();
     addresses.sort();
@@ -36,7 +33,7 @@ pub fn token_path(cluster: &Cluster) -> Result<PathBuf, Failure> {
 /// Records that the user has agreed to `cluster`.
 pub fn grant(cluster: &Cluster) -> Result<(), Failure> {
     let folder = folder(cluster)?;
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+    let made = platform::create_private_folders(&folder);
     made.map_err(|error| Failure::local(format!("cannot create {}: {error}", folder.display())))
 }
 

@@ -14,10 +14,13 @@ pub mod key_file;
 pub mod login;
 pub mod mount;
 pub mod own_node;
+pub mod platform;
 pub mod platform_login;
 pub mod project_file;
 pub mod root_token;
+#[cfg(unix)]
 pub mod service_manager;
+pub mod shell;
 pub mod text_file;
 pub mod token_file;
 pub mod yaml;
@@ -25,7 +28,9 @@ pub mod yaml;
 /// Returns `vault` or `bao` if the program was started through a link of that name.
 pub fn called_as() -> Option<&'static str> {
     let program = std::path::PathBuf::from(std::env::args_os().next()?);
-    ["vault", "bao"].into_iter().find(|name| program.file_name().is_some_and(|own| own == *name))
+    let file = program.file_name()?.to_str()?;
+    let own = file.strip_suffix(std::env::consts::EXE_SUFFIX).unwrap_or(file);
+    ["vault", "bao"].into_iter().find(|name| own == *name)
 }
 
 /// Formats a count with its noun, such as "1 secret" or "2 secrets".

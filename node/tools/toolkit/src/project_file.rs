@@ -3,14 +3,13 @@
 //! The file comes with a cloned repository, so it is untrusted. It can name no file, command or variable, and
 //! cannot turn a check off.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use conclave_api::teams::ServiceEnvironment;
 use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};
 
-use crate::text_file;
+use crate::{platform, text_file};
 
 pub const NAME: &str = ".conclave.toml";
 /// The methods by which people log in.
@@ -21,7 +20,6 @@ pub const SECRET_ITSELF: &str = ".";
 const BYTES_MAX: u64 = 512 * 1024;
 /// The most addresses, and the most secrets, that a file may list.
 const ITEMS_MAX: usize = 32;
-const STICKY: u32 = 0o1000;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -93,10 +91,7 @@ impl Nearest {
 /// ignored.
 pub fn is_present(path: &Path) -> Result<bool, String> {
     let Ok(file) = path.symlink_metadata() else { return Ok(false) };
-    let folder = path.parent().and_then(|folder| folder.metadata().ok());
-    if file.uid() != rustix::process::geteuid().as_raw()
-        && folder.is_some_and(|folder| folder.mode() & STICKY != 0)
-    {
+    if platform::is_planted(path, &file) {
         return Ok(false);
     }
 

@@ -40,7 +40,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     decode_with_line_ends(bytes).map(|text| with_line_feeds(&text))
 }
 
-fn decode_with_line_ends(bytes: &[u8]) -> Result<String, String> {
+pub(crate) fn decode_with_line_ends(bytes: &[u8]) -> Result<String, String> {
     let text = match byte_order(bytes) {
         Some(number) => {
             let (pairs, rest) = bytes.as_chunks();

@@ -2,20 +2,20 @@
 //! by its owner. The cluster of a project file has another path: see the command line's `trust.rs`.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
 use conclave_client::Secret;
-use tempfile::NamedTempFile;
 
 use crate::failure::Failure;
+use crate::platform::{self, HOME_VARIABLE};
 
 const NAME: &str = ".vault-token";
 /// Maximum number of bytes to read from the file.
 const BYTES_MAX: u64 = 4_096;
 
 pub fn path() -> Option<PathBuf> {
-    std::env::var_os("HOME").filter(|home| !home.is_empty()).map(|home| PathBuf::from(home).join(NAME))
+    platform::home_folder().map(|home| home.join(NAME))
 }
 
 /// The stored token, if there is one.
@@ -25,8 +25,9 @@ pub fn read(path: Option<&Path>) -> Result<Option<Secret<String>>, Failure> {
 
 /// Stores a token.
 pub fn store(token: &str) -> Result<(), Failure> {
-    let path = path()
-        .ok_or_else(|| Failure::local("cannot store the token because HOME is not set: use --no-store"))?;
+    let path = path().ok_or_else(|| {
+        Failure::local(format!("cannot store the token because {HOME_VARIABLE} is not set: use --no-store"))
+    })?;
     store_at(&path, token)
 }
 
@@ -39,12 +40,13 @@ pub fn remove(path: Option<&Path>) -> Result<(), Failure> {
 
 fn read_at(path: &Path) -> Result<Option<Secret<String>>, Failure> {
     let fault = |error: std::io::Error| Failure::local(format!("cannot read {}: {error}", path.display()));
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     match File::open(path) {
-        Ok(file) => file.take(BYTES_MAX).read_to_string(&mut text).map_err(fault)?,
+        Ok(file) => file.take(BYTES_MAX).read_to_end(&mut bytes).map_err(fault)?,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(fault(error)),
     };
+    let text = std::io::read_to_string(&platform::to_utf8(bytes)[..]).map_err(fault)?;
     let token = text.trim();
     Ok(if token.is_empty() { None } else { Some(Secret::new(token.to_owned())) })
 }
@@ -57,12 +59,7 @@ pub fn store_at(path: &Path, token: &str) -> Result<(), Failure> {
     }
 
     let fault = |error: std::io::Error| Failure::local(format!("cannot write {}: {error}", path.display()));
-    // The temporary file is readable only by its owner, and is removed if it cannot be put in place.
-    let folder = path.parent().unwrap_or(Path::new("."));
-    let mut fresh = NamedTempFile::with_prefix_in(NAME, folder).map_err(fault)?;
-    fresh.write_all(token.as_bytes()).map_err(fault)?;
-    fresh.persist(path).map_err(|error| fault(error.error))?;
-    Ok(())
+    platform::write_private(path, NAME, token.as_bytes()).map_err(fault)
 }
 
 #[cfg(test)]

@@ -23,6 +23,8 @@ mod snapshot;
 mod store;
 mod table;
 pub mod testing;
+#[cfg(windows)]
+mod windows;
 
 pub use crate::entry::{Entry, Timestamp};
 pub use crate::mounts::Mount;

@@ -6,6 +6,7 @@
 use std::fs::File;
 use std::io;
 use std::ops::Range;
+#[cfg(unix)]
 use std::os::unix::fs::FileExt as _;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,6 +14,8 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use zeroize::Zeroizing;
 
 use crate::Error;
+#[cfg(windows)]
+use crate::windows::FileExt as _;
 
 /// Blocks are small, because a lookup may decrypt one block at each level of the index.
 const BLOCK_BYTES: usize = 8 * 1024;

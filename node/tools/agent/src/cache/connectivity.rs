@@ -14,6 +14,8 @@ use tokio::time::Instant;
 
 use super::backoff::{Backoff, jittered};
 
+/// How long deliveries wait for the cluster if there are earlier answers.
+pub const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 /// The time between two health checks while the cluster is up.
 const INTERVAL: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(250);

@@ -40,7 +40,7 @@ use tokio::time::Instant;
 pub use self::answer::{Answer, Kind, Templates, seconds, time_until};
 pub use self::backoff::Backoff;
 pub use self::body::{ANSWER_BYTES_MAX, collect_body};
-pub use self::connectivity::Connectivity;
+pub use self::connectivity::{Connectivity, FALLBACK_DELAY};
 use self::entry::Entry;
 pub use self::entry::Mark;
 pub use self::fault::{Cause, Fault};

@@ -23,10 +23,9 @@ pub use self::proxy::{Aws, Cache, Listener, Proxy, Socket, UseAgentToken};
 use self::section::Section;
 pub use self::template::{AbsentFields, Content, Process, Template};
 use crate::cache::Refresh;
+use crate::login::{BACKOFF_MAX, BACKOFF_MIN, Method};
 
 const RETRIES: u32 = 12;
-const BACKOFF_MIN: Duration = Duration::from_secs(1);
-const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 const TOKEN_MODE: u32 = 0o640;
 /// These blocks accumulate over several files. For all other keys, the last file wins.
 const REPEATED: [&str; 4] = ["template", "env_template", "listener", "kubernetes_secret"];
@@ -61,48 +60,6 @@ pub struct Connection {
     pub client_key: Option<PathBuf>,
     pub server_name: Option<String>,
     pub skip_verify: bool,
-}
-
-/// How to log in.
-pub struct Method {
-    pub kind: String,
-    pub mount: String,
-    pub wrap_ttl: Option<String>,
-    pub backoff: (Duration, Duration),
-    pub exit_on_error: bool,
-    /// The fraction of its TTL after which a token that cannot be renewed is replaced.
-    pub renewal_threshold: Option<f64>,
-    /// Whether the agent logs in again when its credentials change.
-    pub reauthenticates: bool,
-    pub options: Map<String, Value>,
-}
-
-impl Method {
-    /// Returns a method with the default settings. The prefix `auth/` is optional in `mount`.
-    pub fn at(kind: &str, mount: &str) -> Self {
-        let mount = mount.trim_matches('/');
-        Self {
-            kind: kind.to_owned(),
-            mount: format!("auth/{}", mount.strip_prefix("auth/").unwrap_or(mount)),
-            wrap_ttl: None,
-            backoff: (BACKOFF_MIN, BACKOFF_MAX),
-            exit_on_error: false,
-            renewal_threshold: None,
-            reauthenticates: false,
-            options: Map::new(),
-        }
-    }
-
-    /// Returns a text that identifies this login's data in the cache. It stays the same when the token
-    /// changes.
-    pub fn identity(&self) -> String {
-        let role = self
-            .options
-            .get("role_id_file_path")
-            .and_then(|path| std::fs::read_to_string(path.as_str()?).ok());
-        let options = Value::Object(self.options.clone());
-        format!("{} {} {options} {}", self.kind, self.mount, role.unwrap_or_default().trim())
-    }
 }
 
 /// A file to which the token is written.

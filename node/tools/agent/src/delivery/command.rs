@@ -5,9 +5,8 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform::Group;
 use tokio::process::Command;
-
-use crate::child::group::Group;
 
 /// Runs the command of the template `name`, and kills it after `limit`. If `limit` is zero, the command may
 /// run forever, so it is not waited for.

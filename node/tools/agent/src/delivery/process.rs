@@ -4,10 +4,11 @@ use std::path::Path;
 use std::process::Command;
 
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform::Child;
 
 use super::{Delivery, DeliveryError};
-use crate::child::{self, Child};
 use crate::config::{Content, Process};
+use crate::environment;
 use crate::source::RenderError;
 
 type Variables = Vec<(String, String)>;
@@ -98,6 +99,6 @@ async fn render(
     let value = String::from_utf8(delivery.render(name, content).await?.content)
         .map_err(|_| wrong(Failure::refused(format!("{name}: it prints something that is no text"))))?;
     let variable = (name.to_owned(), value);
-    child::check(std::slice::from_ref(&variable)).map_err(wrong)?;
+    environment::check(std::slice::from_ref(&variable)).map_err(wrong)?;
     Ok(variable)
 }

@@ -13,8 +13,8 @@ use conclave_toolkit::{aws_login, platform_login};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::method::Method;
 use crate::cache::{Cause, Fault};
-use crate::config::Method;
 
 /// Where Kubernetes puts a pod's own token.
 const POD_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";

@@ -3,6 +3,7 @@
 mod credentials;
 mod given;
 mod lease;
+mod method;
 mod role_change;
 
 use std::convert::Infallible;
@@ -22,13 +23,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 use self::credentials::{Consumed, Credentials};
 pub use self::given::{keep_given_token, renew_given_token};
 use self::lease::TokenLease;
+pub use self::method::{BACKOFF_MAX, BACKOFF_MIN, Method};
 use self::role_change::RoleCheck;
 use crate::cache::{
-    Access, Backoff, CHECK_INTERVAL, Cause, Fault, Persistence, Task, Upstream, connect, look_up,
+    Access, Backoff, CHECK_INTERVAL, Cause, FALLBACK_DELAY, Fault, Persistence, Task, Upstream, connect,
+    look_up,
 };
-use crate::config::{Method, Sink};
-use crate::secrets::FALLBACK_DELAY;
-use crate::sink;
 
 /// The default fraction of its TTL after which a token is replaced.
 const THRESHOLD: f64 = 0.7;
@@ -182,9 +182,9 @@ impl<'l> Login<'l> {
         }
     }
 
-    /// Logs in once with response wrapping, and writes the wrapped token to the sinks. The agent never sees
+    /// Logs in once with response wrapping, and returns the wrapped token as JSON. The agent never sees
     /// the token itself.
-    pub async fn deliver_wrapped(mut self, ttl: &str, sinks: &[Sink]) -> Result<(), Failure> {
+    pub async fn log_in_wrapped(&mut self, ttl: &str) -> Result<String, Failure> {
         let mut backoff = self.backoff();
         let answer = loop {
             let replaced = self.credentials.replaced();
@@ -199,8 +199,7 @@ impl<'l> Login<'l> {
             }
         };
 
-        let wrapped = answer.body()["wrap_info"].to_string();
-        sinks.iter().try_for_each(|sink| sink::write_text(sink, &wrapped))
+        Ok(answer.body()["wrap_info"].to_string())
     }
 
     /// Returns the token from before the restart, unless it is refused or has expired. If its role has changed,

@@ -10,9 +10,8 @@ use conclave_toolkit::text_file;
 use serde_json::{Value, json};
 
 use crate::cache::{Cause, Fault, Partition, Persistence};
-use crate::config::Method;
 use crate::disk_cache::DiskCache;
-use crate::login::Proof;
+use crate::login::{Method, Proof};
 
 /// The environment variables that hold a credential. The command inherits none of them.
 pub const VARIABLES: [&str; 6] = [

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use conclave_toolkit::env_file::EnvFile;
 use conclave_toolkit::failure::Failure;
 
-use crate::child;
+use crate::environment;
 
 /// Decides which variables a command gets, and warns once of each key that does not fit.
 pub struct Fitting<'a> {
@@ -27,7 +27,7 @@ impl<'a> Fitting<'a> {
         running: &[(String, String)],
     ) -> Result<Vec<(String, String)>, Failure> {
         let mut warnings = BTreeSet::new();
-        for (name, problem) in child::unfit(&variables, |name| self.is_required(name)) {
+        for (name, problem) in environment::unfit(&variables, |name| self.is_required(name)) {
             let Some(at) = variables.iter().position(|(own, _)| *own == name) else { continue };
             let outcome = match running.iter().find(|(own, _)| *own == name) {
                 Some(earlier) => {
@@ -46,7 +46,7 @@ impl<'a> Fitting<'a> {
             };
             warnings.insert(format!("Warning: {problem}. {outcome}"));
         }
-        child::check(&variables)?;
+        environment::check(&variables)?;
 
         for warning in warnings.difference(&self.warnings) {
             eprintln!("{warning}");

@@ -11,7 +11,6 @@ mod values;
 
 use std::convert::Infallible;
 use std::ffi::OsString;
-use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -22,6 +21,7 @@ use conclave_client::{Client, Environment};
 use conclave_toolkit::env_file::{self, EnvFile};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::{lenient, variable_text};
+use conclave_toolkit::platform::{self, Child, SHELL_LINE_EXAMPLE};
 use serde_json::{Map, Value};
 
 pub use self::credential::Credential;
@@ -30,7 +30,6 @@ pub use self::project_lookup::ProjectLookup;
 pub use self::session::{Identity, OWN_ENVIRONMENT, RunSession};
 use self::values::Values;
 use crate::cache::{Purpose, look_up};
-use crate::child::Child;
 
 /// SIGTERM.
 const STOP_SIGNAL: i32 = 15;
@@ -119,14 +118,13 @@ pub async fn run_command(
     };
     if !args.watch {
         values.warn_of_expiry();
+        // Nothing is renewed or read again, even where this process stays to wait for the command.
+        drop((values, session));
         if args.mask {
-            // Nothing is renewed or read again, just as without a mask.
-            drop((values, session));
             return Ok(start(&current, &mut command)?.exit_alike().await);
         }
 
-        // `exec` replaces this process, so signals and the exit code need no forwarding.
-        let error = command.envs(current).exec();
+        let error = platform::replace_process(&mut command, &current).await;
         return Err(not_started(&args.command[0], &error));
     }
 
@@ -197,8 +195,9 @@ fn not_started(program: &OsString, error: &std::io::Error) -> Failure {
     let failure = Failure::local(format!("cannot run {name}: {error}"));
     if error.kind() == std::io::ErrorKind::NotFound && name.contains([' ', '|', ';', '&', '$', '=', '<', '>'])
     {
-        return failure
-            .with_hint("No shell reads the command. For a shell line: conclave run -- sh -c 'LINE'");
+        return failure.with_hint(&format!(
+            "No shell reads the command. For a shell line: conclave run -- {SHELL_LINE_EXAMPLE}"
+        ));
     }
     failure
 }

@@ -3,6 +3,7 @@
 use conclave_proto::key_name;
 use conclave_scan::mask::{Patterns, hidden_parts};
 use conclave_toolkit::env_file::EnvFile;
+use conclave_toolkit::platform::OWN_VALUE_EXAMPLE;
 
 /// Names the variables of the caller that get another value.
 pub fn name_replaced(variables: &[(String, String)]) {
@@ -11,7 +12,7 @@ pub fn name_replaced(variables: &[(String, String)]) {
     let names = key_name::list(replaced.map(|(name, _)| name));
     if !names.is_empty() {
         eprintln!(
-            "Warning: your environment has other values for {names}, which are replaced. To use your own: conclave run -- env NAME=VALUE COMMAND"
+            "Warning: your environment has other values for {names}, which are replaced. To use your own: conclave run -- {OWN_VALUE_EXAMPLE}"
         );
     }
 }

@@ -8,6 +8,7 @@ use conclave_api::teams::ServiceEnvironment;
 use conclave_client::{Client, OfflineCache, Request, Secret};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::lenient;
+use conclave_toolkit::platform;
 use futures::future::BoxFuture;
 
 use super::credential::Credential;
@@ -50,7 +51,8 @@ pub struct RunSession {
 impl RunSession {
     pub(super) fn open(client: &Client, identity: Identity, offline_max: Duration, purpose: Purpose) -> Self {
         let client = client.with_fast_failover().without_stale_fallback();
-        let (folder, stays) = (folder().filter(|_| !offline_max.is_zero()), purpose == Purpose::Delivery);
+        let folder = if offline_max.is_zero() { None } else { folder() };
+        let stays = purpose == Purpose::Delivery;
         let credential =
             if let Identity::Service(credential) = &identity { Some(credential.clone()) } else { None };
 
@@ -217,7 +219,12 @@ impl Query for OwnEnvironment {
     }
 }
 
+/// Returns the folder of the cache, unless there is none that other users cannot read.
 fn folder() -> Option<PathBuf> {
-    let variable = |name: &str| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
-    Some(variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")))?.join("conclave/run"))
+    let folder = platform::cache_folder()?.join("conclave/run");
+    if let Err(error) = platform::prepare_cache(&folder) {
+        warn!("The values cannot be kept for an outage: {}: {error}", folder.display());
+        return None;
+    }
+    Some(folder)
 }

@@ -17,6 +17,7 @@ use conclave_client::{Answer, Client, Request};
 use conclave_schema::{Deferred, Response};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::lenient;
+use conclave_toolkit::platform;
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
@@ -200,7 +201,7 @@ fn setting(flag: Option<&String>, name: &str) -> Option<String> {
 /// Returns the paths of the private key and the public key. `~/` is expanded here, because a shell leaves the
 /// tilde of `-flag=~/file` as it is.
 fn key_paths(args: &Ssh) -> Result<(String, String), Failure> {
-    let home = std::env::var("HOME").unwrap_or_default();
+    let home = platform::home_folder().and_then(|home| home.to_str().map(str::to_owned)).unwrap_or_default();
     let full =
         |path: &String| path.strip_prefix("~/").map_or_else(|| path.clone(), |rest| format!("{home}/{rest}"));
     let public = args.public_key_path.as_ref().map(full);

@@ -1,20 +1,18 @@
 //! Writes each secret to a JSON file that only its owner can read.
 
-use std::fs::{self, DirBuilder, Permissions};
+use std::fs;
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use conclave_client::{Client, Request};
 use conclave_proto::path::SecretPath;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
+use conclave_toolkit::platform;
 
 use super::read;
 use super::summary::Outcome;
 use crate::command::kv::references::has_references;
-
-const FOLDER_MODE: u32 = 0o700;
 
 pub struct Files {
     folder: PathBuf,
@@ -35,8 +33,8 @@ impl Files {
         expect_empty()?;
 
         if !is_dry_run {
-            create_folder(&folder).map_err(unusable)?;
-            fs::set_permissions(&folder, Permissions::from_mode(FOLDER_MODE)).map_err(unusable)?;
+            platform::create_private_folders(&folder).map_err(unusable)?;
+            platform::make_private(&folder).map_err(unusable)?;
             // Check again, because other users may have been able to write there until now.
             expect_empty()?;
         }
@@ -69,14 +67,10 @@ impl Files {
     }
 }
 
-fn create_folder(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(path)
-}
-
 /// Creates a file atomically. Fails if the file exists.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     let folder = path.parent().unwrap_or(path);
-    create_folder(folder)?;
+    platform::create_private_folders(folder)?;
     let mut file = tempfile::NamedTempFile::new_in(folder)?;
     file.write_all(text.as_bytes())?;
     file.as_file().sync_data()?;

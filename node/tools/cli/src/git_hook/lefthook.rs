@@ -4,9 +4,9 @@
 //! file, as in a push of a tag or of another branch.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform;
 use serde_json::Value;
 
 use super::{Hook, text_of};
@@ -48,7 +48,7 @@ fn merged_settings(top: &Path, entry: &Path) -> Option<Value> {
     let hook = text_of(entry);
     let (definitions, _) = hook.rsplit_once("call_lefthook run")?;
     let script = format!("{definitions}call_lefthook dump --format json");
-    let output = Command::new("sh").args(["-c", &script]).current_dir(top).output().ok()?;
+    let output = platform::git_shell().args(["-c", &script]).current_dir(top).output().ok()?;
     serde_json::from_slice(&output.stdout).ok()
 }
 

@@ -11,6 +11,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform;
 use conclave_toolkit::project_file;
 
 pub use self::proof::answer_probe;
@@ -64,7 +65,7 @@ impl Repository {
     }
 
     fn shown(&self, path: &Path) -> String {
-        printable(&path.strip_prefix(&self.top).unwrap_or(path).to_string_lossy())
+        printable(&platform::git_path(path.strip_prefix(&self.top).unwrap_or(path)).to_string_lossy())
     }
 }
 
@@ -92,7 +93,9 @@ pub fn install(scope: &str, is_strict: bool) -> Result<[Installed; 2], Failure> 
     let program = std::env::current_exe()
         .map_err(|error| Failure::local(format!("cannot find this program's path: {error}")))?;
     let repeat = format!("{INSTALL} {scope}{}", if is_strict { " -offline=fail" } else { "" });
-    for (name, value) in [(PROGRAM, &*program.to_string_lossy()), (INSTALLED_BY, &repeat)] {
+    for (name, value) in
+        [(PROGRAM, &*platform::git_path(&program).to_string_lossy()), (INSTALLED_BY, &repeat)]
+    {
         git::output(&repository.top, &["config", "--local", name, value])?;
     }
 
@@ -150,5 +153,5 @@ pub fn displaced() -> Option<String> {
 
 /// Reads a file. Returns an empty string if the file is missing or is not text.
 fn text_of(file: &Path) -> String {
-    fs::read_to_string(file).unwrap_or_default()
+    platform::script_text(fs::read_to_string(file).unwrap_or_default())
 }

@@ -6,12 +6,13 @@
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform::{self, is_executable};
 
 use super::lefthook::SCRIPT;
-use super::site::{Manager, Site, is_executable};
+use super::site::{Manager, Site};
 use crate::git;
 
 /// The variable that names a file for the scan to create, as proof that it ran. A message would not do, since
@@ -77,8 +78,8 @@ fn run_hook(site: &Site<'_>, scratch: &Path, probe: &Path, arguments: &[&str]) -
     git::command(&repository.top).args(["read-tree", "HEAD"]).env("GIT_INDEX_FILE", &index).output()?;
 
     // The hook runs through a shell, which like git also runs a script without a shebang.
-    let mut hook = Command::new("sh");
-    hook.args(["-c", r#""$0" "$@""#]).arg(&site.entry).args(arguments);
+    let mut hook = platform::git_shell();
+    hook.args(["-c", r#""$0" "$@""#]).arg(platform::git_path(&site.entry)).args(arguments);
     hook.current_dir(&repository.top).env("GIT_INDEX_FILE", &index).env(PROBE, probe);
     if matches!(site.manager, Manager::PreCommit) {
         // pre-commit goes on after a failure too, so it gets a working tree without its configuration.

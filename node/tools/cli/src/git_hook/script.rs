@@ -1,7 +1,7 @@
 //! The lines of shell that run the scan, and their place in a hook's text.
 
 use super::{Hook, PROGRAM};
-use crate::terminal::quoted;
+use crate::terminal::quoted_for_hook;
 
 pub const SHEBANG: &str = "#!/bin/sh\n";
 const BEGIN: &str = "# BEGIN conclave: written by 'conclave scan -install-hook'. Keep these lines first.\n";
@@ -16,7 +16,7 @@ pub fn scan(hook: Hook, folder: &str, arguments: &str) -> String {
     let program = format!(r#"conclave=$(git config {PROGRAM}) && [ -x "$conclave" ] || conclave=conclave"#);
     let mut command = format!(r#""$conclave" {arguments}"#);
     if !folder.is_empty() {
-        command = format!("(cd {} 2>/dev/null || :; {command})", quoted(&format!("./{folder}")));
+        command = format!("(cd {} 2>/dev/null || :; {command})", quoted_for_hook(&format!("./{folder}")));
     }
 
     match hook {

@@ -1,11 +1,11 @@
 //! Finds the file in which the scan survives the tool that manages a hook, and writes the scan there.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform::{self, is_executable};
 
 use super::{Hook, Repository, lefthook, script, text_of};
 use crate::git;
@@ -119,7 +119,7 @@ impl<'a> Site<'a> {
         let refusal =
             |reason: &str| Failure::local(format!("{shown} was left as it is: {reason}, and run this again"));
 
-        let text = fs::read_to_string(&self.file).ok();
+        let text = fs::read_to_string(&self.file).ok().map(platform::script_text);
         let has_scan = text.as_deref().is_some_and(script::reaches_scan);
         if !has_scan && !is_executable(&self.file) && !matches!(self.manager, Manager::Husky) {
             return Err(refusal("it is turned off. Make it executable or delete it"));
@@ -147,19 +147,14 @@ impl<'a> Site<'a> {
     }
 }
 
-pub fn is_executable(file: &Path) -> bool {
-    file.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o100 != 0)
-}
-
 /// Writes an executable file. The file is replaced by a rename, so that a full disk cannot truncate the
 /// user's hook.
 fn write_program(file: &Path, text: &str) -> io::Result<()> {
-    let mode = file.metadata().map_or(0o755, |metadata| metadata.permissions().mode() | 0o100);
     let folder = file.parent().unwrap_or(file);
     fs::create_dir_all(folder)?;
     let draft = tempfile::NamedTempFile::new_in(folder)?.into_temp_path();
     fs::write(&draft, text)?;
-    fs::set_permissions(&draft, Permissions::from_mode(mode))?;
+    platform::set_executable(&draft, file)?;
     Ok(draft.persist(file)?)
 }
 

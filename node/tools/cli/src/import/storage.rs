@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use conclave_import::Progress;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform;
 use conclave_vault_storage::{Bytes, Error, Seal, SealConfig, Sealed, Shares, Store};
-use rustix::process::{Resource, Rlimit, setrlimit};
 
 use crate::local::{Local, VaultSeal};
 use crate::terminal::{printable, prompt_hidden};
@@ -37,7 +37,7 @@ impl StorageArgs {
             self.storage.clone().ok_or_else(|| Failure::usage("set -snapshot=FILE or -storage=DIR"))?;
 
         // From here on, memory holds the keys to all of the storage, so no core dump may be written.
-        setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })
+        platform::forbid_core_dumps()
             .map_err(|error| Failure::local(format!("cannot switch off core dumps: {error}")))?;
 
         let (namespace, config) = (namespace.unwrap_or_default().to_owned(), self.config.clone());

@@ -1,16 +1,15 @@
 //! `scan -install-hook`, and the projects whose secrets the hooks read.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt as _;
 
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform;
 use conclave_toolkit::project_file::{self, Nearest};
 use serde_json::json;
 
 use super::some_of;
 use crate::output::Report;
-use crate::terminal::{printable, quoted};
+use crate::terminal::{printable, quoted_for_hook};
 use crate::{git, git_hook};
 
 const READS_ALL: &str = "Each commit now reads all your secrets, which can raise the alert many-secrets. \
@@ -25,7 +24,7 @@ pub fn projects() -> Result<Vec<String>, Failure> {
     let names = git::output(&top, &["ls-files", "-z", "--", &format!(":(glob)**/{}", project_file::NAME)])?;
     let files = names.split(|byte| *byte == 0).filter(|name| !name.is_empty());
     let tracked =
-        files.map(|name| Nearest::find(top.join(OsString::from_vec(name.to_vec())).parent().into_iter()));
+        files.map(|name| Nearest::find(top.join(platform::path_from_git(name)).parent().into_iter()));
 
     let mut folders = BTreeSet::new();
     for nearest in tracked.chain([Nearest::find(project_file::folders(&here))]) {
@@ -36,7 +35,7 @@ pub fn projects() -> Result<Vec<String>, Failure> {
 
 /// Installs the git hooks. If `is_strict`, no commit passes while the cluster cannot be asked.
 pub fn install(only: &[String], is_strict: bool) -> Result<Report, Failure> {
-    let mut scope: Vec<_> = only.iter().map(|path| format!("-only={}", quoted(path))).collect();
+    let mut scope: Vec<_> = only.iter().map(|path| format!("-only={}", quoted_for_hook(path))).collect();
     scope.extend(only.is_empty().then(|| "-projects".to_owned()));
     let [commit, mut push] = git_hook::install(&scope.join(" "), is_strict)?;
 

@@ -1,14 +1,13 @@
 //! Reads files and folders for a scan, and notes what was left out.
 
 use std::collections::{BTreeSet, HashSet};
-use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use conclave_scan::{Feed, Source};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform;
 
 use crate::git;
 
@@ -58,7 +57,7 @@ pub fn walk(top: &Path, with_ignored: bool, feed: &mut Feed, gaps: &mut Gaps) {
     // Outside of a repository nothing is ignored, nor in an ignored folder that was asked for.
     let names = (top.is_dir() && !with_ignored).then(list).flatten().unwrap_or_default();
     let names = names.split(|byte| *byte == 0).filter(|name| !name.is_empty());
-    let mut ignored: HashSet<PathBuf> = names.map(|name| top.join(OsStr::from_bytes(name))).collect();
+    let mut ignored: HashSet<PathBuf> = names.map(|name| top.join(platform::path_from_git(name))).collect();
     if ignored.contains(top) {
         ignored.clear();
     }

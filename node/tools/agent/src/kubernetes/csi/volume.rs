@@ -18,10 +18,10 @@ use crate::cache::{
     Access, Answer, Cache, Cause, Fault, PROXY_CHECK_INTERVAL, Partition, Persistence, Query as _, Refresh,
     Settings, Task, Upstream,
 };
-use crate::config::Method;
 use crate::fetch::{self, Fetched};
 use crate::kubernetes::api::{Api, Severity};
 use crate::login;
+use crate::login::Method;
 use crate::template::Query;
 
 /// How long a mount waits for the cluster if there are earlier answers.

@@ -7,6 +7,7 @@ use clap::Args;
 use conclave_client::{Answer, Client, ErrorCode, Request};
 use conclave_proto::wire::{HEADER_REFUSE, REFUSE_LOCK_OUT, WARNING_LOCK_OUT};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform;
 
 use super::change;
 use crate::terminal::{self, Progress};
@@ -46,7 +47,7 @@ impl Guard {
     pub async fn send_piped(self, client: &Client, request: Request) -> Result<Answer, Failure> {
         let is_watched =
             !self.yes && terminal::is_interactive() && stdout().is_terminal() && stderr().is_terminal();
-        match is_watched.then(|| File::open("/dev/tty")) {
+        match is_watched.then(|| File::open(platform::KEYBOARD)) {
             Some(Ok(keyboard)) => {
                 send_asking(client, request, |question| terminal::ask(question, BufReader::new(keyboard)))
                     .await

@@ -3,15 +3,15 @@
 //! None of the data that the command requests contains a secret, a token or the path of a secret.
 
 use std::cell::RefCell;
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum};
 use conclave_client::{Error, Request};
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::future::join_all;
@@ -101,7 +101,7 @@ pub async fn run(args: Debug, session: &Session, version: &str) -> Result<Report
     if output.symlink_metadata().is_ok() {
         return Err(Failure::local(format!("{} exists already: choose another --output", output.display())));
     }
-    DirBuilder::new().mode(0o700).create(&folder).map_err(|error| unwritten(&folder, error))?;
+    platform::create_private_folder(&folder).map_err(|error| unwritten(&folder, error))?;
 
     let all = Target::value_variants().iter().copied().filter(|target| *target != Target::Pprof);
     let targets = if args.target.is_empty() { all.collect() } else { args.target.clone() };
@@ -168,7 +168,10 @@ impl Capture<'_> {
 
         let wanted = SAMPLES.iter().filter(|(target, ..)| targets.contains(target));
         let mut taken: Vec<_> = wanted.map(|samples| (samples, Vec::new())).collect();
-        let log = targets.contains(&Target::Log).then(|| create(&self.folder.join(LOG_FILE))).transpose()?;
+        let log = targets
+            .contains(&Target::Log)
+            .then(|| platform::create_private_file(&self.folder.join(LOG_FILE)))
+            .transpose()?;
         let mut log = log.map(tokio::fs::File::from_std);
 
         let polls = join_all(taken.iter_mut().map(|(samples, taken)| self.poll(samples, taken)));
@@ -245,17 +248,14 @@ impl Capture<'_> {
     }
 }
 
-fn create(path: &Path) -> io::Result<File> {
-    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
-}
-
 fn write(path: &Path, content: &Value) -> io::Result<()> {
-    create(path)?.write_all(format!("{content:#}\n").as_bytes())
+    platform::create_private_file(path)?.write_all(format!("{content:#}\n").as_bytes())
 }
 
 /// Replaces the folder by an archive of it.
 fn pack(folder: &Path, archive: &Path) -> io::Result<()> {
-    let mut tar = tar::Builder::new(GzEncoder::new(create(archive)?, Compression::default()));
+    let mut tar =
+        tar::Builder::new(GzEncoder::new(platform::create_private_file(archive)?, Compression::default()));
     tar.append_dir_all(folder.file_name().unwrap_or_default(), folder)?;
     tar.into_inner()?.finish()?.sync_all()?;
     fs::remove_dir_all(folder)

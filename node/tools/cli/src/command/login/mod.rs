@@ -15,6 +15,7 @@ use conclave_api::auth::UserpassLogin;
 use conclave_client::{Request, Secret};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::login::token_of;
+use conclave_toolkit::platform;
 use conclave_toolkit::{aws_login, platform_login};
 
 use self::options::Options;
@@ -195,7 +196,7 @@ async fn by_method(
     let answer = match method {
         "userpass" => client.send(by_password("userpass", mount, options)?).await?,
         "ldap" => {
-            options.or_environment("username", &["LOGNAME", "USER"]);
+            options.or_environment("username", platform::USER_VARIABLES);
             options.or_environment("password", &["VAULT_LDAP_PASSWORD"]);
             // The node gets the whole time limit, because a retry at another node would send the directory a
             // second bind.

@@ -15,6 +15,7 @@ use conclave_api::auth::{OidcAuthUrl, OidcAuthUrlRequest};
 use conclave_client::{Answer, Client, Request};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::platform;
 use tokio::process::Command;
 use url::Url;
 
@@ -38,10 +39,6 @@ const HOST: &str = "localhost";
 const LISTEN: &str = "127.0.0.1";
 /// Time limit for the login at the provider; the server forgets the state after the same time.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// Variables that are set where a browser can be opened.
-const DISPLAY_VARIABLES: [&str; 3] = ["DISPLAY", "WAYLAND_DISPLAY", "BROWSER"];
-/// Opens a URL in the user's default browser.
-const OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
 
 pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result<Answer, Failure> {
     options.only("oidc", &OPTIONS)?;
@@ -136,10 +133,7 @@ fn show(url: &Url, opens: bool) {
         "Complete the login via your OIDC provider. Open the following link in your browser:\n\n    {url}\n"
     );
 
-    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    // macOS has a display without any variable, but not for somebody who has come by SSH.
-    let is_at_mac = cfg!(target_os = "macos") && !is_set("SSH_CONNECTION");
-    if opens && (is_at_mac || DISPLAY_VARIABLES.into_iter().any(is_set)) {
+    if opens {
         open(url);
     }
 }
@@ -158,9 +152,9 @@ fn provider_url(begun: &OidcAuthUrl) -> Option<(Url, String)> {
     Some((url, state))
 }
 
-/// Opens the browser. A failure is ignored: the URL was printed.
+/// Opens the browser, if there is a display. A failure is ignored: the URL was printed.
 fn open(url: &Url) {
-    let mut browser = Command::new(OPENER);
+    let Some(mut browser) = platform::browser().map(Command::from) else { return };
     let silent = browser.arg(url.as_str()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let _opened_or_not = silent.spawn();
 }

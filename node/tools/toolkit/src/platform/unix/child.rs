@@ -1,8 +1,5 @@
 //! A child process to which this process forwards its signals.
 
-pub mod group;
-mod masked_output;
-
 use std::convert::Infallible;
 use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
@@ -10,68 +7,19 @@ use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use conclave_proto::{key_name, variable};
 use conclave_scan::mask::Patterns;
-use conclave_toolkit::failure::Failure;
 use futures::FutureExt as _;
-use rustix::process::{Resource, Signal, getrlimit};
+use rustix::process::Signal;
 use tokio::signal::unix::{Signal as Received, SignalKind, signal};
 
-use self::group::Group;
-use self::masked_output::MaskedOutput;
+use super::group::Group;
+use super::pipe::Pipe;
+use crate::platform::masked_output::MaskedOutput;
 
 /// The grace period before SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-const PAGE_BYTES_MAX: usize = 64 * 1024;
-
-/// Refuses names and values that no environment can hold, so that a running command is not stopped for a
-/// restart that must fail. Error messages quote no value.
-pub fn check(variables: &[(String, String)]) -> Result<(), Failure> {
-    match unfit(variables, |_| true).into_iter().next() {
-        Some((_, problem)) => Err(Failure::refused(format!("{problem}. The agent can write it to a file"))),
-        None => Ok(()),
-    }
-}
-
-/// Returns the names of the variables that an environment cannot hold, each with a message that quotes no value.
-/// If all of them together are too large, the largest that are not required count as unfit.
-pub fn unfit(variables: &[(String, String)], is_required: impl Fn(&str) -> bool) -> Vec<(String, String)> {
-    // These are Linux's limits, from execve(2). The block size of `/proc` equals the page size.
-    let page = rustix::fs::statvfs("/proc").ok().and_then(|found| usize::try_from(found.f_bsize).ok());
-    let one_max = 32 * page.unwrap_or(PAGE_BYTES_MAX).min(PAGE_BYTES_MAX);
-    let stack = getrlimit(Resource::Stack).current.and_then(|bytes| usize::try_from(bytes).ok());
-    let all_max = (stack.unwrap_or(usize::MAX) / 4).clamp(one_max, 6 << 20);
-
-    let mut by_rank = Vec::from_iter(variables);
-    by_rank.sort_by_key(|(name, value)| (!is_required(name), variable::size(name, value)));
-    let mut total = 0;
-    let mut unfit = Vec::new();
-    for (name, value) in by_rank {
-        let size = variable::size(name, value);
-        let reason = match variable::check(name, value, one_max) {
-            Err(reason) => reason.to_string(),
-            Ok(()) if total + size > all_max => {
-                format!("it brings all of them to more than {} KiB", all_max / 1024)
-            }
-            Ok(()) => {
-                total += size;
-                continue;
-            }
-        };
-        unfit.push((
-            name.clone(),
-            format!("{} cannot be an environment variable: {reason}", key_name::quoted(name)),
-        ));
-    }
-    unfit
-}
 
 static WAS_STARTED: AtomicBool = AtomicBool::new(false);
-
-/// Whether signals are forwarded to a child by now. If so, this process exits when the child does.
-pub fn was_started() -> bool {
-    WAS_STARTED.load(Ordering::Relaxed)
-}
 
 pub struct Child {
     process: tokio::process::Child,
@@ -97,7 +45,7 @@ impl Child {
             fresh.env_remove(name);
         }
         fresh.args(command.get_args()).envs(variables.iter().map(|(name, value)| (name, value)));
-        let output = mask.map(|patterns| MaskedOutput::attach(&mut fresh, patterns)).transpose()?;
+        let output = mask.map(|patterns| MaskedOutput::attach::<Pipe>(&mut fresh, patterns)).transpose()?;
 
         // The handlers are installed before the child starts, so that no signal is missed.
         let pairs = [
@@ -114,6 +62,11 @@ impl Child {
         let (process, group) = Group::start(&mut fresh)?;
         WAS_STARTED.store(true, Ordering::Relaxed);
         Ok(Self { process, group, signals, is_ending: false, are_all_signalled: false, output })
+    }
+
+    /// Whether signals are forwarded to a child by now. If so, this process exits when the child does.
+    pub fn was_started() -> bool {
+        WAS_STARTED.load(Ordering::Relaxed)
     }
 
     /// Stops forwarding SIGHUP, which the agent handles itself.

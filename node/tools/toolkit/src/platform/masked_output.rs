@@ -1,15 +1,10 @@
 //! Passes on the output of a child through pipes, and masks the secrets in it.
 
-use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::fd::{AsFd as _, BorrowedFd};
-use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_scan::mask::{Filter, Patterns};
-use tokio::io::AsyncReadExt as _;
-use tokio::net::unix::pipe::Receiver;
 use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -19,6 +14,25 @@ const PIPE_BYTES_MAX: usize = 1 << 20;
 /// How long other processes may go on writing after the child has exited.
 const GRACE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
+
+/// The reading end of a pipe, and the streams to which its content is passed on.
+pub trait Source: Sized + Send + 'static {
+    type Target: Send + Sync + 'static;
+
+    /// Returns this process's standard output, and its standard error unless that leads to the same place.
+    fn targets() -> io::Result<(Self::Target, Option<Self::Target>)>;
+
+    /// Writes some of the bytes, and returns their number. It may block.
+    fn write(target: &Self::Target, bytes: &[u8]) -> io::Result<usize>;
+
+    fn open(reader: io::PipeReader) -> io::Result<Self>;
+
+    /// Waits for output. Returns 0 when the pipe is closed. No output is lost if this is cancelled.
+    fn read(&mut self, buffer: &mut [u8]) -> impl Future<Output = io::Result<usize>> + Send;
+
+    /// Reads what is in the pipe, without waiting for more. Also returns whether the pipe is closed.
+    fn read_rest(&mut self, buffer: &mut [u8]) -> impl Future<Output = (usize, bool)> + Send;
+}
 
 pub struct MaskedOutput {
     copies: Vec<JoinHandle<io::Result<()>>>,
@@ -30,25 +44,29 @@ pub struct MaskedOutput {
 impl MaskedOutput {
     /// Redirects the output of `command`. The caller must drop `command` once it has started, because it
     /// keeps the pipes open.
-    pub fn attach(command: &mut Command, patterns: Patterns) -> io::Result<Self> {
+    pub fn attach<S: Source>(command: &mut Command, patterns: Patterns) -> io::Result<Self> {
         let patterns = Arc::new(patterns);
         let mut output =
             Self { copies: Vec::new(), has_exited: watch::Sender::new(false), is_incomplete: false };
-        let stdout = duplicate(io::stdout().as_fd())?;
-        let stderr = duplicate(io::stderr().as_fd())?;
 
         // If both streams lead to the same place, they share a pipe, so that their order stays.
-        let identity = |file: &File| file.metadata().map(|found| (found.dev(), found.ino()));
-        let is_shared = identity(&stdout)? == identity(&stderr)?;
-        let first = output.open_pipe(stdout, &patterns)?;
-        let second = if is_shared { first.try_clone()? } else { output.open_pipe(stderr, &patterns)? };
+        let (stdout, stderr) = S::targets()?;
+        let first = output.open_pipe::<S>(stdout, &patterns)?;
+        let second = match stderr {
+            Some(stderr) => output.open_pipe::<S>(stderr, &patterns)?,
+            None => first.try_clone()?,
+        };
         command.stdout(first).stderr(second);
         Ok(output)
     }
 
-    fn open_pipe(&mut self, target: File, patterns: &Arc<Patterns>) -> io::Result<io::PipeWriter> {
+    fn open_pipe<S: Source>(
+        &mut self,
+        target: S::Target,
+        patterns: &Arc<Patterns>,
+    ) -> io::Result<io::PipeWriter> {
         let (reader, writer) = io::pipe()?;
-        let source = Receiver::from_owned_fd(reader.into())?;
+        let source = S::open(reader)?;
         let filter = Filter::new(Arc::clone(patterns));
         self.copies.push(tokio::spawn(copy(source, filter, Arc::new(target), self.has_exited.subscribe())));
         Ok(writer)
@@ -72,15 +90,11 @@ impl MaskedOutput {
     }
 }
 
-fn duplicate(stream: BorrowedFd<'_>) -> io::Result<File> {
-    stream.try_clone_to_owned().map(File::from)
-}
-
 /// Copies until the pipe is closed, or the child has been gone for [`GRACE`].
-async fn copy(
-    mut source: Receiver,
+async fn copy<S: Source>(
+    mut source: S,
     mut filter: Filter,
-    target: Arc<File>,
+    target: Arc<S::Target>,
     mut has_exited: watch::Receiver<bool>,
 ) -> io::Result<()> {
     let mut buffer = vec![0; PIPE_BYTES_MAX];
@@ -96,17 +110,16 @@ async fn copy(
             count = source.read(&mut buffer) => count?,
         };
         if count == 0 {
-            return write(&target, filter.finish()).await;
+            return write::<S>(&target, filter.finish()).await;
         }
-        write(&target, filter.push(&buffer[..count])).await?;
+        write::<S>(&target, filter.push(&buffer[..count])).await?;
     }
 
-    // A slow reader may have left some of the child's own output in the pipe. These reads do not block.
-    let count = rustix::io::read(&source, &mut buffer[..]).unwrap_or(0);
-    let is_closed = rustix::io::read(&source, &mut [0_u8; 1][..]) == Ok(0);
+    // A slow reader may have left some of the child's own output in the pipe.
+    let (count, is_closed) = source.read_rest(&mut buffer).await;
     let mut rest = filter.push(&buffer[..count]);
     rest.extend(filter.finish());
-    write(&target, rest).await?;
+    write::<S>(&target, rest).await?;
 
     if !is_closed {
         let warning = "Warning: the command has left a process running, which cannot print any more. Redirect its output";
@@ -116,12 +129,12 @@ async fn copy(
 }
 
 /// Writes on another thread, so that signals are forwarded while the reader is slow.
-async fn write(target: &Arc<File>, bytes: Vec<u8>) -> io::Result<()> {
+async fn write<S: Source>(target: &Arc<S::Target>, bytes: Vec<u8>) -> io::Result<()> {
     let target = Arc::clone(target);
     let write_all = move || {
         let mut rest = &bytes[..];
         while !rest.is_empty() {
-            match (&*target).write(rest) {
+            match S::write(&target, rest) {
                 Ok(count) => rest = &rest[count..],
                 // Another process may have made the stream non-blocking.
                 Err(error)

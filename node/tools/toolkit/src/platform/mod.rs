@@ -1,0 +1,27 @@
+//! What the client does differently on Unix and on Windows. Both halves offer the names that are listed here.
+//!
+//! The agent, `conclave dev` and `kv edit` exist only on Unix, so they call the system directly.
+
+mod masked_output;
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
+
+pub use self::system::child::Child;
+pub use self::system::files::{
+    cache_folder, config_folder, create_private_file, create_private_folder, create_private_folders,
+    disk_bytes, git_path, home_folder, is_executable, is_planted, make_private, open_to_append,
+    path_from_git, prepare_cache, script_text, set_executable, sync_folder, to_utf8, write_private,
+};
+pub use self::system::{
+    ERASE_LINE, HOME_VARIABLE, KEYBOARD, OWN_VALUE_EXAMPLE, SHELL_LINE_EXAMPLE, USER_VARIABLES, browser,
+    environment_limits, forbid_core_dumps, git_shell, quote_for_shell, replace_process, variable_identity,
+    with_large_stack,
+};
+#[cfg(unix)]
+use self::unix as system;
+#[cfg(unix)]
+pub use self::unix::group::Group;
+#[cfg(windows)]
+use self::windows as system;

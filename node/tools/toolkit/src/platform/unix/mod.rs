@@ -1,0 +1,81 @@
+//! Linux and macOS.
+
+pub mod child;
+pub mod files;
+pub mod group;
+mod pipe;
+
+use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::shell;
+
+/// The variable that names the user's home folder.
+pub const HOME_VARIABLE: &str = "HOME";
+/// The variables that may have the user's name.
+pub const USER_VARIABLES: &[&str] = &["LOGNAME", "USER"];
+/// The device from which a person's answers are read while standard input is redirected.
+pub const KEYBOARD: &str = "/dev/tty";
+pub const ERASE_LINE: &str = "\r\x1b[K";
+/// A command that has a shell run a line.
+pub const SHELL_LINE_EXAMPLE: &str = "sh -c 'LINE'";
+/// A command that starts another one with a variable.
+pub const OWN_VALUE_EXAMPLE: &str = "env NAME=VALUE COMMAND";
+
+/// Variables that are set where a browser can be opened.
+const DISPLAY_VARIABLES: [&str; 3] = ["DISPLAY", "WAYLAND_DISPLAY", "BROWSER"];
+const PAGE_BYTES_MAX: usize = 64 * 1024;
+
+/// Runs the program's work on a stack of the size that is usual on Unix.
+pub fn with_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    work()
+}
+
+/// Quotes `word` if necessary, for the shell that people use on this system.
+pub fn quote_for_shell(word: &str) -> String {
+    shell::quote_for_sh(word)
+}
+
+/// Returns a command that opens the URL in its next argument, unless the user has no display.
+pub fn browser() -> Option<Command> {
+    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    // macOS has a display without any variable, but not for somebody who has come by SSH.
+    let is_at_mac = cfg!(target_os = "macos") && !is_set("SSH_CONNECTION");
+    if !is_at_mac && !DISPLAY_VARIABLES.into_iter().any(is_set) {
+        return None;
+    }
+    Some(Command::new(if cfg!(target_os = "macos") { "open" } else { "xdg-open" }))
+}
+
+/// Returns a command for the `sh` that runs git's hooks.
+pub fn git_shell() -> Command {
+    Command::new("sh")
+}
+
+pub fn forbid_core_dumps() -> io::Result<()> {
+    Ok(setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?)
+}
+
+/// Returns the most bytes that one environment variable may take, and that all of them may take.
+pub fn environment_limits() -> (usize, usize) {
+    // These are Linux's limits, from execve(2). The block size of `/proc` equals the page size.
+    let page = rustix::fs::statvfs("/proc").ok().and_then(|found| usize::try_from(found.f_bsize).ok());
+    let one_max = 32 * page.unwrap_or(PAGE_BYTES_MAX).min(PAGE_BYTES_MAX);
+    let stack = getrlimit(Resource::Stack).current.and_then(|bytes| usize::try_from(bytes).ok());
+    let all_max = (stack.unwrap_or(usize::MAX) / 4).clamp(one_max, 6 << 20);
+    (one_max, all_max)
+}
+
+/// Returns a text that is equal for two names if the system takes them for the same variable.
+pub fn variable_identity(name: &str) -> String {
+    name.to_owned()
+}
+
+/// Runs `command` in place of this process. Returns only if it cannot be started.
+pub async fn replace_process(command: &mut Command, variables: &[(String, String)]) -> io::Error {
+    // After `exec`, signals and the exit code need no forwarding.
+    command.envs(variables.iter().map(|(name, value)| (name, value))).exec()
+}
