@@ -24,6 +24,10 @@ PEM = "-----BEGIN PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEIDq7Lw9xTz\n-----END PRI
 ORDINARY = {"URL": "postgres://u:p@h/db?sslmode=require#a", "EMPTY": "", "SPACED": " it's é ", "JSON": '{"a": "it\'s"}'}
 NAMES = ["a.b", "a-b", "2FA", "a b", "#a", "a=b", "a<<b", "Log:Level", "UID", "NODE_OPTIONS", "GITHUB_SHA", "export"]
 DOTENV_BATCHES = 5
+POWERSHELL = (
+    f"DOTNET_ROOT='{TARGET}/databases/powershell/lib/dotnet' DOTNET_SYSTEM_GLOBALIZATION_INVARIANT=1 "
+    f"POWERSHELL_TELEMETRY_OPTOUT=1 POWERSHELL_UPDATECHECK=Off '{TARGET}/databases/powershell/bin/pwsh'"
+)
 # Compose knows its containers by these.
 LABELS = {f"com.docker.compose.{name}": value for name, value in (("project", "code"), ("service", "shop"), ("container-number", "1"))}
 
@@ -90,6 +94,11 @@ def by_shells(lead: Person) -> dict[str, Variables]:
     return {"bash": variables(bash(lead, recipe)), "sh": variables(bash(lead, f"sh -e <<'EOF'\n{recipe}\nEOF"))}
 
 
+def by_powershell(lead: Person) -> dict[str, Variables]:
+    (lead.home / "code/recipe.ps1").write_text(recipes("PowerShell", "powershell")[0] + "Start-Process printenv -ArgumentList '-0' -Wait")
+    return {"PowerShell": variables(bash(lead, f"{POWERSHELL} -NoProfile -NonInteractive -File recipe.ps1"))}
+
+
 def by_docker(lead: Person) -> dict[str, Variables]:
     return {"Docker": by_engine(lead, recipes("Docker")[0])}
 
@@ -135,7 +144,9 @@ def arrives_or_is_refused(lead: Person, name: str, read: Callable[[Person], dict
     said = bash(lead, f"conclave env -for={name} 2>&1 >printed || {{ test $? = 2; test ! -s printed; }}")
     refused = [key.strip('"') for key in re.findall(r"^  (.+?): ", said, re.MULTILINE)]
     taken = {key: value for key, value in values.items() if key not in refused}
-    check(ORDINARY.items() <= taken.items(), f"{name} refuses an ordinary value: {said}")
+    # Older PowerShells have no empty variables.
+    required = {key: value for key, value in ORDINARY.items() if value or name != "powershell"}
+    check(required.items() <= taken.items(), f"{name} refuses an ordinary value: {said}")
 
     store(taken)
     for reader, theirs in read(lead).items():
@@ -158,6 +169,8 @@ def main() -> None:
         texts = {key for key in values if key.startswith("K")} | {"PEM"}
         equal(arrives_or_is_refused(lead, "json", by_json, values), values, "what JSON takes")
         check(texts <= arrives_or_is_refused(lead, "shell", by_shells, values).keys(), "a shell takes each text")
+        not_empty = {key for key in texts if values[key]}
+        check(not_empty <= arrives_or_is_refused(lead, "powershell", by_powershell, values).keys(), "PowerShell takes each text")
         check(texts <= arrives_or_is_refused(lead, "compose", by_compose, values).keys(), "Compose takes each text")
         # The time of dotenv-expand grows with the square of the number of keys.
         for start in range(DOTENV_BATCHES):

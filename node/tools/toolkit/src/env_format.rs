@@ -1,6 +1,6 @@
 //! Prints variables so that one kind of reader gets each of them back unchanged, or refuses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_proto::{key_name, variable};
 
@@ -10,6 +10,8 @@ use crate::failure::Failure;
 
 /// Docker's client refuses a file with a line of this many bytes or more.
 const DOCKER_LINE_BYTES_LIMIT: usize = 64 * 1024;
+/// The most UTF-16 units that a variable of Windows holds, without its closing NUL.
+const WINDOWS_UNITS_MAX: usize = 32_766;
 /// The variables that bash or dash refuses to set, or sets by itself.
 const SHELL_NAMES: &str = "_ BASHOPTS BASHPID BASH_ALIASES BASH_ARGC BASH_ARGV BASH_CMDS BASH_COMMAND BASH_LINENO \
     BASH_SOURCE BASH_SUBSHELL BASH_VERSINFO DIRSTACK EPOCHREALTIME EPOCHSECONDS EUID FUNCNAME GROUPS HISTCMD LINENO \
@@ -24,6 +26,7 @@ const RUNNER_NAMES: &str = "ARCH ENVIRONMENT NAME OS TEMP TOOL_CACHE WORKSPACE";
 
 const UNFIT_NAME: &str = "its name has a character that this reader does not allow";
 const RESERVED_NAME: &str = "this reader reserves the name";
+const SAME_NAME: &str = "another name differs from it only in case, which Windows ignores";
 const NO_AGREED_SPELLING: &str = "dotenv libraries disagree on each way to write its value";
 
 /// The lines for one variable, or the reason why there are none. A reason quotes no value.
@@ -32,6 +35,7 @@ type Lines = Result<String, &'static str>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
     Shell,
+    Powershell,
     Docker,
     Compose,
     Dotenv,
@@ -44,6 +48,7 @@ impl Reader {
     pub fn print(self, variables: &BTreeMap<String, String>) -> Result<String, Failure> {
         let lines_of: fn(&str, &str) -> Lines = match self {
             Self::Shell => for_shell,
+            Self::Powershell => for_powershell,
             Self::Docker => for_docker,
             Self::Compose => for_compose,
             Self::Dotenv => for_dotenv,
@@ -55,7 +60,13 @@ impl Reader {
 
         let mut text = String::new();
         let mut refused = Vec::new();
+        let mut names = BTreeSet::new();
         for (name, value) in variables {
+            if self == Self::Powershell && !names.insert(name.to_uppercase()) {
+                refused.push(format!("  {}: {SAME_NAME}", key_name::shown(name)));
+                continue;
+            }
+
             let lines = variable::check(name, value, variable::BYTES_MAX)
                 .map_err(|unfit| unfit.to_string())
                 .and_then(|()| lines_of(name, value).map_err(str::to_owned));
@@ -100,6 +111,31 @@ fn for_shell(name: &str, value: &str) -> Lines {
         return Err(RESERVED_NAME);
     }
     Ok(format!("export {name}='{}'\n", value.replace('\'', r"'\''")))
+}
+
+/// Writes one line of ASCII, because PowerShell splits a program's output into lines, and decodes it in the
+/// console's code page.
+fn for_powershell(name: &str, value: &str) -> Lines {
+    if !is_loader_name(name) {
+        return Err(UNFIT_NAME);
+    }
+    if value.is_empty() {
+        return Err("it is empty, and PowerShell before 7.5 deletes an empty variable");
+    }
+    if value.encode_utf16().count() > WINDOWS_UNITS_MAX {
+        return Err("it is longer than a variable of Windows can be");
+    }
+
+    let mut escaped = String::new();
+    for unit in value.encode_utf16() {
+        match u8::try_from(unit).map(char::from) {
+            Ok(sign @ ('`' | '"' | '$')) => escaped.extend(['`', sign]),
+            Ok('\n') => escaped.push_str("`n"),
+            Ok(sign @ ' '..='~') => escaped.push(sign),
+            _ => escaped.push_str(&format!("$([char]0x{unit:04x})")),
+        }
+    }
+    Ok(format!("${{env:{name}}} = \"{escaped}\"\n"))
 }
 
 /// Docker takes each line literally: it knows neither quotes nor escapes.

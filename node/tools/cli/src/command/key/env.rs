@@ -27,6 +27,8 @@ pub struct Env {
 enum ReaderName {
     /// eval in sh or bash
     Shell,
+    /// Invoke-Expression in PowerShell
+    Powershell,
     /// docker run --env-file
     Docker,
     /// Docker Compose's env_file and --env-file
@@ -45,6 +47,7 @@ impl From<ReaderName> for Reader {
     fn from(name: ReaderName) -> Self {
         match name {
             ReaderName::Shell => Self::Shell,
+            ReaderName::Powershell => Self::Powershell,
             ReaderName::Docker => Self::Docker,
             ReaderName::Compose => Self::Compose,
             ReaderName::Dotenv => Self::Dotenv,
