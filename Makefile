@@ -25,7 +25,7 @@ SEEDS ?= 1000
 # The earlier release that is upgraded: any commit of this history. CONCLAVE_FROM names its program, if you have that.
 FROM ?= 30e50363
 # What `make cross` checks.
-PLATFORMS ?= macos arm64
+PLATFORMS ?= windows macos arm64
 # The releases of Debian in which `make test-fresh` runs: 12 and 13.
 DEBIAN ?= bookworm trixie
 # Some tests need the faults, which do nothing until they are turned on: so one build serves all tests. Only `make test-all` adds jemalloc.
@@ -83,12 +83,13 @@ dist: image-tools $(if $(PROGRAM),,optimised) $(if $(CLIENT),,release-client) ##
 	@rm -rf "$(TARGET_DIR)/dist"
 	@deploy/build/dist "$(TARGET_DIR)/dist" "$(or $(CLIENT),$(CONCLAVE)-client)" "$(or $(PROGRAM),$(OPTIMISED)/conclave)"
 
-dist-client: $(if $(CLIENT),,release-client) ## the same for the client alone, as on macOS
+dist-client: $(if $(CLIENT),,release-client) ## the same for the client alone, as on macOS; CLIENT may name a program for Windows
 	@rm -rf "$(TARGET_DIR)/dist"
 	@deploy/build/dist "$(TARGET_DIR)/dist" "$(or $(CLIENT),$(CONCLAVE)-client)"
 
-cross: build-tools ## compile the client for macOS, and run the server for arm64 under qemu; PLATFORMS selects
-	@for platform in $(PLATFORMS); do deploy/build/cross $$platform "$(TARGET_DIR)/cross" || exit; done
+# The client for Windows needs a server: PROGRAM, or else that of `make try`.
+cross: build-tools $(if $(PROGRAM),,$(if $(filter windows,$(PLATFORMS)),try)) ## run the client for Windows under Wine and the server for arm64 under qemu, and compile for macOS; PLATFORMS selects
+	@for platform in $(PLATFORMS); do CONCLAVE="$(abspath $(or $(PROGRAM),$(TRY)/conclave))" deploy/build/cross $$platform "$(TARGET_DIR)/cross" || exit; done
 
 demo: ## three nodes, a killed leader, nothing lost: a minute's tour; PROGRAM names another build than that of `make try`
 	$(if $(PROGRAM),,@deploy/build/announce demo "$(TARGET_DIR)")

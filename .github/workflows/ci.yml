@@ -31,13 +31,7 @@ jobs:
       - run: rustup component add rustfmt clippy
       - run: make ${{ matrix.target }}
 
-  macos:
-    runs-on: macos-15
-    timeout-minutes: 20
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - run: rustup default 1.95
-      - run: make client
-      - run: target/client/conclave version
+  laptops:
+    uses: ./.github/workflows/laptops.yml
+    with:
+      profile: client
