@@ -51,7 +51,14 @@ impl Files {
         let fields = if secret.version() == Version::Two { &data["data"] } else { &data };
 
         // Without the escape, the folder `a.json` would collide with the file of the secret `a`.
-        let file = self.folder.join(name.as_str().replace(".json/", "%2Ejson/") + ".json");
+        let relative = name.as_str().replace(".json/", "%2Ejson/") + ".json";
+        if !platform::is_literal_path(&relative) {
+            return Err(Failure::refused(
+                "on this system its name cannot be that of a file: save it with 'conclave kv get'",
+            ));
+        }
+
+        let file = self.folder.join(relative);
         if !self.is_dry_run {
             write(&file, &format!("{fields:#}\n")).map_err(|error| match error.kind() {
                 ErrorKind::AlreadyExists | ErrorKind::InvalidFilename | ErrorKind::NotADirectory => Failure::refused(

@@ -92,6 +92,11 @@ pub fn is_planted(path: &Path, file: &Metadata) -> bool {
         && folder.is_some_and(|folder| folder.mode() & STICKY != 0)
 }
 
+/// Whether the system reads nothing but names into a relative path with `/` between its parts.
+pub fn is_literal_path(_path: &str) -> bool {
+    true
+}
+
 /// Whether git would run this file as a hook.
 pub fn is_executable(file: &Path) -> bool {
     file.metadata().is_ok_and(|metadata| metadata.permissions().mode() & OWNER_EXECUTES != 0)

@@ -139,6 +139,11 @@ pub fn is_planted(_path: &Path, _file: &Metadata) -> bool {
     false
 }
 
+/// Windows also splits a path at `\`, reads `:` as a drive or a stream, and drops dots and spaces that end a name.
+pub fn is_literal_path(path: &str) -> bool {
+    !path.contains(['\\', ':']) && !path.split('/').any(|name| name.ends_with(['.', ' ']))
+}
+
 /// Git for Windows runs each hook that exists.
 pub fn is_executable(file: &Path) -> bool {
     file.is_file()
