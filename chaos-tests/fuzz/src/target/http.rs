@@ -12,7 +12,7 @@ use conclave_server::http::parse_head;
 use conclave_server::membership::routes::admission::JoinRequest;
 use conclave_server::membership::routes::handshake::{self, Challenge, Signed};
 use conclave_server::pipeline::request_syntax::canonical_path;
-use conclave_server::pipeline::{Call, forwarded_call, to_wire};
+use conclave_server::pipeline::{Call, LazyPayload, forwarded_call, to_wire};
 use conclave_server::routes::TABLE;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use serde_json::Value;
@@ -125,7 +125,12 @@ pub fn json_body(input: &[u8]) {
     if let Err(failure) = JoinRequest::parse(body.as_bytes()).and_then(|request| request.holder()) {
         check_refusal(&failure);
     }
-    if let Err(failure) = handshake::parse::<Signed>(body.as_bytes()) {
+
+    let mut call =
+        parse_head(&Method::POST, &Uri::from_static("/v1/sys"), &headers(&[]), REQUEST_ID.to_owned())
+            .expect("the head is valid");
+    call.body = body.to_string().into();
+    if let Err(failure) = handshake::parse::<Signed>(LazyPayload::new(&call)) {
         check_refusal(&failure);
     }
     drop(serde_json::from_str::<Challenge>(&body));

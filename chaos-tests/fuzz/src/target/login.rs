@@ -11,6 +11,7 @@ use conclave_kernel::crypto::Carried;
 use conclave_kernel::effect::{Effect, EffectResults};
 use conclave_kernel::external_call::{ExternalResponse, ExternalResponses, Task};
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome, Request};
+use conclave_schema::Payload;
 use conclave_server::registry::METHODS;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -97,7 +98,7 @@ impl Door {
             agreed_ms: START_MS,
             rng: &mut self.rng,
         };
-        conclave_system::mount::enable_auth(&mut ctx, &permit, &table, path, body)
+        conclave_system::mount::enable_auth(&mut ctx, &permit, &table, path, Payload::new(body))
             .expect("nothing is there yet")
     }
 

@@ -43,7 +43,7 @@ pub fn bodies(input: &[u8]) {
 /// Every body that the endpoint accepts must be one that the rules can apply.
 fn initialize(body: &Map<String, Value>, static_key: Option<StaticKey>) {
     let automatic = static_key.is_some();
-    let mut parameters = match init::sealing(body, automatic) {
+    let mut parameters = match init::sealing(Payload::new(body), automatic) {
         Ok(sealing) => sealing.parameters,
         Err(failure) => return check_refusal(&failure),
     };

@@ -17,6 +17,7 @@ use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, PlanOutcome, Request};
 use conclave_proto::log::Txn;
 use conclave_proto::wire::RECORD_BYTES_MAX;
+use conclave_schema::Payload;
 use conclave_server::failure::Failure;
 use conclave_server::http::parse_head;
 use conclave_server::pipeline::Call;
@@ -233,23 +234,29 @@ impl Script {
 
         let context = &mut self.context();
         Ok(match (call.operation, route.pattern) {
-            (Operation::Read, "sys/mounts") => mount::list(&table).into(),
-            (Operation::Read, "sys/mounts/{path}") => mount::read(&table, captured)?.into(),
-            (Operation::Read, "sys/mounts/{path}/tune") => mount::read_tune(&table, captured)?.into(),
-            (Operation::Read, "sys/remount/status/{id}") => mount::remount_status(&table, captured)?.into(),
+            (Operation::Read, "sys/mounts") => mount::list(&table).erase_type().into(),
+            (Operation::Read, "sys/mounts/{path}") => mount::read(&table, captured)?.erase_type().into(),
+            (Operation::Read, "sys/mounts/{path}/tune") => {
+                mount::read_tune(&table, captured)?.erase_type().into()
+            }
+            (Operation::Read, "sys/remount/status/{id}") => {
+                mount::remount_status(&table, captured)?.erase_type().into()
+            }
             (Operation::Read, "sys/internal/ui/mounts/{path}") => {
-                mount::ui_mount(&table, captured, |_| true).ok_or(Error::Denied)?.into()
+                mount::ui_mount(&table, captured, |_| true).ok_or(Error::Denied)?.erase_type().into()
             }
             (Operation::Write, "sys/mounts/{path}") => {
-                mount::enable(context, ENGINES, &permit, &table, captured, body)?
+                mount::enable(context, ENGINES, &permit, &table, captured, Payload::new(body))?
             }
             (Operation::Delete, "sys/mounts/{path}") => {
                 mount::disable(context, &permit, &table, captured, &Default::default())?
             }
             (Operation::Write, "sys/mounts/{path}/tune") => {
-                mount::tune(context, &permit, &table, captured, body)?
+                mount::tune(context, &permit, &table, captured, Payload::new(body))?
             }
-            (Operation::Write, "sys/remount") => mount::remount(context, &permit, &table, body)?,
+            (Operation::Write, "sys/remount") => {
+                mount::remount(context, &permit, &table, Payload::new(body))?.erase_type()
+            }
             _ => return Err(Failure::Unsupported),
         })
     }

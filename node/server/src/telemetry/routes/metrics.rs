@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use conclave_schema::{Choice, Either, Encode as _, OneOf, Request, Response};
+use conclave_schema::{Choice, Either, OneOf, Request, Response};
 use hyper::header::ACCEPT;
 
 use super::gauges;
