@@ -193,6 +193,7 @@ pub fn only_updates(ctx: &Context<'_>, mounts: &MountTable, path: &str) -> bool 
     matches!(creates, Ok(false))
 }
 
+/// A state without any record.
 struct EmptyView;
 
 impl View for EmptyView {
@@ -215,7 +216,7 @@ impl Cursor for EmptyView {
 /// cannot make the node parse bodies.
 ///
 /// # Errors
-/// [`Failure::Rule`] with a denial; the body is no JSON.
+/// The policies deny the request, or its body is not a JSON object.
 pub fn permit(routes: &Table, identity: &Identity, call: &Call, target: &Target) -> Result<Permit, Failure> {
     // A path without a route has no handler and no flags, so only the policy rules count.
     let route = routes.find(call.operation, &call.path).ok();

@@ -36,7 +36,7 @@ pub struct Answer<T = Undeclared> {
     pub retry_after: Option<Duration>,
     /// The client's remaining allowance, if the rate limit headers are enabled.
     pub allowance: Option<Allowance>,
-    /// A download's file name.
+    /// The file name under which the client saves the body.
     pub attachment: Option<&'static str>,
     /// Describes the token that this answer issues, for the audit record. It contains the token itself, so it
     /// must be used for nothing else.
@@ -66,13 +66,13 @@ impl<T: Response> AnswerData for Bare<T> {
 }
 
 pub enum Body {
-    /// A reply from the rules. Only Vault's wire API uses the shape.
+    /// A reply from the rules, not yet rendered. The shape matters only to Vault's wire API.
     Reply(Box<Reply>, Shape),
     Failure(Failure),
     /// Ready to be sent: a raw body, a node's answer about itself, or the answer of the leader to a forwarded request.
     Whole(Bytes),
     Stream(mpsc::Receiver<Result<Bytes, std::io::Error>>),
-    /// Events, for as long as the client wants them.
+    /// A subscription's events, which are sent until the client or the subscription ends the stream.
     Events(mpsc::Receiver<Streamed>),
 }
 
@@ -105,6 +105,7 @@ impl Answer {
         }
     }
 
+    /// Turns a failure into an answer. If a limit has caused the failure, counts that in the metrics.
     pub fn failure(failure: &Failure) -> Self {
         if let Some(bound) = failure.bound() {
             metrics::refused(bound);
@@ -202,6 +203,7 @@ impl<T> Answer<T> {
         Self { body: Body::Reply(Box::new(reply.erase_type()), shape), ..answer }
     }
 
+    /// Makes a successful answer that has only `data`.
     pub fn data(data: &T, shape: Shape) -> Self
     where
         T: Encode,

@@ -25,7 +25,8 @@ const JSON_TOKEN_BYTES: usize = 100;
 /// key would be parsed as a number, or as embedded JSON whose depth and values were not counted.
 const RESERVED_NAME_PREFIX: &str = "$serde_json::private::";
 
-/// Counts the memory of all bodies. Cheap: one atomic addition for a body, none for a request without one.
+/// Counts the memory that all request bodies take. A body costs an atomic addition, and a request without a
+/// body costs nothing.
 #[derive(Default)]
 pub struct Budget {
     used: AtomicUsize,
@@ -58,6 +59,7 @@ impl Reservation {
                 "too many requests with large bodies at once: try again in a moment".to_owned(),
             ));
         }
+
         self.bytes += bytes;
         Ok(())
     }
@@ -121,7 +123,7 @@ impl Body {
     /// clients expect.
     ///
     /// # Errors
-    /// [`Failure`]: it is not a JSON object, is too complex, or there is no memory for it now.
+    /// The body is not a JSON object or is too complex, or the budget has no room for the parsed values.
     pub fn json(&self) -> Result<&Map<String, Value>, Failure> {
         let parsed = self.parsed.get_or_init(|| {
             let mut reservation = self.reservation.budget.as_ref().map(Reservation::of).unwrap_or_default();

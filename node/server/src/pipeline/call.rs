@@ -36,7 +36,7 @@ pub struct Call {
     pub cloud: Option<CloudOperation>,
     /// Whether the method is HEAD, so that the answer is sent without its body.
     pub head: bool,
-    /// Decoded and canonical, without `/v1/`; a list may end in one slash.
+    /// The decoded and canonical path, without `/v1/`. The path of a list may end in one slash.
     pub path: String,
     /// Path and query in the form in which nodes forward them. Idempotency keys are bound to it.
     pub uri: String,
@@ -71,8 +71,9 @@ pub struct CallHeaders {
     pub token: Option<Secret<String>>,
     pub consistency: Consistency,
     pub idempotency_key: Option<String>,
+    /// Whether the body's content type is that of a JSON merge patch.
     pub merge_patch: bool,
-    /// The client wants warnings also where Vault answers without a body.
+    /// Whether the client wants warnings even where Vault answers without a body.
     pub all_warnings: bool,
     /// Whether the change is part of an import of another server's state.
     pub is_import: bool,
@@ -82,16 +83,16 @@ pub struct CallHeaders {
     pub wrap_ttl_s: Option<u64>,
     /// The MFA codes sent with a login.
     pub codes: Codes,
-    /// Id and secret of an OAuth client, with a colon between them.
+    /// The ID and the secret of an OAuth client, with a colon between them.
     pub client: Option<Secret<String>>,
-    /// All headers as this node received them, for audit records that include some.
+    /// All headers as this node received them. Some endpoints read them, and audit devices may record some.
     pub sent: HeaderMap,
 }
 
 /// How fresh an answer must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Consistency {
-    /// As if there were one node.
+    /// The read sees every write that was acknowledged before it began.
     #[default]
     Linearizable,
     /// The client has named no consistency. The read is linearizable, unless this node is cut off and
@@ -205,7 +206,7 @@ impl Call {
         self.headers.token.as_ref().map(|token| token.expose().as_str()).ok_or(Failure::NoToken)
     }
 
-    /// Returns the body as a JSON object. The first call parses it, so check the token before.
+    /// Returns the body as a JSON object. The first call parses the body, so check the caller's token first.
     pub fn json(&self) -> Result<&Map<String, Value>, Failure> {
         self.body.json()
     }
@@ -215,6 +216,7 @@ impl Call {
         self.unread.lock().take()
     }
 
+    /// Returns the facts about the connection that the conditions of IAM statements can ask about.
     pub fn origin(&self) -> Origin {
         Origin { address: self.client.map(|client| client.ip()), is_tls: Some(self.certificates.is_some()) }
     }
@@ -223,6 +225,7 @@ impl Call {
         self.relayed.load(Ordering::Relaxed)
     }
 
+    /// Returns whether the operation is a write, a patch or a deletion.
     pub fn changes(&self) -> bool {
         self.operation.changes()
     }

@@ -13,7 +13,7 @@ use super::call::Call;
 use crate::failure::Failure;
 use crate::pipeline::envelope::Shape;
 
-/// A decision: the transaction to commit, and the answer once it is.
+/// The outcome of a decision: the transaction to commit, and the reply to send once it is committed.
 ///
 /// `T` is the type of the reply's `data`, as in [`Reply`].
 pub struct Decided<T = Undeclared> {
@@ -73,13 +73,13 @@ impl<T> Decided<T> {
         self.blocked_by.as_ref().is_some_and(Effect::sends_secrets)
     }
 
-    /// Whether there is an answer to give, and not a refusal or something to be done first.
+    /// Returns whether the reply is the request's answer: the request is not refused and waits for no effect.
     pub(crate) fn answers(&self) -> bool {
         self.refusal.is_none() && !self.is_blocked()
     }
 
-    /// Whether the answer reveals nothing of the state and is no refusal, so that the transaction's
-    /// preconditions make it linearizable.
+    /// Returns whether the answer only acknowledges the request's own change. The transaction's preconditions
+    /// make such an answer linearizable, so it needs no read barrier.
     pub fn only_changes(&self, call: &Call) -> bool {
         call.changes() && self.refusal.is_none() && self.acts && !self.locks_out()
     }
@@ -103,6 +103,7 @@ impl<T> Decided<T> {
     }
 }
 
+/// Makes a decision whose reply is sent in Vault's usual envelope.
 pub(crate) fn envelope<T>(plan: Plan<T>) -> Decided<T> {
     Decided::new(plan, Shape::Envelope)
 }

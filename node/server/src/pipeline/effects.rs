@@ -59,6 +59,7 @@ impl EffectRunner {
         })
     }
 
+    /// Hashes or verifies a password in the caller's turn, and tells the login queue whether the password matched.
     async fn hash(
         &self,
         work: PasswordWork,

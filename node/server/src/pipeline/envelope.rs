@@ -29,6 +29,7 @@ struct Errors {
     errors: Vec<String>,
 }
 
+/// Renders a reply as the body of a response.
 pub fn render(reply: &Reply, shape: Shape, request_id: &str) -> Bytes {
     match (shape, reply.data.as_deref()) {
         (Shape::Bare, Some(data)) => Bytes::copy_from_slice(data),

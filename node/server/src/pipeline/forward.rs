@@ -192,13 +192,15 @@ pub fn forwarded_call(
 
 /// Why a forwarded request has no answer.
 pub enum Unanswered {
+    /// This node did nothing, so the request can be tried again.
     NotTaken,
+    /// The request may or may not have been applied.
     Unknown,
 }
 
-/// Marks a request of a node that is behind (`relay.rs`).
+/// Marks a request that a node relays because it is behind. See `relay.rs`.
 const RELAYED: &str = "relayed";
-/// Marks a read by the method HEAD.
+/// Marks a read whose HTTP method was HEAD.
 const HEAD: &str = "head";
 /// Stands for the content type of a merge patch.
 const MERGE_PATCH: &str = "merge-patch";
@@ -276,10 +278,12 @@ fn has_header(request: &ForwardRequest, name: &str) -> bool {
     request.headers.iter().any(|header| header.name == name)
 }
 
+/// Encodes a header that an endpoint reads or sets. See [`OWN_PREFIX`].
 fn own_header((name, value): (String, String)) -> Header {
     Header { name: format!("{OWN_PREFIX}{name}"), value: value.into() }
 }
 
+/// Encodes the leader's answer for the node that forwarded the request.
 fn answer_to_wire(answer: Answer, request_id: &str) -> ForwardResponse {
     // Only a node's answers about itself are streamed, and those are never forwarded.
     let body = answer.body.into_vault_bytes(request_id);

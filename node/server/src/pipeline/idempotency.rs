@@ -152,6 +152,7 @@ impl Name {
             payload = encrypted.into();
         }
 
+        // Of two concurrent attempts only one may be applied, so require that the record is still absent or expired.
         let sealed = ctx.barrier.seal(&self.key, "", &payload, ctx.rng)?;
         plan.txn.require(self.key.clone(), ctx.view.get(&self.key)?.map_or(0, |expired| expired.revision));
         let expires_at_ms = ctx.now_ms + u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX);
@@ -160,6 +161,7 @@ impl Name {
     }
 }
 
+/// Hashes `parts` together with their lengths, so that no bytes can be shifted from one part to the next.
 fn digest(parts: &[&[u8]]) -> [u8; 32] {
     let mut hash = Sha256::new();
     for part in parts {
@@ -211,9 +213,11 @@ fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
 fn decode_reply(bytes: &[u8]) -> Result<Reply, Failure> {
     let (status, rest) = split(bytes, 2)?;
     let status = u16::from_be_bytes(status.try_into().map_err(|_| damaged())?);
+
     let (_, data, rest) = decode_part(rest)?;
     let (what, second, tail) = decode_part(rest)?;
     let (auth, wrap_info) = if what == WRAP_INFO { (None, second) } else { (second, None) };
+
     let (warnings, raw, headers) = match serde_json::from_slice(tail).map_err(|_| damaged())? {
         Tail::Warnings(warnings) => (warnings, None, Vec::new()),
         Tail::Whole { warnings, raw, headers } => (warnings, raw, headers),
@@ -223,6 +227,7 @@ fn decode_reply(bytes: &[u8]) -> Result<Reply, Failure> {
 
 type Part = Option<Zeroizing<Vec<u8>>>;
 
+/// Decodes one part of a stored reply, and returns its tag, its JSON and the remaining bytes.
 fn decode_part(bytes: &[u8]) -> Result<(u8, Part, &[u8]), Failure> {
     let (what, rest) = split(bytes, 1)?;
     let (length, rest) = split(rest, 4)?;

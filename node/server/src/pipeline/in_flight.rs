@@ -44,7 +44,7 @@ pub struct InFlightRequest {
     request_method: String,
 }
 
-/// A request is listed until this is dropped.
+/// Keeps a request in the list until this guard is dropped.
 pub struct Listed<'a>(&'a Mutex<Shard>, u64);
 
 impl Drop for Listed<'_> {
@@ -58,6 +58,7 @@ impl InFlight {
         let id = call.request_id.clone();
         let client = call.client;
         let operation = call.operation;
+
         let own = self.0.local();
         let mut shard = own.lock();
         let number = shard.next_number;

@@ -1,5 +1,5 @@
-//! Checks a request that this node answers about itself, outside the replicated state: its caller, and that
-//! this node is meant.
+//! Checks requests that this node answers about itself, outside the replicated state: whether the caller is
+//! authorized, and whether the request was meant for this node.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -196,6 +196,7 @@ impl Service {
             }
         };
 
+        // Count the request in the metrics.
         let route = lookup.as_ref().ok().copied();
         let label = route.map_or(metrics::UNKNOWN_OPERATION, |route| route.label.name(call.operation));
         let login_method = route.and_then(|route| self.login_method(route, call));
@@ -333,8 +334,8 @@ impl Service {
             return handle(function, self, call).await;
         }
 
-        // Requests that have arrived together are all parsed first, and then all decided: the code of each step stays in the
-        // processor's cache, which saves a tenth of their time.
+        // Yield, so that requests which arrived together are all parsed first and then all decided. The code of
+        // each step then stays in the processor's cache, which saves a tenth of their time.
         yield_now().await;
 
         let cluster = self.unsealed_cluster()?;

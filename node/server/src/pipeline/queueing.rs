@@ -1,4 +1,5 @@
-//! Finds out whose request it is, for the fair queues. Only requests that need something scarce pay for that.
+//! Identifies the callers of requests for the fair queues. The lookup is made only for a request that needs a
+//! scarce resource.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -25,6 +25,7 @@ use crate::raft::ProposeError;
 const ASK_PAUSE: Duration = Duration::from_millis(100);
 
 impl Service {
+    /// Sends a request to the leader because this node is behind, and returns the leader's answer.
     pub(super) async fn relay(
         &self,
         cluster: &Arc<Cluster>,
@@ -45,6 +46,7 @@ impl Service {
     }
 }
 
+/// Returns whether the leader could answer the request in place of this node.
 fn is_possible(route: &Route, call: &Call) -> bool {
     // Middleware and this node's own requests continue with this node's state, and the list of members shows
     // this node's contacts.
@@ -54,6 +56,7 @@ fn is_possible(route: &Route, call: &Call) -> bool {
     route.scope() == Scope::Replicated && !needs_this_node && !call.results.lock().responses.has_private()
 }
 
+/// Returns whether this node is behind and must therefore relay the request.
 pub(super) fn is_needed(cluster: &Cluster, route: &Route, call: &Call) -> bool {
     cluster.behind.get() && is_possible(route, call)
 }
@@ -82,6 +85,7 @@ pub(super) async fn propose(
         return cluster.propose_stored_until(txn, deadline).await;
     }
 
+    // The proposal gets an ID, so that the leader can look up its outcome.
     let pending = cluster.reader.pending_proposals();
     let mut proposal =
         Proposal { id: pending.assign_id(&mut txn), after_index: cluster.reader.applied_index(), term: None };
@@ -99,6 +103,7 @@ pub(super) async fn propose(
     if outcome != Err(ProposeError::Unknown) || cluster.deadlines.has_passed(deadline) {
         return outcome;
     }
+
     // The outcome is unknown here because a snapshot has replaced the log entries. The leader may still know
     // it.
     cluster.deadlines.timeout_at(deadline, Box::pin(ask_outcome(cluster, proposal))).await.unwrap_or(outcome)

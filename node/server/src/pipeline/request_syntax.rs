@@ -1,6 +1,6 @@
 //! The syntax of a request's method, path, query and headers.
 //!
-//! The HTTP listener parses a client's request with these functions, and the leader parses a forwarded one again with the same.
+//! The HTTP listener uses these functions to parse a client's request. The leader uses them again on a forwarded request.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -34,7 +34,7 @@ pub fn operation(method: &str) -> Result<Operation, Failure> {
     })
 }
 
-/// A method that asks for `operation`.
+/// Returns an HTTP method that asks for `operation`.
 pub fn method(operation: Operation) -> &'static str {
     match operation {
         Operation::Read => "GET",
@@ -63,6 +63,8 @@ pub fn canonical_path(raw: &str) -> Result<String, Failure> {
 /// alphabet, which the PKI engine reads too.
 fn with_whole_ocsp_request(path: String) -> String {
     let Some((mount, request)) = path.split_once("/ocsp/") else { return path };
+
+    // An OCSP request is a DER sequence that begins with another sequence, and whose length covers all bytes.
     let is_request = |der: Vec<u8>| match der[..] {
         [0x30, length, 0x30, ..] => usize::from(length) + 2 == der.len(),
         [0x30, 0x81, length, 0x30, ..] => usize::from(length) + 3 == der.len(),
@@ -102,6 +104,7 @@ pub fn parse_query(raw: &str) -> Result<Query, Failure> {
     if raw.len() > QUERY_BYTES_MAX {
         return Err(Failure::invalid(format!("the query is longer than {QUERY_BYTES_MAX} bytes")));
     }
+
     let mut pairs = Vec::new();
     for pair in raw.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));

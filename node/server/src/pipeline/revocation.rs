@@ -1,4 +1,4 @@
-//! Revoking all leases below a path for a client that waits until their secrets are gone in the other systems.
+//! Revokes all leases below a path, for a client that waits until the other systems have removed their secrets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use super::route::Route;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 
-/// How long a client waits at most: many give up after a minute.
+/// The longest wait for the revocations. Many clients give up after a minute.
 const WAIT: Duration = Duration::from_secs(45);
 /// The pause between two checks of the leases.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -46,7 +46,7 @@ impl Service {
             let look = || cluster.view_now(|view, now_ms| progress(view, &unsealed.barrier, now_ms, prefix));
             match run_blocking(look)? {
                 Progress::Done => return completed(answer, route, call),
-                // The leader has yet to forget this lease.
+                // A forced revocation removes a lease in spite of its failure, but the leader has not done so yet.
                 Progress::Failed(_) if is_forced => tokio::time::sleep(PAUSE).await,
                 Progress::Failed(Irrevocable { id, error }) => {
                     let message = format!("failed to revoke {id:?}, which is tried again: {error}");

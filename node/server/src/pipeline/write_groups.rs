@@ -1,7 +1,8 @@
 //! At a node that is busy with reads, a write waits a moment for others, so that they share a log entry.
 //!
-//! An entry costs every node a sync and several messages, whatever it holds. Many writes share entries by themselves. Few among many
-//! reads would each have their own, and take that time from the reads. A write that is the only one at its node never waits.
+//! An entry costs every node a sync and several messages, whatever it holds. Frequent writes share entries without
+//! any help. But a few writes among many reads would each get an entry of their own, and take that time from the
+//! reads. A write that is the only one at its node never waits.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -35,6 +36,7 @@ pub struct WriteGroups {
 #[derive(Default)]
 struct State {
     open: Option<Group>,
+    /// How many of the next writes do not wait. See [`UNGROUPED`].
     ungrouped: usize,
 }
 
@@ -46,7 +48,7 @@ struct Group {
     full: CancellationToken,
 }
 
-/// A request is counted until this is dropped.
+/// Keeps a request counted as running until this guard is dropped.
 pub struct Counted<'a>(&'a AtomicUsize);
 
 impl Drop for Counted<'_> {
@@ -65,7 +67,7 @@ impl WriteGroups {
         Counted(&self.reads)
     }
 
-    /// Returns when the caller is to propose its write.
+    /// Waits until the write's group is full or its time is up. Returns at once if the write joins no group.
     pub async fn gather(&self) {
         if let Some(Group { until, full, .. }) = self.join() {
             let _not_full = Box::pin(timeout_at(until, full.cancelled())).await;

@@ -12,7 +12,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 const SHARDS: usize = 256;
 
-/// Locks by the hashes of their subjects.
+/// The locks that are in use, each with the hash of its subject.
 type Shard = parking_lot::Mutex<Vec<(u64, Weak<Mutex<()>>)>>;
 
 pub struct KeyedLocks {

@@ -165,6 +165,7 @@ async fn change(
     Err(too_many_conflicts())
 }
 
+/// Makes this node open and close its devices to match the replicated state.
 async fn adopt(service: &Service, cluster: &Cluster) -> Result<(), Failure> {
     if let Some(table) = plan::audit_devices(cluster, None)? {
         service.node().audit().adopt(table).await;
@@ -172,6 +173,7 @@ async fn adopt(service: &Service, cluster: &Cluster) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns the device's name, which is the last segment of the path.
 fn name_in(call: &Call) -> &str {
     call.path.trim_end_matches('/').rsplit('/').next().unwrap_or_default()
 }

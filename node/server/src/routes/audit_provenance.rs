@@ -28,7 +28,7 @@ pub const FOLLOWING_TIME: Duration = Duration::from_secs(20);
 /// How long an answer may take after its search has ended.
 pub const ANSWER_TIME: Duration = Duration::from_secs(5);
 
-/// What an answer lacks: the names of nodes, each with a reason.
+/// The nodes whose audit files could not be searched in full, each with its name and the reason.
 pub type Lacking = Vec<(String, String)>;
 
 /// Lists all kinds of requests that issue credentials. They are identified by the mount's type, because the
@@ -93,6 +93,7 @@ pub async fn follow(
     }
 }
 
+/// Parses a member's answer, or returns the reason why there is no usable answer.
 pub fn parse<T: DeserializeOwned>(answer: Result<Value, String>) -> Result<T, String> {
     serde_json::from_value(answer?).map_err(|_| "its answer is not understood: upgrade all nodes".to_owned())
 }

@@ -56,14 +56,16 @@ const RESOLVED_MAX: usize = 16;
 /// A node saves an anchor about once a minute, so its last records may be this much newer.
 const ANCHOR_LAG_MS: u64 = 90_000;
 
-/// What the state adds to a query.
+/// What the replicated state knows about the paths and the name in a query.
 #[derive(Default)]
 struct Additions {
     former_paths: BTreeSet<String>,
     replica_paths: BTreeSet<String>,
     leads: Leads,
     accessors: BTreeSet<String>,
+    /// Whether the query's `by` is the name of an entity, user or role.
     knows_name: bool,
+    /// Whether the query's `by` is a credential.
     knows_credential: bool,
 }
 
@@ -229,6 +231,7 @@ fn complete(ctx: &Context<'_>, query: &mut Query) -> Result<Additions, Error> {
         }
     }
 
+    // A path that is no secret may name an object, which the audit logs can know by other paths.
     let is_object = |path: &&str| {
         Location::find(&mounts, path).is_err()
             && named_object(path).is_some_and(|(_, name)| !name.is_empty() && !name.ends_with('*'))
@@ -275,6 +278,7 @@ fn add_other_paths(
             all.insert(other.to_owned());
         };
 
+        // Add the paths from before a mount was moved, or a project was renamed.
         let mut earlier = typed.clone();
         for moved in mounts.moves.iter().rev() {
             if let Some(below) = earlier.strip_prefix(&moved.target) {
@@ -286,6 +290,7 @@ fn add_other_paths(
             add(&mut added.former_paths, typed, &other);
         }
 
+        // Add the former paths and the replicas that the secrets themselves record.
         let Ok(location) = Location::find(mounts, folder.unwrap_or(typed)) else { continue };
         let is_meant = |own: &str| folder.is_some() || own == location.shown();
         location.each_former_path(ctx, |own, former| {

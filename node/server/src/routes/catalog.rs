@@ -13,7 +13,7 @@ use conclave_system::cubbyhole;
 use crate::pipeline::envelope::Shape;
 use crate::routes::TABLE;
 
-/// Some operations at one path.
+/// The description of some operations at one path.
 pub struct Row {
     /// The engine or login method; empty for the server's own paths.
     pub mount_type: &'static str,
@@ -27,7 +27,7 @@ pub struct Row {
     pub sudo: &'static [Operation],
     pub has_raw_answer: bool,
     responses: Vec<(Operation, &'static Schema)>,
-    /// The response has no envelope.
+    /// Whether the response is sent without an envelope.
     pub is_bare: bool,
 }
 

@@ -1,4 +1,5 @@
-//! `sys/secrets/find-value`: where a value is. It may be in a secret, be a password that the cluster keeps, or be a credential.
+//! `sys/secrets/find-value`: searches for a value in the secrets, among the passwords that the cluster keeps, and
+//! among the credentials.
 
 use std::ops::ControlFlow;
 
@@ -103,6 +104,7 @@ fn add_passwords(
     Ok(())
 }
 
+/// Returns whether the caller may learn that `path` exists, because they may list its folder or read it.
 fn may_name(acl: &Acl, path: &str) -> bool {
     let folder = path.trim_end_matches(|sign| sign != '/');
     acl.could(&Right::new(Operation::List, folder)) || acl.could(&Right::new(Operation::Read, path))

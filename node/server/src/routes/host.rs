@@ -1,4 +1,4 @@
-//! The node's machine.
+//! `sys/host-info`: figures about the machine that this node runs on.
 
 use std::fs;
 

@@ -2,7 +2,7 @@
 //! all of that.
 //!
 //! ```text
-//! the state's records  ->  end  ->  the audit logs  ->  what only they knew of  ->  end  ->  its requests
+//! search the state -> revoke -> follow the audit logs -> revoke what only they knew of -> list the requests made
 //! ```
 //!
 //! Searching the audit logs may take long, so the credentials that the state knows are revoked first.
@@ -45,6 +45,7 @@ const OWN_TOKEN: &str = "your own token is this credential or was made with it, 
 const AFTER_UNDO: &str =
     "If you undo the last restore, repeat this: the undo can bring back what is newer than the backup";
 
+/// One request about a leaked credential.
 struct Incident<'a> {
     service: &'a Arc<Service>,
     cluster: &'a Cluster,
@@ -181,6 +182,7 @@ impl Incident<'_> {
         }
     }
 
+    /// Finds the leak's credentials in the current state. If the request revokes, also plans the next revocations.
     async fn step(&self, leak: &Leak, is_known: bool) -> Result<(Extent, Txn), Failure> {
         let planned = plan::as_caller(&TABLE, self.cluster, self.call, |ctx, caller, mounts| {
             let extent = leak.extent(ctx, credentials(mounts))?;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{
     AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, CompareRequest, DataReport,
@@ -19,17 +18,15 @@ use conclave_storage::types::Node as Member;
 use tokio::time::Instant;
 use tonic::Status;
 
+use crate::cluster::Cluster;
+use crate::failure::Failure;
 use crate::membership::routes::node_key;
 use crate::pipeline::Service;
 use crate::pipeline::forward::Unanswered;
-use crate::recovery::routes::readmission;
-use crate::seal::routes::peer_unseal;
-
-use crate::cluster::Cluster;
-use crate::failure::Failure;
-
 use crate::raft::comparison::DataReporter;
 use crate::raft::{ClusterHandler, ProposeError};
+use crate::recovery::routes::readmission;
+use crate::seal::routes::peer_unseal;
 use crate::seal::{keyring_revision, redact_outdated};
 
 /// How long it may take to confirm a membership: a peer's, before it gets the root key or a certificate, or
@@ -44,6 +41,7 @@ impl PeerService {
         self.0.node().cluster().ok_or_else(|| Status::unavailable("the node is starting"))
     }
 
+    /// Returns the cluster if this node is its leader.
     fn leading(&self) -> Result<Arc<Cluster>, Status> {
         let cluster = self.cluster()?;
         if cluster.leader() == Some(cluster.node_id) {
@@ -156,7 +154,7 @@ impl ClusterHandler for PeerService {
         _peer: u64,
         _request: CheckMembershipRequest,
     ) -> Result<CheckMembershipResponse, Status> {
-        // Called for its effect on the fence. The leader may have to be found first.
+        // The result does not matter: a node that was removed gets fenced when it asks for a read index.
         let _unproven = self.cluster()?.read_index.catch_up(Instant::now() + MEMBERSHIP_PROOF_TIMEOUT).await;
         Ok(CheckMembershipResponse {})
     }

@@ -55,6 +55,7 @@ pub async fn ask_members(
 pub async fn answer(service: &Arc<Service>, question: Question) -> Result<Value, String> {
     let reason = |failure: Failure| failure.messages().concat();
     let cluster = service.unsealed_cluster().map_err(reason)?;
+
     match question {
         // Give no index while the audit log is blocked, so that no node relays requests that this one
         // would refuse.
@@ -65,6 +66,7 @@ pub async fn answer(service: &Arc<Service>, question: Question) -> Result<Value,
             service.read_index(&cluster).await.map_err(reason)?;
             remote_view::records(&cluster, &keys).map_err(reason)
         }
+
         Question::PinKey { certificate_pem } => {
             node_key::pin(service.node(), &cluster, &certificate_pem).await.map(Value::from).map_err(reason)
         }
@@ -76,6 +78,7 @@ pub async fn answer(service: &Arc<Service>, question: Question) -> Result<Value,
             let config = cluster.seal_config().ok_or("the seal cannot be read")?;
             Ok(auto::open_any(&cluster.seal.configured, &config).await.is_ok().into())
         }
+
         Question::AuditIdentities { name, time } => {
             service.searcher.identities(audit_folder(service).await, name, time).await
         }
@@ -88,6 +91,7 @@ pub async fn answer(service: &Arc<Service>, question: Question) -> Result<Value,
                 .provenance(audit_folder(service).await, audit_salts(service)?, *leads, time)
                 .await
         }
+
         Question::Admit(request) => seal_admission::decide(service.node(), request).await,
         Question::SupersededFolders => {
             let cluster = service.cluster().map_err(reason)?;
@@ -96,8 +100,10 @@ pub async fn answer(service: &Arc<Service>, question: Question) -> Result<Value,
         Question::DeleteSuperseded { folder } => {
             lost::delete_here(&service.node().config.data_dir, &folder).map(|()| Value::Null).map_err(reason)
         }
+
         Question::Doctor => crate::doctor::routes::examine_here(service).await,
         Question::Jobs => Ok(json!(service.node().jobs.statuses(cluster.leader() == Some(cluster.node_id)))),
+
         Question::NextRootKey { config, wrapped } => {
             root_key::prepare_here(service, &config, &wrapped).await.map_err(reason)
         }

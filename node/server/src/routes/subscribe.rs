@@ -22,7 +22,7 @@ use crate::pipeline::answer::{Body, Streamed};
 use crate::pipeline::plan::Subscriber;
 use crate::pipeline::{Answer, Call, plan};
 
-/// How often it is checked that the caller may still watch, while nothing happens.
+/// How often an idle subscription checks that its subscriber may still watch.
 const RIGHTS_CHECKED_EVERY: Duration = Duration::from_secs(1);
 /// After this many checks, the node confirms that it is not cut off and missing changes. It also sends the
 /// client its position, which would else be too old to resume from after a long time without events.
@@ -88,6 +88,7 @@ pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<A
     let subscription =
         Subscription { cluster: Arc::clone(cluster), filter, subscriber, epoch, position, sender };
     tokio::spawn(subscription.run());
+
     let mut answer = Answer::new(200, Bytes::new());
     answer.body = Body::Events(events);
     answer.index = Some(index);
@@ -107,6 +108,7 @@ fn position(text: &str) -> Option<Position> {
     Some(Position { index: index.parse().ok()?, write: write.parse().ok()? })
 }
 
+/// Returns the position just before `at`.
 fn before(at: Position) -> Position {
     at.write
         .checked_sub(1)
@@ -207,6 +209,7 @@ impl Subscription {
         plan::may_see(&self.cluster, &self.subscriber, event).map_err(|_| Ended)
     }
 
+    /// Sends those events of one change that match the filter and that the subscriber may see.
     async fn deliver(&mut self, (at, notification): Message) -> Result<(), Ended> {
         self.check_epoch().await?;
         let Notification::Event { event, of_referrers } = &*notification else {
@@ -238,6 +241,7 @@ impl Subscription {
         Ok(())
     }
 
+    /// Tells the client that it has missed events, and must list the secrets again.
     async fn list_again(&mut self, reason: &str) -> Result<(), Ended> {
         let metadata = json!({"modified": "false", "path": "", "operation": "list-again", "reason": reason});
         let id = format!("{}.{}", public_index(self.epoch, self.position.index), self.position.write);

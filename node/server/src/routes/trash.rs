@@ -156,6 +156,7 @@ fn plan_restore(
     })?;
     let to = mounts::check_target(caller.acl(), table, &newest.record, to)?;
 
+    // The mount's replicas may have to catch up first, which can take several steps.
     let behind = conclave_kv::catch_up_replicas(ctx, table, &newest.record, None)?;
     let data = TrashBatch { mount: true, to: Some(to.clone()), in_use: Some(0), ..TrashBatch::default() };
     if behind.written > 0 && !selection.batch.dry_run.get()? {

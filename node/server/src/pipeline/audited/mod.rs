@@ -65,7 +65,7 @@ pub struct AuditContext {
     pub mounts: Option<Arc<MountTable>>,
     /// Whether the request would create a record that does not exist yet.
     pub creates: bool,
-    /// The request needs no token, because its body has the proof: a login, or a key share.
+    /// Whether the request needs no token, because its body has credentials or a key share.
     pub proves_identity_in_body: bool,
 }
 
@@ -99,10 +99,11 @@ pub struct Trace {
     open: bool,
     /// Whether the path is below an auth mount, where a request that needs no token is a login.
     below_auth: bool,
-    /// Whether the response's record has its data.
+    /// Whether the response's audit record includes the response's data.
     records_data: bool,
     /// The salts, taken before the request runs, because the request may seal the node.
     salts: Option<Arc<Salts>>,
+    /// What the latest decision or lookup has found out about the request.
     seen: Mutex<Option<AuditContext>>,
     /// The request's record for each device. Set once the devices have accepted these records.
     records: OnceLock<Vec<Record>>,
@@ -135,7 +136,8 @@ impl Service {
         let audit_log = self.node.audit();
         let Some(cluster) = &*self.node.borrow_cluster() else { return };
 
-        // Read this index before the state, which may advance meanwhile.
+        // Read the applied index before the devices. The state may advance meanwhile, and must not count as
+        // checked at a later index than the one that was read.
         let applied = cluster.reader.applied_index();
         if audit_log.is_checked_at(cluster.reader.visible_index()) {
             return;
@@ -339,6 +341,7 @@ impl Service {
         Answer { allowance: limited.allowance, ..answer }
     }
 
+    /// Returns the salts with which `devices` hash secret values, or `None` while this node has no keys.
     fn salts(&self, devices: &Arc<Devices>) -> Option<Arc<Salts>> {
         let unsealed = self.node.borrow_cluster().as_ref()?.seal.borrow_unsealed();
         let Unsealed { barrier, caches, .. } = &**unsealed.as_ref()?;
@@ -355,6 +358,7 @@ impl Service {
         *trace.seen.lock() = seen;
     }
 
+    /// Waits briefly until this node has applied all committed writes. Does not wait if there is no leader.
     async fn catch_up(&self) {
         let Some(cluster) = self.node.cluster() else { return };
         if cluster.leader().is_some() {
@@ -392,7 +396,8 @@ impl Trace {
         let nothing = AuditContext::default();
         let seen = seen.as_ref().unwrap_or(&nothing);
 
-        // A node that is behind denies nothing: the leader's records have the verdict.
+        // A node that relays a request is behind, so its denial may be wrong and is not recorded. The leader's
+        // records have the verdict.
         let known = seen.caller.as_ref().filter(|known| known.granted_by.is_some() || !call.is_relayed());
         let caller = known.map(|known| Caller {
             entry: &known.entry,

@@ -16,6 +16,7 @@ const WITHOUT_SECRETS: [&str; 4] = ["auth/", "sys/", "identity/", "cubbyhole/"];
 /// Where audit devices are enabled and disabled.
 const AUDIT_DEVICES: &str = "sys/audit/";
 
+/// Classifies an answered request, and adds it to the activity of its sender.
 pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
     // Skip the requests with which a cluster founds itself, or it would begin with an alert about its root
     // token. The ID alone does not identify them, because a client can choose its request ID.

@@ -42,6 +42,8 @@ impl<'a> Response<'a> {
         Self { answer, contents, refusal, made_ns: wall_clock_ns() }
     }
 
+    /// Appends the response's audit record to `out`. `record` is the record of its request, and `plain` names the
+    /// fields of the data that are not hashed.
     pub(super) fn record(
         &self,
         record: &Record,

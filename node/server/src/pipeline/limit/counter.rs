@@ -1,4 +1,5 @@
-//! The requests of clients under one rule: a token bucket for each (the generic cell rate algorithm, ITU-T I.371).
+//! Counts the requests under one rule, with a token bucket for each client (the generic cell rate algorithm,
+//! ITU-T I.371).
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -97,6 +98,7 @@ impl Counter {
     pub fn count(&self, client: IpAddr, now: Instant) -> Result<Allowance, Duration> {
         self.tidy(now);
         let bucket_key = self.bucket_key(client);
+
         let block = Duration::from_secs(self.rule.block_interval_s);
         if !block.is_zero()
             && let Some(left) = self.blocked_for(client, block, now)
@@ -130,8 +132,8 @@ impl Counter {
         }
     }
 
-    /// The address under which a client is counted. New clients must neither fill the memory with their
-    /// addresses nor displace known clients.
+    /// Returns the address under which a client is counted. Once there are too many buckets, new clients share
+    /// one, so that they neither fill the memory nor displace known clients.
     fn bucket_key(&self, client: IpAddr) -> IpAddr {
         let known = self.store.0.lock();
         let has_room =
@@ -146,6 +148,7 @@ impl Counter {
         }
     }
 
+    /// Returns how long `client` is still blocked, or `None` if it is not.
     fn blocked_for(&self, client: IpAddr, block: Duration, now: Instant) -> Option<Duration> {
         let since = *self.blocked.lock().get(&client)?;
         block.checked_sub(now.saturating_duration_since(since)).filter(|left| !left.is_zero())

@@ -55,7 +55,7 @@ pub struct Limits {
 struct Rules {
     revision: u64,
     quotas: Quotas,
-    /// One for each rule, in the same order.
+    /// One counter for each rule of `quotas`, in the same order.
     counters: Vec<Arc<Counter>>,
 }
 
@@ -118,7 +118,8 @@ impl Limits {
         self.rules.load().quotas.depend_on_role(path)
     }
 
-    /// Loads changed rules. Requests that arrive meanwhile are subject to the previous ones.
+    /// Loads changed rules if a lookup is due. Only one request does that, and the others meanwhile use the
+    /// previous rules.
     fn look_up(&self, cluster: &Cluster, now: Instant) {
         let now_ms = now.saturating_duration_since(self.began).as_millis() as u64;
         let before_ms = self.looked_up_ms.load(Ordering::Relaxed);

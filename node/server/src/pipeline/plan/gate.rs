@@ -16,7 +16,7 @@ use super::{Decision, Permitted};
 use crate::pipeline::route::Special;
 use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
 
-/// What the requests that pass the gate have in common. Their own types describe it.
+/// The field that all requests which pass the gate have. Each request's own type documents it.
 #[derive(Request)]
 struct GatedRequest {
     dry_run: bool,
@@ -90,7 +90,7 @@ impl Decision<'_> {
         }
 
         plan.reply.warnings.extend(warnings.iter().map(|warning| format!("{WARNING_IMPORT}{warning}")));
-        // Other programs rely on the status 204.
+        // Only an importer expects a body with the warnings. Other programs rely on the status 204.
         if self.call.headers.is_import {
             plan.reply.show_warnings();
         }

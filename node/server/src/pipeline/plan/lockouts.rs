@@ -8,12 +8,12 @@ use conclave_teams::project::startup::{self, Verdict};
 
 use super::Decision;
 
-/// The routes whose handlers ask for the verdict themselves, because they refuse a lockout.
+/// The routes whose handlers look for locked-out services themselves, because they refuse such a change.
 const REFUSING_ROUTES: [&str; 2] =
     ["sys/projects/{project}/changes", "sys/projects/{project}/requests/{id}/approve"];
 
 impl Decision<'_> {
-    /// Adds the warnings of the verdict on a change, whatever its handler.
+    /// Warns of the services that a change leaves without their secrets, whatever the change's handler is.
     pub(super) fn warn_of_locked_out_services(
         &self,
         ctx: &mut Context<'_>,
@@ -27,7 +27,7 @@ impl Decision<'_> {
         }
 
         match self.lockout_warnings(ctx, caller, table, plan) {
-            // A damaged record must not hold up the change of another.
+            // A damaged record must not block a change to another record.
             Err(Error::Corrupt(_)) => {}
             warnings => plan.reply.warnings.extend(warnings?),
         }

@@ -1,5 +1,6 @@
-//! Deciding a request on one view: the caller's identity, their permissions, and the effect of the request.
-//! Everything here is synchronous and reads nothing but the view; a plan names the records it was decided from (I7).
+//! Decides a request on one view of the state: identifies the caller, checks their permissions, and plans the change.
+//!
+//! A decision is synchronous and reads nothing but its view. Its plan names the records that it was made from (I7).
 
 pub(crate) mod access_review;
 mod advice;
@@ -150,8 +151,8 @@ pub async fn decide(
         })
     };
 
-    // Nearly all decisions are short, so each starts on this thread. One that exceeds its steps is run again
-    // off it.
+    // Nearly all decisions are short, so each starts on this thread. A decision that exceeds the step limit is
+    // run again without a limit, away from the threads that answer requests.
     let decided = attempt(long_read::STEPS_MAX);
     let Some(&excess) = excess.get() else { return decided };
 
@@ -160,8 +161,8 @@ pub async fn decide(
     long_read::run(&cluster.queues, excess, queueing::caller_of(cluster, call), || attempt(usize::MAX)).await
 }
 
-/// Runs one step of a request that has several, away from the threads that answer. The caller's current
-/// rights are checked first.
+/// Runs one step of a request that has several steps, away from the threads that answer requests. The caller's
+/// current rights are checked before each step.
 pub async fn as_caller<T>(
     routes: &Table,
     cluster: &Cluster,
@@ -204,6 +205,7 @@ pub fn authorize(
             let target = cluster
                 .plan_on(view, now_ms, &unsealed.barrier, |ctx| built_in_target(ctx, unsealed, call))?;
             let verdict = permit(routes, &identified.identity, call, &target).map(drop);
+
             let mut txn = Txn::default();
             cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| charge(ctx, identified, &mut txn))?;
             Ok((Some(map_to_slot(view, txn)?).filter(|txn| !txn.is_empty()), verdict))
@@ -373,6 +375,7 @@ pub(crate) struct Decision<'a> {
     loaded_mounts: &'a LoadedMounts,
     /// The caller with the attributes for IAM statements, looked up when first needed.
     caller: OnceCell<Caller>,
+    /// Whether the handler has already passed its plan through the gate for old and foreign state.
     has_passed_gate: Cell<bool>,
 }
 
@@ -399,6 +402,8 @@ impl Decision<'_> {
         {
             return Ok(decided);
         }
+
+        // Some endpoints of secrets engines need no token either.
         let load_mounts = |view| mounts(view, self.unsealed, self.loaded_mounts);
         let table = self.route.is_engine().then(|| load_mounts(ctx.view)).transpose()?;
         if let Some(table) = &table
@@ -470,6 +475,7 @@ impl Decision<'_> {
             });
         }
 
+        // The verdict is traced before it is acted on, so that the audit records show a denial too.
         let creates = self.creates(ctx, caller, table)?;
         let (target, secret) =
             Target::find(ctx, caller, &self.caller, (self.routes, table), self.call, path, creates)?;
@@ -622,7 +628,8 @@ impl Decision<'_> {
                 let caller = ceremony::Caller::Token { hash: caller.hash(), may_sudo };
                 self.ceremony(ctx, step, form, caller, body)?.into()
             }
-            // These are answered earlier, unless a peer forwards what it should have answered itself.
+            // These handlers are called before this point. They get here only if a peer forwards a request that
+            // it should have answered itself.
             Handler::AnyToken(..)
             | Handler::Personal(..)
             | Handler::Anonymous(..)

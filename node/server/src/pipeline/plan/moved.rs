@@ -1,5 +1,5 @@
-//! The former names of projects and environments. A request with one is decided at the present path, by the rights there. Watchers
-//! of a former path get the events of the present one.
+//! Follows the former names of projects and environments. A request that uses a former name is decided at the
+//! present path, by the rights at that path. Watchers of a former path get the events of the present path.
 
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
@@ -71,6 +71,7 @@ impl Decision<'_> {
         let decision = Decision { call, caller: OnceCell::new(), has_passed_gate: Cell::new(false), ..*self };
         let mut decided = decision.allowed_and_recorded(ctx, caller, table, path);
 
+        // A denial must not reveal the present name to a caller who may not know it.
         if let Err(Failure::NotAllowed { operation, path: refused, .. }) = &mut decided
             && !may_learn_name(ctx, caller, table, *operation, path)
         {
@@ -78,6 +79,7 @@ impl Decision<'_> {
         }
         let mut decided = decided?;
 
+        // Tell the audit log which secret the former name stands for.
         if let Some(secret) = path.path_of_values() {
             let target = TargetRead {
                 path: secret,

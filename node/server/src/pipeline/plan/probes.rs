@@ -1,4 +1,5 @@
-//! The requests by which a path can be read or changed: what `sys/access/who` judges for everybody.
+//! Lists the requests by which a path can be read or changed. `sys/access/who` checks each of these probes
+//! against the policies of every principal.
 
 use conclave_access::policy::iam::Action;
 use conclave_access::policy::{Caller, OwnRoute, Right};
@@ -101,6 +102,7 @@ pub fn of(
     scoped.collect()
 }
 
+/// Returns whether there is a handler for `operation` at `path`.
 fn is_served(routes: &Table, operation: Operation, path: &str, table: &MountTable) -> bool {
     routes.find(operation, path).is_ok()
         && (ENGINES.resolve(table, path).is_none() || ENGINES.endpoint(table, operation, path).is_some())

@@ -1,5 +1,5 @@
-//! The part that policies in IAM's language have in a decision. It has none for root, and none if neither the caller nor the secret
-//! has such a policy.
+//! Supports policies in IAM's language during a decision. Such policies play no part for root, or if neither the
+//! caller nor the secret has one.
 
 use conclave_access::policy::{Caller, Policy};
 use conclave_access::principals;
@@ -71,7 +71,8 @@ impl Decision<'_> {
         report(caller, paths)
     }
 
-    /// Notes the names that a change releases or takes, and warns of the statements that it leaves without a match.
+    /// Records the names of principals that a change releases or takes, and warns of the IAM statements that
+    /// then match nobody.
     pub(super) fn follow_names(
         &self,
         ctx: &mut Context<'_>,

@@ -99,8 +99,8 @@ impl Decision<'_> {
         Ok(())
     }
 
-    /// Decides for a caller that sends a key share instead of a token. A repeat proves itself by the same
-    /// share.
+    /// Decides for a caller that sends a key share instead of a token. A repeated request may get the stored
+    /// answer, because it has the same share.
     pub(super) fn authorize_by_key_share(
         &self,
         ctx: &mut Context<'_>,

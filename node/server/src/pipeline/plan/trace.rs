@@ -11,7 +11,8 @@ use crate::pipeline::access::Target;
 use crate::pipeline::audited::{AuditCaller, AuditContext};
 
 impl Decision<'_> {
-    /// Notes the caller, the mounts and the target of this decision for the audit records.
+    /// Notes the caller, the mounts and the target of this decision for the audit records. The flag beside the
+    /// caller says whether policies allow the request.
     pub(super) fn trace(
         &self,
         caller: Option<(&Identified, bool)>,
@@ -26,6 +27,7 @@ impl Decision<'_> {
         self.note(AuditContext { caller, mounts, creates: target.creates, proves_identity_in_body: false });
     }
 
+    /// Traces a request whose token is missing or not valid. Other failures say nothing about the caller.
     pub(super) fn trace_unauthenticated(&self, failure: &Failure) {
         if failure.is_denial() {
             self.note(AuditContext {

@@ -187,6 +187,7 @@ impl Decision<'_> {
         }))
     }
 
+    /// Returns the fields that the body may have, or `None` if its fields are not checked.
     fn known_fields(&self, table: &MountTable) -> Option<Fields> {
         if !self.route.is_below_mount() {
             return self.routes.known_fields(self.route);

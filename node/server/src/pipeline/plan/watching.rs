@@ -86,7 +86,7 @@ pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notific
     })
 }
 
-/// Whether the subscriber may see this event.
+/// Returns whether the subscriber may see `event`. Without an event, only checks that they may still watch.
 ///
 /// # Errors
 /// The subscriber has lost the right to watch, the node is sealed, or its state cannot be read.
@@ -133,6 +133,7 @@ pub fn current_mounts(cluster: &Cluster) -> Result<Arc<MountTable>, Failure> {
     with_mounts(cluster, |_, _, table| Ok(Arc::clone(table)))
 }
 
+/// Calls `read` with this node's current view and its mount table, and caches a table that had to be loaded.
 fn with_mounts<T>(
     cluster: &Cluster,
     read: impl Fn(&dyn View, &Unsealed, &Arc<MountTable>) -> Result<T, Failure>,

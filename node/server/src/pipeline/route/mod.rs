@@ -119,10 +119,12 @@ impl Table {
     }
 }
 
+/// Returns the first two segments of a path or pattern.
 fn beginning(path: &str) -> &str {
     path.match_indices('/').nth(1).map_or(path, |(end, _)| &path[..end])
 }
 
+/// Returns whether `path` is below one of the prefixes at which no secrets engine can be mounted.
 fn is_reserved(path: &str) -> bool {
     matches!(path.split('/').next(), Some("sys" | "auth" | "identity"))
 }

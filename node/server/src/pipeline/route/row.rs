@@ -54,7 +54,7 @@ use crate::pipeline::plan::{Decision, Permitted};
 use crate::pipeline::write::AttemptError;
 use crate::pipeline::{Answer, Call, LazyPayload, Service};
 
-/// Some operations at one path.
+/// One row of the route table: some operations at one path, and how requests for them are handled.
 pub struct Route {
     pub operations: &'static [Operation],
     /// The path, in the syntax of an endpoint's pattern. If it has several variable parts, the last one is
@@ -92,7 +92,7 @@ pub struct Route {
     pub(crate) label: Label,
     pub(crate) format: Format,
     pub(crate) handler: Handler,
-    /// Runs at the node that was asked, in place of the plain read or write, and calls one of them.
+    /// A function that wraps the plain read or write at the node that was asked. It must call one of them itself.
     pub(crate) middleware: Option<MiddlewareFn>,
     pub(crate) special: Option<Special>,
 }
@@ -157,8 +157,11 @@ type MiddlewareFn = for<'a> fn(&'a Arc<Service>, &'a Arc<Cluster>, &'static Rout
 pub(crate) enum Format {
     /// All releases know the records.
     Any,
+    /// The records need at least this format.
     Since(u32),
+    /// The function finds the format from the request.
     ByRequest(fn(&Cluster, &Call) -> Result<Option<u32>, Failure>),
+    /// The format depends on the step of a key ceremony and on the request's body.
     OfCeremony(Step),
 }
 
@@ -176,10 +179,10 @@ impl Format {
 /// The routes that a step of the pipeline treats differently, before or after their handler.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Special {
-    /// Partly answered without a token, and without audit records.
+    /// Some requests for the metrics need no token, and get no audit records.
     Metrics,
-    /// Operators need it when most nodes are lost: a disconnected node answers from its own state, marked as stale, even to
-    /// clients that have not asked for stale reads.
+    /// Operators need the list of members when most nodes are lost. So a disconnected node answers from its own
+    /// state and marks the answer as stale, even if the client has not asked for a stale read.
     ListsMembers,
     /// The route is the way to get a leader, so a disconnected node checks the token against its own state,
     /// however old that is.
@@ -433,6 +436,7 @@ impl Unhandled {
         Route { body, response, ..self.handled(format, handler) }
     }
 
+    /// Makes a row with default settings, and without a declared body or response.
     pub const fn handled(self, format: Format, handler: Handler) -> Route {
         let Self { label, operations, pattern, summary } = self;
         Route {

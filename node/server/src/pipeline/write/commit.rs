@@ -45,7 +45,7 @@ impl Service {
     /// Plans a write on this node's state, and has the current leader commit it. Plans again if the state has
     /// changed meanwhile.
     ///
-    /// `first`: a decision that was already made behind a read barrier.
+    /// If `first` is set, it is used as the first decision. It must have been made behind a read barrier.
     pub(super) async fn plan_and_commit(
         &self,
         cluster: &Cluster,
@@ -90,7 +90,7 @@ struct PendingWrite<'a> {
     route: &'static Route,
     call: &'a Call,
     deadline: Instant,
-    /// A read barrier has shown that this node's state is current.
+    /// Whether a read barrier has shown that this node's state is current.
     is_confirmed: bool,
     /// The number of plans made so far, which is limited.
     plans: usize,
@@ -195,6 +195,7 @@ impl PendingWrite<'_> {
         self.deadline = self.deadline.max(Instant::now() + TIME_LEFT);
     }
 
+    /// Makes the answer, which also warns if any step of the write has taken away the last administrator.
     fn answer(&self, mut decided: Decided, index: u64) -> Answer {
         if self.locked_out {
             tracing::warn!(request_id = %self.call.request_id, "{WARNING_LOCK_OUT}");
@@ -231,7 +232,8 @@ impl PendingWrite<'_> {
         }
     }
 
-    /// Proposes the decision's transaction, and holds `room` meanwhile. Returns its revision if that completes the request.
+    /// Proposes the decision's transaction. `room` is the write's place in the queue of proposals, which is held
+    /// meanwhile. Returns the transaction's revision if the request is complete, or `None` if it must be decided again.
     async fn propose(&mut self, decided: &Decided, room: impl Send) -> Result<Option<u64>, AttemptError> {
         self.plans += 1;
         self.check_room(&decided.plan.txn)?;
@@ -251,6 +253,7 @@ impl PendingWrite<'_> {
         let outcome =
             relay::propose(self.cluster, self.route, self.call, decided.plan.txn.clone(), self.deadline)
                 .await?;
+
         self.locked_out |= matches!(outcome, Outcome::Applied { .. }) && decided.locks_out();
         match outcome {
             Outcome::Applied { .. }
@@ -268,6 +271,7 @@ impl PendingWrite<'_> {
         Ok(None)
     }
 
+    /// Refuses the request's first transaction if the disks have no room for it.
     fn check_room(&mut self, txn: &Txn) -> Result<(), Failure> {
         if !self.has_room && !txn.is_empty() {
             growth::admit(self.cluster, self.route, self.call, txn)?;
@@ -349,6 +353,7 @@ impl PendingWrite<'_> {
             }
         }
 
+        // A change in another system may take long, so the state no longer counts as current afterwards.
         self.extend_deadline();
         self.is_confirmed &= !matches!(effect, Effect::Change(_));
         Ok(())
@@ -362,12 +367,14 @@ impl PendingWrite<'_> {
         }
         match self.cluster.propose_stored_until(intent, self.deadline).await {
             Ok(outcome) => Ok(matches!(outcome, Outcome::Applied { .. })),
-            // Safe to repeat: nothing was handed out, and an intent that was committed after all falls due by itself.
+            // The request is safe to repeat, because its effect has not run. If the intent was committed after
+            // all, it falls due by itself.
             Err(ProposeError::Unknown) => Err(AttemptError::NotLeader),
             Err(error) => Err(error.into()),
         }
     }
 
+    /// Locks the secret that the request writes, if its path names one.
     async fn lock_secret(&mut self) -> Result<(), AttemptError> {
         if let Some(record) = record_of(self.cluster, self.route, self.call) {
             self.lock = WriteLock::Secret { _guard: self.acquire(record.as_bytes()).await? };

@@ -31,7 +31,8 @@ use crate::raft::MembershipError;
 use crate::raft::proposer::ProposeError;
 use crate::raft::read_index::ReadIndexError;
 
-/// How long a client waits for a change: the guard, a handover and the change are up to eight commits in a row.
+/// How long a client waits for a change of the members. With its guard and a handover of leadership, such a
+/// change takes up to eight commits in a row.
 const CHANGE_WAIT: Duration = Duration::from_secs(45);
 /// The maximum number of plans for one write. The leader has the shortest way to the log, so its plans
 /// conflict least.
@@ -165,8 +166,8 @@ impl Service {
         self.decide_at_leader(cluster, route, call, deadline, Duration::from_millis(CHANGE_MS_MAX)).await
     }
 
-    /// Has the current leader decide a request, and returns its answer. `extra`: how long the answer may take
-    /// beyond `deadline`.
+    /// Has the current leader decide a request, and returns its answer. Another node's answer may arrive up to
+    /// `extra` after `deadline`.
     async fn decide_at_leader(
         &self,
         cluster: &Arc<Cluster>,
@@ -245,7 +246,7 @@ impl Service {
         }
     }
 
-    /// Decides and commits at this node, if it leads.
+    /// Makes one attempt to decide and commit a request at this node, which the caller takes for the leader.
     pub async fn attempt(
         &self,
         cluster: &Arc<Cluster>,
