@@ -139,7 +139,7 @@ where
     }
 
     let mut whole = BytesMut::new();
-    let mut reservation = Reservation::of(budget);
+    let mut reservation = Reservation::new(budget);
     let announced = announced as usize;
     let mut ask_for_turn = Some(turn);
     let mut turn = None;

@@ -58,14 +58,11 @@ impl Target {
         creates: bool,
     ) -> Result<(Self, Option<Box<statements::Target<'t>>>), Error> {
         let endpoint = ENGINES.endpoint(table, call.operation, path.present());
+        let login_subject = by.entry.login.as_ref().map(|login| login.subject.as_str());
         let target = Self {
             creates,
             canonical_path: canonical_path(routes, call.operation, path.present(), table),
-            own_route: OwnRoute::below_mount(
-                table,
-                path.present(),
-                by.entry.login.as_ref().map(|login| login.subject.as_str()),
-            ),
+            own_route: OwnRoute::below_mount(table, path.present(), login_subject),
             root_protected: endpoint.is_some_and(|endpoint| endpoint.sudo.contains(&call.operation)),
             has_raw_body: endpoint.is_some_and(|endpoint| endpoint.takes_raw_body()),
             ..Self::at(path)
@@ -136,7 +133,7 @@ fn canonical_path(routes: &Table, operation: Operation, path: &str, mounts: &Mou
 
 /// Returns the properties of a path that affect rights besides the policy rules, as far as the caller may
 /// know them.
-pub fn place_of(
+pub fn path_properties(
     routes: &Table,
     ctx: &Context<'_>,
     operation: Operation,
@@ -239,31 +236,25 @@ pub fn permit(routes: &Table, identity: &Identity, call: &Call, target: &Target)
     }
 
     // Rules with conditions need the request's parameters, so decide again with those.
-    let fields = if call.changes() { Cow::Borrowed(body) } else { Cow::Owned(query(call)) };
+    let fields = if call.changes() { Cow::Borrowed(body) } else { Cow::Owned(query_fields(call)) };
     let parameters = match call.cloud {
         None => Some(&*fields),
         Some(cloud) => statements::vault_parameters(cloud, call.operation, &fields),
     };
-    identity.permit(&caller.decide(&Access { parameters, ..access }, &target.scope)).map_err(|_| {
-        match call.cloud {
-            None => refused(),
-            Some(_) => Error::refused(format!("permission denied: {CONDITIONS_UNKNOWN}")).into(),
-        }
+    let verdict = caller.decide(&Access { parameters, ..access }, &target.scope);
+    identity.permit(&verdict).map_err(|_| match call.cloud {
+        None => refused(),
+        Some(_) => Error::refused(format!("permission denied: {CONDITIONS_UNKNOWN}")).into(),
     })
 }
 
 /// Checks that `identity` may also read another path, whose content the request passes on.
 pub fn permit_read(identity: &Identity, path: &ResolvedPath<'_>) -> Result<(), Failure> {
-    match identity
-        .plain_caller()
-        .decide(&Access::at(Operation::Read, path), &Scope::from_path(path))
-        .is_allowed()
-    {
-        true => Ok(()),
-        false => {
-            Err(Failure::NotAllowed { operation: Operation::Read, path: path.given().into(), advice: None })
-        }
+    let access = Access::at(Operation::Read, path);
+    if identity.plain_caller().decide(&access, &Scope::from_path(path)).is_allowed() {
+        return Ok(());
     }
+    Err(Failure::NotAllowed { operation: Operation::Read, path: path.given().into(), advice: None })
 }
 
 /// Returns the names of the policies that allow `call`.
@@ -274,7 +265,7 @@ pub fn granting(identity: &Identity, call: &Call, target: &Target) -> Vec<Arc<st
 
 /// Returns the query's parameters as fields. If a parameter is given twice, the first value counts, as it
 /// does in the engines.
-fn query(call: &Call) -> Map<String, Value> {
+fn query_fields(call: &Call) -> Map<String, Value> {
     let pairs = call.query.0.iter().rev();
     pairs.map(|(name, value)| (name.clone(), Value::from(value.as_str()))).collect()
 }
@@ -305,7 +296,7 @@ mod tests {
     fn of_a_parameter_given_twice_the_first_counts() {
         let uri = Uri::from_static("/v1/secret/data/x?version=2&a=b&version=1");
         let call = parse_head(&Method::GET, &uri, &HeaderMap::new(), String::new()).unwrap();
-        assert_eq!(Value::from(query(&call)), json!({"version": "2", "a": "b"}));
+        assert_eq!(Value::from(query_fields(&call)), json!({"version": "2", "a": "b"}));
         assert_eq!(call.query.first("version"), Some("2"));
     }
 }

@@ -168,14 +168,16 @@ impl<T> Answer<T> {
             return Self::no_content();
         }
         let reply = Reply { warnings: vec![WARNING_NOTHING_CHANGED.to_owned()], ..Reply::empty(200) };
-        Self::of(reply, Shape::Envelope, None)
+        Self::from_reply(reply, Shape::Envelope, None)
     }
 
     /// Turns a reply into an answer. `stale_for` is the maximum age of a reply that is not linearizable.
-    pub fn of(mut reply: Reply<T>, shape: Shape, stale_for: Option<Duration>) -> Self {
+    pub fn from_reply(mut reply: Reply<T>, shape: Shape, stale_for: Option<Duration>) -> Self {
         let granted = reply.granted.as_ref().map(|text| Bytes::copy_from_slice(text));
         let mut headers = std::mem::take(&mut reply.headers);
-        headers.extend(reply.access_ttl_ms.map(|ttl_ms| (HEADER_ACCESS_TTL.to_owned(), ttl_ms.to_string())));
+        if let Some(ttl_ms) = reply.access_ttl_ms {
+            headers.push((HEADER_ACCESS_TTL.to_owned(), ttl_ms.to_string()));
+        }
         let answer = Answer { stale_for, granted, headers, ..Answer::new(reply.status, Bytes::new()) };
         let answer: Self = answer.with_inferred_code().assume_type();
 
@@ -187,17 +189,19 @@ impl<T> Answer<T> {
             };
         }
 
+        // The other shapes only arrange data, so a reply that has none or is wrapped gets the envelope.
         let shape = if reply.data.is_some() && reply.wrap_info.is_none() { shape } else { Shape::Envelope };
         if shape == Shape::Envelope {
             let is_empty = reply.data.is_none()
                 && reply.auth.is_none()
                 && reply.wrap_info.is_none()
                 && reply.warnings.is_empty();
-            if reply.status == 204 || reply.status == 202 && is_empty {
+            if reply.status == 204 || (reply.status == 202 && is_empty) {
                 return answer;
             }
-            let warning = |age: Duration| format!("{WARNING_STALE}{} ms old", age.as_millis());
-            reply.warnings.extend(stale_for.map(warning));
+            if let Some(age) = stale_for {
+                reply.warnings.push(format!("{WARNING_STALE}{} ms old", age.as_millis()));
+            }
         }
 
         Self { body: Body::Reply(Box::new(reply.erase_type()), shape), ..answer }
@@ -208,7 +212,7 @@ impl<T> Answer<T> {
     where
         T: Encode,
     {
-        Self::of(Reply::of(data), shape, None)
+        Self::from_reply(Reply::of(data), shape, None)
     }
 
     /// Returns whether this answers a login that still waits for its user. Such an answer has the same status

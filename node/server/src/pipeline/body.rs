@@ -42,7 +42,7 @@ pub struct Reservation {
 impl Reservation {
     /// Creates an empty share of `budget`. In contrast, [`Reservation::default`] has no budget and may grow
     /// without limit.
-    pub fn of(budget: &Arc<Budget>) -> Self {
+    pub fn new(budget: &Arc<Budget>) -> Self {
         Self { budget: Some(Arc::clone(budget)), bytes: 0 }
     }
 
@@ -101,7 +101,7 @@ impl Body {
 
     /// Wraps a body that has already been received. Fails if the budget has no room for it.
     pub fn received(bytes: Bytes, budget: &Arc<Budget>) -> Result<Self, Failure> {
-        let mut reservation = Reservation::of(budget);
+        let mut reservation = Reservation::new(budget);
         reservation.grow(bytes.len())?;
         Ok(Self::new(bytes, reservation))
     }
@@ -111,7 +111,7 @@ impl Body {
     pub fn share(&self) -> Self {
         Self::new(
             self.bytes.clone(),
-            self.reservation.budget.as_ref().map(Reservation::of).unwrap_or_default(),
+            self.reservation.budget.as_ref().map(Reservation::new).unwrap_or_default(),
         )
     }
 
@@ -126,7 +126,7 @@ impl Body {
     /// The body is not a JSON object or is too complex, or the budget has no room for the parsed values.
     pub fn json(&self) -> Result<&Map<String, Value>, Failure> {
         let parsed = self.parsed.get_or_init(|| {
-            let mut reservation = self.reservation.budget.as_ref().map(Reservation::of).unwrap_or_default();
+            let mut reservation = self.reservation.budget.as_ref().map(Reservation::new).unwrap_or_default();
             let object = parse_object(&self.bytes, &mut reservation)?;
             Ok(Parsed { object, _reservation: reservation })
         });
@@ -161,7 +161,7 @@ pub fn parse_object(body: &[u8], memory: &mut Reservation) -> Result<Map<String,
     }
 
     // Check the shape first, because parsing takes memory for each value.
-    let shape = shape_of(body);
+    let shape = scan_shape(body);
     if shape.has_reserved_name {
         return Err(Failure::invalid(format!(
             "refused JSON input: names that begin with {RESERVED_NAME_PREFIX:?} are reserved"
@@ -179,7 +179,8 @@ pub fn parse_object(body: &[u8], memory: &mut Reservation) -> Result<Map<String,
             serde_json::error::Category::Eof => "it ends too early",
             _ => "it is not valid JSON, or nested too deeply",
         };
-        let (line, column) = (error.line(), error.column());
+        let line = error.line();
+        let column = error.column();
         Failure::invalid(format!("failed to decode JSON input: {what} (line {line}, column {column})"))
     })
 }
@@ -191,21 +192,24 @@ struct Shape {
     has_reserved_name: bool,
 }
 
-fn shape_of(body: &[u8]) -> Shape {
+/// Scans a JSON text for its shape, without allocating memory for its values.
+fn scan_shape(body: &[u8]) -> Shape {
     let mut shape = Shape { tokens: 0, has_reserved_name: false };
-    let mut string = 0..0;
+    let mut last_string = 0..0;
     let mut at = 0;
     while let Some(byte) = body.get(at) {
         at += 1;
         match byte {
             b'"' => {
-                string = at - 1..string_end(body, at);
-                at = string.end;
+                last_string = at - 1..string_end(body, at);
+                at = last_string.end;
             }
             b',' | b'{' | b'[' => shape.tokens += 1,
             b':' => {
                 shape.tokens += 1;
-                shape.has_reserved_name |= is_reserved_name(&body[std::mem::take(&mut string)]);
+                // The string before a colon is a key. Taking it keeps a run of colons from checking it again.
+                let key = &body[std::mem::take(&mut last_string)];
+                shape.has_reserved_name |= is_reserved_name(key);
             }
             _ => {}
         }
@@ -254,7 +258,7 @@ mod tests {
         #[test]
         fn the_count_of_tokens_bounds_the_count_of_values(values in proptest::collection::vec(0_u8..10, 1..50)) {
             let text = serde_json::to_vec(&serde_json::json!({ "a": values })).unwrap();
-            prop_assert!(shape_of(&text).tokens >= values.len());
+            prop_assert!(scan_shape(&text).tokens >= values.len());
         }
     }
 
@@ -369,17 +373,17 @@ mod tests {
     #[test]
     fn large_bodies_leave_room_for_small_ones_and_small_ones_have_an_end_as_well() {
         let budget = Arc::new(Budget::default());
-        let mut large = Reservation::of(&budget);
+        let mut large = Reservation::new(&budget);
         large.grow(BUDGET_LARGE_BYTES).unwrap();
         assert!(overloaded(large.grow(1)));
-        assert!(overloaded(Reservation::of(&budget).grow(SMALL_BYTES + 1)));
+        assert!(overloaded(Reservation::new(&budget).grow(SMALL_BYTES + 1)));
         let mut small = Vec::new();
         for _ in 0..(BUDGET_BYTES - BUDGET_LARGE_BYTES) / SMALL_BYTES {
-            let mut reservation = Reservation::of(&budget);
+            let mut reservation = Reservation::new(&budget);
             reservation.grow(SMALL_BYTES).unwrap();
             small.push(reservation);
         }
-        assert!(overloaded(Reservation::of(&budget).grow(1)));
+        assert!(overloaded(Reservation::new(&budget).grow(1)));
         // A refused body holds no memory.
         drop(small);
         drop(large);

@@ -38,7 +38,7 @@ impl<T> Decided<T> {
     }
 
     /// Converts a handler's outcome into a decision whose reply is sent in `shape`.
-    pub(crate) fn of(outcome: PlanOutcome<T>, shape: Shape) -> Self {
+    pub(crate) fn from_outcome(outcome: PlanOutcome<T>, shape: Shape) -> Self {
         match outcome {
             PlanOutcome::Ready(plan) => Self::new(plan, shape),
             PlanOutcome::Denied(txn, error) => {
@@ -98,7 +98,7 @@ impl<T> Decided<T> {
     pub fn into_answer(self, stale_for: Option<Duration>) -> Answer {
         match &self.refusal {
             Some(refusal) => Answer { stale_for, ..Answer::failure(refusal) },
-            None => Answer::of(self.plan.reply, self.shape, stale_for),
+            None => Answer::from_reply(self.plan.reply, self.shape, stale_for),
         }
     }
 }

@@ -66,7 +66,8 @@ impl EffectRunner {
         queues: &Queues,
         caller: Arc<Caller>,
     ) -> Result<PasswordDone, Failure> {
-        let (salt, spare) = (rand::random(), Arc::clone(&self.hash_memory));
+        let salt = rand::random();
+        let spare = Arc::clone(&self.hash_memory);
         let hash = move || {
             let mut memory = spare.lock().take().unwrap_or_default();
             let done = work.run_in(salt, &mut memory);

@@ -34,10 +34,10 @@ pub fn render(reply: &Reply, shape: Shape, request_id: &str) -> Bytes {
     match (shape, reply.data.as_deref()) {
         (Shape::Bare, Some(data)) => Bytes::copy_from_slice(data),
         (Shape::Doubled, Some(data)) => match serde_json::from_slice(data) {
-            Ok(data) => doubled(request_id, &data, &reply.warnings),
-            Err(_) => enveloped(request_id, reply),
+            Ok(data) => render_doubled(request_id, &data, &reply.warnings),
+            Err(_) => render_envelope(request_id, reply),
         },
-        _ => enveloped(request_id, reply),
+        _ => render_envelope(request_id, reply),
     }
 }
 
@@ -47,7 +47,9 @@ pub fn render_failure(failure: &Failure) -> Bytes {
 
 /// Returns the messages of a rendered failure, or `None` if the response is not one.
 pub fn errors(status: u16, body: &[u8]) -> Option<Vec<String>> {
-    let body = Some(body).filter(|_| status >= 400)?;
+    if status < 400 {
+        return None;
+    }
     serde_json::from_slice(body).ok().map(|Errors { errors }| errors)
 }
 
@@ -109,7 +111,7 @@ fn member<T: Default + serde::de::DeserializeOwned>(json: Option<&[u8]>) -> T {
 }
 
 /// Renders a reply in Vault's envelope. The reply's JSON text is spliced in without being parsed.
-fn enveloped(request_id: &str, reply: &Reply) -> Bytes {
+fn render_envelope(request_id: &str, reply: &Reply) -> Bytes {
     // A wrapped response has no request ID here, as in Vault: its content is returned by a later request.
     let request_id = if reply.wrap_info.is_some() { "" } else { request_id };
     let data = reply.data.as_deref().map_or(&b"null"[..], Vec::as_slice);
@@ -160,12 +162,15 @@ fn enveloped(request_id: &str, reply: &Reply) -> Bytes {
     body.into()
 }
 
-fn doubled(request_id: &str, data: &Value, warnings: &[String]) -> Bytes {
+/// Renders the fields of `data` both under `data` and at the top level, where the envelope's own fields win.
+fn render_doubled(request_id: &str, data: &Value, warnings: &[String]) -> Bytes {
     let mut top = json!({
         "request_id": request_id, "lease_id": "", "renewable": false, "lease_duration": 0,
         "wrap_info": null, "warnings": (!warnings.is_empty()).then_some(warnings), "auth": null,
     });
-    if let (Some(top), Some(fields)) = (top.as_object_mut(), data.as_object()) {
+    if let Some(top) = top.as_object_mut()
+        && let Some(fields) = data.as_object()
+    {
         for (name, value) in fields {
             top.entry(name).or_insert_with(|| value.clone());
         }

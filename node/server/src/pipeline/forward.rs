@@ -32,7 +32,7 @@ const HEADER_GRANTED: &str = "granted";
 const HEADER_CONTENT_TYPE: &str = "content-type";
 /// The prefix for headers that an endpoint reads or sets, so that none is mistaken for one of the nodes' own
 /// headers.
-const OWN_PREFIX: &str = "endpoint-";
+const ENDPOINT_PREFIX: &str = "endpoint-";
 /// The length of the ID that a node gives to one attempt at a write.
 pub const ATTEMPT_ID_BYTES: usize = 16;
 
@@ -62,17 +62,17 @@ impl Service {
         } else {
             let endpoint = known_endpoint(cluster, call);
             let sent = call.sent_headers(endpoint.map_or(&[], |endpoint| endpoint.headers));
-            request.headers.extend(sent.into_iter().map(own_header));
+            request.headers.extend(sent.into_iter().map(endpoint_header));
         }
 
+        // An action on the cluster may itself replace the leader, and must not be repeated for that reason.
+        let may_give_up = route.scope() == route::Scope::Replicated;
         let answer = tokio::select! {
             answer = cluster.peers.forward(leader, request, deadline, &cluster.deadlines) => answer,
-            // An action on the cluster may itself have replaced the leader, and must not be repeated for that
-            // reason.
-            () = cluster.deadlines.replaced_and_stuck(leader), if route.scope() == route::Scope::Replicated => return Forwarded::Unknown,
+            () = cluster.deadlines.replaced_and_stuck(leader), if may_give_up => return Forwarded::Unknown,
         };
         match answer {
-            Ok(response) => Forwarded::Answered(Box::new(from_wire(response))),
+            Ok(response) => Forwarded::Answered(Box::new(answer_from_wire(response))),
             Err(PeerError::NotSent(_) | PeerError::Refused(_)) => Forwarded::NotTaken,
             Err(PeerError::Unknown(_)) => Forwarded::Unknown,
         }
@@ -133,41 +133,7 @@ pub fn forwarded_call(
         return Err(Failure::invalid("the forwarded request has an invalid ID"));
     }
 
-    let mut headers = CallHeaders::default();
-    let mut certificates: Option<Vec<Bytes>> = None;
-    for Header { name, value } in &request.headers {
-        let bytes = value;
-        let value = || {
-            let text = std::str::from_utf8(value);
-            text.map_err(|_| Failure::invalid("a forwarded header is not text"))
-        };
-        match name.as_str() {
-            wire::HEADER_TOKEN => headers.token = Some(value()?.to_owned().into()),
-            wire::HEADER_IDEMPOTENCY_KEY => headers.idempotency_key = Some(idempotency_key(value()?)?),
-            MERGE_PATCH => headers.merge_patch = true,
-            wire::HEADER_IMPORT => headers.is_import = true,
-            wire::HEADER_WARNINGS => headers.all_warnings = true,
-            wire::HEADER_REFUSE => headers.refuse = Some(request_syntax::refused_warning(value()?)?),
-            OAUTH_CLIENT => headers.client = Some(value()?.to_owned().into()),
-            CLIENT_CERTIFICATE => {
-                let shown = certificates.get_or_insert_default();
-                shown.extend(Some(bytes).filter(|one| !one.is_empty()).cloned());
-            }
-            wire::HEADER_WRAP_TTL => headers.wrap_ttl_s = wrap_ttl_s(value()?)?,
-            wire::HEADER_MFA => headers.codes.add_header(value()?)?,
-            other => {
-                let name = other.strip_prefix(OWN_PREFIX).and_then(|name| HeaderName::try_from(name).ok());
-                if let (Some(name), Ok(value)) = (name, HeaderValue::from_maybe_shared(bytes.clone())) {
-                    // A peer may send more than a map can hold.
-                    headers
-                        .sent
-                        .try_append(name, value)
-                        .map_err(|_| Failure::invalid("too many forwarded headers"))?;
-                }
-            }
-        }
-    }
-
+    let (headers, certificates) = parse_headers(&request.headers)?;
     let call = Call {
         operation,
         cloud: Call::take_cloud(&mut query)?,
@@ -188,6 +154,45 @@ pub fn forwarded_call(
         uri: request.uri,
     };
     Ok((route, call))
+}
+
+/// Parses the headers of a forwarded request. Also returns the client's certificates, or `None` if the client made
+/// no TLS handshake.
+fn parse_headers(forwarded: &[Header]) -> Result<(CallHeaders, Option<Vec<Bytes>>), Failure> {
+    let mut headers = CallHeaders::default();
+    let mut certificates: Option<Vec<Bytes>> = None;
+    for Header { name, value } in forwarded {
+        let text =
+            || std::str::from_utf8(value).map_err(|_| Failure::invalid("a forwarded header is not text"));
+        match name.as_str() {
+            wire::HEADER_TOKEN => headers.token = Some(text()?.to_owned().into()),
+            wire::HEADER_IDEMPOTENCY_KEY => headers.idempotency_key = Some(idempotency_key(text()?)?),
+            MERGE_PATCH => headers.merge_patch = true,
+            wire::HEADER_IMPORT => headers.is_import = true,
+            wire::HEADER_WARNINGS => headers.all_warnings = true,
+            wire::HEADER_REFUSE => headers.refuse = Some(request_syntax::refused_warning(text()?)?),
+            OAUTH_CLIENT => headers.client = Some(text()?.to_owned().into()),
+            CLIENT_CERTIFICATE => {
+                let shown = certificates.get_or_insert_default();
+                if !value.is_empty() {
+                    shown.push(value.clone());
+                }
+            }
+            wire::HEADER_WRAP_TTL => headers.wrap_ttl_s = wrap_ttl_s(text()?)?,
+            wire::HEADER_MFA => headers.codes.add_header(text()?)?,
+            other => {
+                if let Some(name) = other.strip_prefix(ENDPOINT_PREFIX)
+                    && let Ok(name) = HeaderName::try_from(name)
+                    && let Ok(value) = HeaderValue::from_maybe_shared(value.clone())
+                {
+                    // A peer may send more headers than a map can hold.
+                    let appended = headers.sent.try_append(name, value);
+                    appended.map_err(|_| Failure::invalid("too many forwarded headers"))?;
+                }
+            }
+        }
+    }
+    Ok((headers, certificates))
 }
 
 /// Why a forwarded request has no answer.
@@ -247,9 +252,9 @@ pub fn to_wire(call: &Call, attempt: &Bytes) -> ForwardRequest {
     }
 
     if let Some(shown) = &call.certificates {
-        let one = |value: &Bytes| Header { name: CLIENT_CERTIFICATE.to_owned(), value: value.clone() };
-        headers.push(one(&Bytes::new()));
-        headers.extend(shown.iter().map(one));
+        let header = |value: &Bytes| Header { name: CLIENT_CERTIFICATE.to_owned(), value: value.clone() };
+        headers.push(header(&Bytes::new()));
+        headers.extend(shown.iter().map(header));
     }
 
     ForwardRequest {
@@ -268,7 +273,7 @@ pub fn to_wire(call: &Call, attempt: &Bytes) -> ForwardRequest {
 fn relay_headers(call: &Call) -> impl Iterator<Item = Header> {
     let marks = [RELAYED].into_iter().chain(call.head.then_some(HEAD));
     let sent = call.headers.sent.iter().map(|(name, value)| Header {
-        name: format!("{OWN_PREFIX}{name}"),
+        name: format!("{ENDPOINT_PREFIX}{name}"),
         value: Bytes::copy_from_slice(value.as_bytes()),
     });
     marks.map(|name| Header { name: name.to_owned(), value: Bytes::new() }).chain(sent)
@@ -278,9 +283,9 @@ fn has_header(request: &ForwardRequest, name: &str) -> bool {
     request.headers.iter().any(|header| header.name == name)
 }
 
-/// Encodes a header that an endpoint reads or sets. See [`OWN_PREFIX`].
-fn own_header((name, value): (String, String)) -> Header {
-    Header { name: format!("{OWN_PREFIX}{name}"), value: value.into() }
+/// Encodes a header that an endpoint reads or sets. See [`ENDPOINT_PREFIX`].
+fn endpoint_header((name, value): (String, String)) -> Header {
+    Header { name: format!("{ENDPOINT_PREFIX}{name}"), value: value.into() }
 }
 
 /// Encodes the leader's answer for the node that forwarded the request.
@@ -304,14 +309,15 @@ fn answer_to_wire(answer: Answer, request_id: &str) -> ForwardResponse {
         headers: headers
             .into_iter()
             .filter_map(header)
-            .chain(answer.headers.into_iter().map(own_header))
+            .chain(answer.headers.into_iter().map(endpoint_header))
             .collect(),
         body,
         index: answer.index.unwrap_or_default(),
     }
 }
 
-fn from_wire(response: ForwardResponse) -> Answer {
+/// The inverse of [`answer_to_wire`].
+fn answer_from_wire(response: ForwardResponse) -> Answer {
     let status = u16::try_from(response.status).unwrap_or(500);
     let mut answer = Answer::new(status, response.body);
     answer.index = (response.index > 0).then_some(response.index);
@@ -328,8 +334,9 @@ fn from_wire(response: ForwardResponse) -> Answer {
             HEADER_GRANTED => answer.granted = Some(value),
             HEADER_CONTENT_TYPE => answer.content_type = String::from_utf8_lossy(&value).into_owned().into(),
             other => {
-                let header = |name: &str| (name.to_owned(), String::from_utf8_lossy(&value).into_owned());
-                answer.headers.extend(other.strip_prefix(OWN_PREFIX).map(header));
+                if let Some(name) = other.strip_prefix(ENDPOINT_PREFIX) {
+                    answer.headers.push((name.to_owned(), String::from_utf8_lossy(&value).into_owned()));
+                }
             }
         }
     }
@@ -410,7 +417,7 @@ mod tests {
         given.index = Some(7);
         given.retry_after = Some(Duration::from_secs(3));
         given.granted = Some(Bytes::from_static(b"{\"display_name\":\"up-bob\"}"));
-        let back = from_wire(answer_to_wire(given, "r-1"));
+        let back = answer_from_wire(answer_to_wire(given, "r-1"));
         assert_eq!((back.status, back.index, back.retry_after), (200, Some(7), Some(Duration::from_secs(3))));
         assert_eq!(back.granted.as_deref(), Some(&b"{\"display_name\":\"up-bob\"}"[..]));
     }
@@ -419,13 +426,13 @@ mod tests {
     fn an_error_has_its_code_whether_or_not_the_leader_sends_it() {
         let hidden = Failure::NoMountToSee { path: "invalid token".to_owned(), advice: None };
         assert_eq!(
-            from_wire(answer_to_wire(Answer::failure(&hidden), "r-1")).error_code,
+            answer_from_wire(answer_to_wire(Answer::failure(&hidden), "r-1")).error_code,
             Some(ErrorCode::Denied)
         );
 
         let mut earlier = answer_to_wire(Answer::failure(&Failure::TokenNotValid), "r-1");
         earlier.headers.clear();
-        assert_eq!(from_wire(earlier).error_code, Some(ErrorCode::InvalidToken));
+        assert_eq!(answer_from_wire(earlier).error_code, Some(ErrorCode::InvalidToken));
     }
 
     #[test]

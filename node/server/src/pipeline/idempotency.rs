@@ -68,13 +68,12 @@ pub enum Recalled {
 
 impl Name {
     /// Returns the name of `call`, or `None` if it has neither an idempotency key nor an attempt ID.
-    pub fn of(ctx: &Context<'_>, call: &Call) -> Option<Self> {
-        let signed = call
-            .headers
-            .idempotency_key
-            .as_ref()
-            .and_then(|key| key.strip_prefix(SIGNATURE_PREFIX)?.split_once(':'));
-        let (label, name, ttl) = match (&call.headers.idempotency_key, call.attempt.get()) {
+    pub fn for_call(ctx: &Context<'_>, call: &Call) -> Option<Self> {
+        // A key from `single_use_key` has two parts: the signature, and a nonce that identifies this very call.
+        let idempotency_key = call.headers.idempotency_key.as_ref();
+        let signed = idempotency_key.and_then(|key| key.strip_prefix(SIGNATURE_PREFIX)?.split_once(':'));
+
+        let (label, name, ttl) = match (idempotency_key, call.attempt.get()) {
             (Some(_), _) if planted::is(Bug::IdempotencyIgnored) => return None,
             (Some(key), _) => {
                 // The token is part of the digest, so the keys of different callers never collide.
@@ -130,9 +129,9 @@ impl Name {
         let Some((key, encrypted)) = self.reply_key.as_ref().zip(rest.strip_prefix(ENCRYPTED)) else {
             return decode_reply(rest).map(Box::new).map(Recalled::Reply);
         };
-        let (nonce, text) = encrypted.split_first_chunk::<NONCE_BYTES>().ok_or_else(damaged)?;
+        let (nonce, text) = encrypted.split_first_chunk::<NONCE_BYTES>().ok_or_else(corrupt_record)?;
         let mut text = Zeroizing::new(text.to_vec());
-        decrypt_in_place(&cipher(key), nonce, b"", &mut text).map_err(|_| damaged())?;
+        decrypt_in_place(&cipher(key), nonce, b"", &mut text).map_err(|_| corrupt_record())?;
         decode_reply(&text).map(Box::new).map(Recalled::Reply)
     }
 
@@ -141,7 +140,10 @@ impl Name {
         let mut payload = Zeroizing::new(self.fingerprint.to_vec());
         encode_reply(&plan.reply, &mut payload);
 
-        if let Some(key) = self.reply_key.as_ref().filter(|_| ctx.view.format() >= format::HISTORY) {
+        // Members of earlier releases cannot read an encrypted reply.
+        if let Some(key) = &self.reply_key
+            && ctx.view.format() >= format::HISTORY
+        {
             let nonce: [u8; NONCE_BYTES] = rand::random();
             let (fingerprint, reply) = payload.split_at(self.fingerprint.len());
             let mut encrypted = [fingerprint, ENCRYPTED, &nonce].concat();
@@ -154,7 +156,8 @@ impl Name {
 
         // Of two concurrent attempts only one may be applied, so require that the record is still absent or expired.
         let sealed = ctx.barrier.seal(&self.key, "", &payload, ctx.rng)?;
-        plan.txn.require(self.key.clone(), ctx.view.get(&self.key)?.map_or(0, |expired| expired.revision));
+        let revision = ctx.view.get(&self.key)?.map_or(0, |expired| expired.revision);
+        plan.txn.require(self.key.clone(), revision);
         let expires_at_ms = ctx.now_ms + u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX);
         plan.txn.put_until(self.key.clone(), sealed, expires_at_ms);
         Ok(())
@@ -194,9 +197,9 @@ fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         Some(_) => (&reply.wrap_info, WRAP_INFO),
         None => (&reply.auth, PRESENT),
     };
-    for (part, what) in [(&reply.data, PRESENT), second] {
+    for (part, tag) in [(&reply.data, PRESENT), second] {
         let text = part.as_deref().map(Vec::as_slice);
-        out.push(if text.is_some() { what } else { ABSENT });
+        out.push(if text.is_some() { tag } else { ABSENT });
         let text = text.unwrap_or_default();
         out.extend_from_slice(&u32::try_from(text.len()).unwrap_or(u32::MAX).to_be_bytes());
         out.extend_from_slice(text);
@@ -212,13 +215,13 @@ fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
 
 fn decode_reply(bytes: &[u8]) -> Result<Reply, Failure> {
     let (status, rest) = split(bytes, 2)?;
-    let status = u16::from_be_bytes(status.try_into().map_err(|_| damaged())?);
+    let status = u16::from_be_bytes(status.try_into().map_err(|_| corrupt_record())?);
 
     let (_, data, rest) = decode_part(rest)?;
-    let (what, second, tail) = decode_part(rest)?;
-    let (auth, wrap_info) = if what == WRAP_INFO { (None, second) } else { (second, None) };
+    let (tag, second, tail) = decode_part(rest)?;
+    let (auth, wrap_info) = if tag == WRAP_INFO { (None, second) } else { (second, None) };
 
-    let (warnings, raw, headers) = match serde_json::from_slice(tail).map_err(|_| damaged())? {
+    let (warnings, raw, headers) = match serde_json::from_slice(tail).map_err(|_| corrupt_record())? {
         Tail::Warnings(warnings) => (warnings, None, Vec::new()),
         Tail::Whole { warnings, raw, headers } => (warnings, raw, headers),
     };
@@ -229,18 +232,18 @@ type Part = Option<Zeroizing<Vec<u8>>>;
 
 /// Decodes one part of a stored reply, and returns its tag, its JSON and the remaining bytes.
 fn decode_part(bytes: &[u8]) -> Result<(u8, Part, &[u8]), Failure> {
-    let (what, rest) = split(bytes, 1)?;
+    let (tag, rest) = split(bytes, 1)?;
     let (length, rest) = split(rest, 4)?;
-    let length = u32::from_be_bytes(length.try_into().map_err(|_| damaged())?);
-    let (text, rest) = split(rest, usize::try_from(length).map_err(|_| damaged())?)?;
-    Ok((what[0], (what != [ABSENT]).then(|| Zeroizing::new(text.to_vec())), rest))
+    let length = u32::from_be_bytes(length.try_into().map_err(|_| corrupt_record())?);
+    let (text, rest) = split(rest, usize::try_from(length).map_err(|_| corrupt_record())?)?;
+    Ok((tag[0], (tag != [ABSENT]).then(|| Zeroizing::new(text.to_vec())), rest))
 }
 
 fn split(bytes: &[u8], at: usize) -> Result<(&[u8], &[u8]), Failure> {
-    bytes.split_at_checked(at).ok_or_else(damaged)
+    bytes.split_at_checked(at).ok_or_else(corrupt_record)
 }
 
-fn damaged() -> Failure {
+fn corrupt_record() -> Failure {
     Failure::Rule(Error::Corrupt("the record of an earlier answer".to_owned()))
 }
 

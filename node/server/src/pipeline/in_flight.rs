@@ -12,6 +12,7 @@ use conclave_schema::Response;
 use parking_lot::Mutex;
 
 use super::call::Call;
+use super::request_syntax;
 use super::route::Route;
 
 /// The maximum number of requests in the list. The oldest requests are listed.
@@ -82,15 +83,7 @@ impl InFlight {
                 start_time: time_text(began_ms),
                 client_remote_address: running.client.map(|client| client.to_string()),
                 request_path: format!("/v1/{}", running.route.pattern),
-                request_method: match running.operation {
-                    Operation::Read => "GET",
-                    Operation::Write => "POST",
-                    Operation::Patch => "PATCH",
-                    Operation::Delete => "DELETE",
-                    Operation::List => "LIST",
-                    Operation::Scan => "SCAN",
-                }
-                .to_owned(),
+                request_method: request_syntax::method(running.operation).to_owned(),
             };
             (running.id, described)
         };

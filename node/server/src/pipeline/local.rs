@@ -29,7 +29,7 @@ impl Service {
         }
     }
 
-    /// Checks the caller's token like [`Service::authorized`], except that a node that is cut off uses its
+    /// Checks the caller's token like [`Service::authorize`], except that a node that is cut off uses its
     /// own state.
     pub(super) async fn authorize_allowing_stale(&self, call: &Call) -> Result<(), Failure> {
         self.authorize_within(call, Some(self.node.config.stale_max)).await
@@ -65,7 +65,7 @@ impl Service {
     }
 
     /// Checks the caller's token and policies against the current state, and returns the cluster.
-    pub(super) async fn authorized(&self, call: &Call) -> Result<Arc<Cluster>, Failure> {
+    pub(super) async fn authorize(&self, call: &Call) -> Result<Arc<Cluster>, Failure> {
         let cluster = self.unsealed_cluster()?;
         self.read_index(&cluster).await?;
         self.admit(&cluster, call, Instant::now() + self.node.config.request_wait).await?;

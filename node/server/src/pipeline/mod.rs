@@ -187,7 +187,7 @@ impl Service {
                     (self.routes.answer_metrics)(self, &lookup, call).await
                 } else {
                     call.trace = self.trace(&lookup).await;
-                    self.recorded(&lookup, call).await
+                    self.answer_audited(&lookup, call).await
                 };
                 Answer { allowance, ..answer }
             }
@@ -268,10 +268,14 @@ impl Service {
     /// response, counts the login for the role's rate limit: until then it was counted without a role.
     fn limit_by_answer(&self, cluster: &Cluster, call: &Call, learn: impl FnOnce()) -> Result<(), Failure> {
         let role = || quotas::role_of_login(cluster, call);
-        let is_open = self.limits.depend_on_role(&call.path) && role().is_none();
+        let awaits_role = self.limits.depend_on_role(&call.path) && role().is_none();
         learn();
+        if !awaits_role {
+            return Ok(());
+        }
 
-        let (Some(client), Some(role)) = (call.client, is_open.then(role).flatten()) else { return Ok(()) };
+        let Some(role) = role() else { return Ok(()) };
+        let Some(client) = call.client else { return Ok(()) };
         let admitted = self.limits.admit_role(&call.path, &role, client.ip(), Instant::now());
         admitted.map_err(|limited| Failure::RateLimited {
             path: call.path.clone(),
@@ -280,7 +284,11 @@ impl Service {
     }
 
     /// Decides a request and returns its answer, which is not in the audit log yet.
-    async fn decided(self: &Arc<Self>, lookup: &Result<&'static Route, Failure>, call: &Call) -> Answer {
+    async fn answer_unaudited(
+        self: &Arc<Self>,
+        lookup: &Result<&'static Route, Failure>,
+        call: &Call,
+    ) -> Answer {
         let route = match lookup {
             Ok(route) => route,
             Err(failure) => {
@@ -292,13 +300,13 @@ impl Service {
             if failure.is_fault() {
                 tracing::error!(request_id = %call.request_id, route = route.pattern, %failure, "a request failed");
             }
-            refusal(&self.explained(failure))
+            refusal(&self.explain_fence(failure))
         })
     }
 
     /// Reports a fence as "rejoining" if a promotion has caused it. Such a node was not removed, and comes
     /// back by itself.
-    fn explained(&self, failure: Failure) -> Failure {
+    fn explain_fence(&self, failure: Failure) -> Failure {
         let Failure::Fenced = failure else { return failure };
         match self.cluster().map(|cluster| cluster.epochs().departure()) {
             Ok(Some(departure)) => Failure::Rejoining(departure.reason()),
@@ -310,7 +318,7 @@ impl Service {
     /// Refuses an unknown path, but checks the token first: unauthorized clients must not learn which paths
     /// exist.
     async fn refuse_unknown(&self, call: &Call, failure: Failure) -> Failure {
-        match self.authorized(call).await {
+        match self.authorize(call).await {
             Ok(_) => failure,
             Err(refusal) => refusal,
         }
@@ -359,7 +367,7 @@ impl Service {
                 handle(function, self, &cluster, call, "").await
             }
             Handler::Local(function, handle) => {
-                let cluster = Box::pin(self.authorized(call)).await?;
+                let cluster = Box::pin(self.authorize(call)).await?;
                 handle(function, self, &cluster, call, route.capture(&call.path).unwrap_or_default()).await
             }
             Handler::Leader(..) => Box::pin(self.write(&cluster, route, call, None)).await,

@@ -15,13 +15,14 @@ use crate::node::connections::network_of;
 /// result decides a place in a queue, and no right.
 pub fn caller_of(cluster: &Cluster, call: &Call) -> Arc<Caller> {
     if quotas::login_method(cluster, call).is_none() {
-        return holder_of(cluster, call.token().unwrap_or_default(), call.client);
+        return identify_holder(cluster, call.token().unwrap_or_default(), call.client);
     }
     let role = quotas::role_of_login(cluster, call).map(|role| format!(" ({role})")).unwrap_or_default();
     stranger(cluster, &format!("{}{role}", call.path.to_lowercase()), call.client)
 }
 
-fn holder_of(cluster: &Cluster, credential: &str, client: Option<SocketAddr>) -> Arc<Caller> {
+/// Returns the caller who holds `credential`, or a stranger if it is not a valid token.
+fn identify_holder(cluster: &Cluster, credential: &str, client: Option<SocketAddr>) -> Arc<Caller> {
     match plan::look_up_token(cluster, credential, client.map(|client| client.ip())) {
         Ok(token) => Caller::of_token(&token),
         // The prefix keeps an invalid credential from passing for the path of a login.
@@ -31,9 +32,8 @@ fn holder_of(cluster: &Cluster, credential: &str, client: Option<SocketAddr>) ->
 
 /// Returns the caller for a client without a valid token, from its address and the identity that it claims.
 fn stranger(cluster: &Cluster, claim: &str, client: Option<SocketAddr>) -> Arc<Caller> {
-    let of =
-        |client: SocketAddr| cluster.queues.logins.caller((network_of(client.ip()), client.port()), claim);
-    client.map_or_else(Caller::node, of)
+    let Some(client) = client else { return Caller::node() };
+    cluster.queues.logins.caller((network_of(client.ip()), client.port()), claim)
 }
 
 impl Service {
@@ -45,7 +45,7 @@ impl Service {
         bytes: usize,
     ) -> Result<Option<Turn>, Failure> {
         let enter = |cluster: Arc<Cluster>| {
-            cluster.queues.enter(Resource::Bodies, &holder_of(&cluster, credential, client), bytes)
+            cluster.queues.enter(Resource::Bodies, &identify_holder(&cluster, credential, client), bytes)
         };
         let Some(turn) = self.node.cluster().map(enter) else { return Ok(None) };
         turn.wait().await.map(Some)

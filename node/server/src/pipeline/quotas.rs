@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::registry::METHODS;
 
 /// Returns the mount at exactly this path.
-pub fn mounted(table: &MountTable, path: &str) -> Option<QuotaMount> {
+pub fn find_mount(table: &MountTable, path: &str) -> Option<QuotaMount> {
     let mount = table.resolve_shown(path).filter(|mount| mount.path() == path)?;
     Some(QuotaMount {
         uuid: Some(mount.uuid().to_owned()),

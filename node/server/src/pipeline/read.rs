@@ -31,8 +31,27 @@ const FALLBACK_LOOKS: u32 = 5;
 /// A state that was confirmed this recently shows that the node is connected, whatever its pings say.
 const FALLBACK_AGE_MIN: Duration = Duration::from_millis(500);
 
-/// What a read is decided on: the log index, the cluster's time if a leader has confirmed it, and the age if it is stale.
-type Basis = (u64, Option<u64>, Option<Duration>);
+/// The state that a read is decided on.
+struct Basis {
+    /// The log index up to which this node has applied the state.
+    index: u64,
+    /// The cluster's time, if a leader has confirmed the state.
+    time_ms: Option<u64>,
+    /// The maximum age of the state, if the answer is marked as stale.
+    stale_for: Option<Duration>,
+}
+
+impl Basis {
+    /// Describes a state that a leader has confirmed as current.
+    fn confirmed(point: ReadIndex) -> Self {
+        Self { index: point.index, time_ms: Some(point.time_ms), stale_for: None }
+    }
+
+    /// Describes this node's own state, which is at most `age` old.
+    fn stale(cluster: &Cluster, age: Duration) -> Self {
+        Self { index: cluster.reader.applied_index(), time_ms: None, stale_for: Some(age) }
+    }
+}
 
 impl Service {
     /// Answers a read from this node's state, or relays it to the leader while this node is behind.
@@ -44,7 +63,7 @@ impl Service {
     ) -> Result<Answer, Failure> {
         let basis = relay::unless_needed(cluster, route, call, pin!(self.basis(cluster, route, call))).await;
         let accepts_stale = matches!(call.headers.consistency, Consistency::Stale { .. });
-        let (index, time_ms, stale_for) = match basis {
+        let Basis { index, time_ms, stale_for } = match basis {
             Some(basis) => basis?,
             None => match Box::pin(self.relay(cluster, route, call)).await {
                 Ok(answer) => {
@@ -80,37 +99,33 @@ impl Service {
 
     /// Waits until this node's state is as fresh as the request demands, and returns the basis of the read.
     async fn basis(&self, cluster: &Cluster, route: &Route, call: &Call) -> Result<Basis, Failure> {
-        Ok(match call.headers.consistency {
-            Consistency::Linearizable | Consistency::Unspecified if planted::is(Bug::ReadWithoutBarrier) => {
-                (cluster.reader.applied_index(), None, None)
-            }
-            Consistency::Linearizable | Consistency::Unspecified if route.is(Special::ListsMembers) => {
-                match self.try_read_index(cluster).await? {
-                    Some(point) => (point.index, Some(point.time_ms), None),
-                    None => {
-                        let age = age(cluster, self.node.config.stale_max)?;
-                        (cluster.reader.applied_index(), None, Some(age))
-                    }
-                }
-            }
-            Consistency::Unspecified if !self.node.config.stale_fallback.is_zero() => {
-                Box::pin(self.confirm_or_fall_back(cluster)).await?
-            }
-            Consistency::Linearizable | Consistency::Unspecified => {
-                let point = self.read_index(cluster).await?;
-                (point.index, Some(point.time_ms), None)
-            }
-            Consistency::Stale { bound } => match self.try_read_index(cluster).await? {
+        let config = &self.node.config;
+        if let Consistency::Stale { bound } = call.headers.consistency {
+            return Ok(match self.try_read_index(cluster).await? {
                 Some(point) => {
                     let age = cluster.read_index.age().unwrap_or_default().min(bound);
-                    (point.index, Some(point.time_ms), Some(age))
+                    Basis { stale_for: Some(age), ..Basis::confirmed(point) }
                 }
-                None => {
-                    let bound = bound.min(self.node.config.stale_max);
-                    (cluster.reader.applied_index(), None, Some(age(cluster, bound)?))
-                }
-            },
-        })
+                None => Basis::stale(cluster, age(cluster, bound.min(config.stale_max))?),
+            });
+        }
+
+        if planted::is(Bug::ReadWithoutBarrier) {
+            return Ok(Basis { index: cluster.reader.applied_index(), time_ms: None, stale_for: None });
+        }
+
+        // Operators need the list of members most when this node is cut off.
+        if route.is(Special::ListsMembers) {
+            return Ok(match self.try_read_index(cluster).await? {
+                Some(point) => Basis::confirmed(point),
+                None => Basis::stale(cluster, age(cluster, config.stale_max)?),
+            });
+        }
+
+        if call.headers.consistency == Consistency::Unspecified && !config.stale_fallback.is_zero() {
+            return Box::pin(self.confirm_or_fall_back(cluster)).await;
+        }
+        self.read_index(cluster).await.map(Basis::confirmed)
     }
 
     /// Waits for a read index as any read does, even through an election. Falls back to this node's own state
@@ -132,15 +147,19 @@ impl Service {
 
         tokio::select! {
             biased;
-            age = cut_off => Ok((cluster.reader.applied_index(), None, Some(age))),
-            point = self.read_index(cluster) => point.map(|point| (point.index, Some(point.time_ms), None)),
+            age = cut_off => Ok(Basis::stale(cluster, age)),
+            point = self.read_index(cluster) => point.map(Basis::confirmed),
         }
     }
 
     /// Returns the age of this node's state if the node is cut off, and may answer reads that name no
     /// consistency from that state.
     pub(crate) fn fallback_age(&self, cluster: &Cluster) -> Option<Duration> {
-        let bound = Some(self.node.config.stale_fallback).filter(|bound| !bound.is_zero())?;
+        let bound = self.node.config.stale_fallback;
+        if bound.is_zero() {
+            return None;
+        }
+
         let age = age(cluster, bound).ok().filter(|age| *age >= FALLBACK_AGE_MIN)?;
         let is_cut_off = cluster.is_cut_off() || cluster.deadlines.is_isolated();
         (is_cut_off && !cluster.fence.is_fenced()).then_some(age)

@@ -42,7 +42,7 @@ impl Service {
     pub(super) async fn answer_relayed(self: &Arc<Self>, route: &'static Route, mut call: Call) -> Answer {
         let lookup = Ok(route);
         call.trace = self.trace(&lookup).await;
-        self.recorded(&lookup, &call).await
+        self.answer_audited(&lookup, &call).await
     }
 }
 

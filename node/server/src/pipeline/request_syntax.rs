@@ -168,7 +168,9 @@ pub fn uri(path: &str, query: &Query) -> String {
 
     uri.push('?');
     for (number, (name, value)) in query.0.iter().enumerate() {
-        uri.extend((number > 0).then_some('&'));
+        if number > 0 {
+            uri.push('&');
+        }
         uri.extend(encode(name).chain(["="]).chain(encode(value)));
     }
     uri

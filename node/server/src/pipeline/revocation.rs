@@ -45,7 +45,7 @@ impl Service {
             let Some(unsealed) = cluster.seal.unsealed() else { break };
             let look = || cluster.view_now(|view, now_ms| progress(view, &unsealed.barrier, now_ms, prefix));
             match run_blocking(look)? {
-                Progress::Done => return completed(answer, route, call),
+                Progress::Done => return completed_answer(answer, route, call),
                 // A forced revocation removes a lease in spite of its failure, but the leader has not done so yet.
                 Progress::Failed(_) if is_forced => tokio::time::sleep(PAUSE).await,
                 Progress::Failed(Irrevocable { id, error }) => {
@@ -62,7 +62,7 @@ impl Service {
 
 /// Replaces the answer "the revocation has begun" once the revocation is complete. A client that asks for all
 /// warnings gets the warnings that still apply.
-fn completed(begun: Answer, route: &Route, call: &Call) -> Result<Answer, Failure> {
+fn completed_answer(begun: Answer, route: &Route, call: &Call) -> Result<Answer, Failure> {
     let index = begun.index;
     let mut reply = Reply::no_content();
     if call.headers.all_warnings {
@@ -70,5 +70,5 @@ fn completed(begun: Answer, route: &Route, call: &Call) -> Result<Answer, Failur
         reply.warnings.retain(|warning| !is_progress_warning(warning));
         reply.show_warnings();
     }
-    Ok(Answer { index, ..Answer::of(reply, route.shape, None) })
+    Ok(Answer { index, ..Answer::from_reply(reply, route.shape, None) })
 }

@@ -67,7 +67,9 @@ impl Drop for Unread {
         if self.is_end_stream() || self.awaits_continue {
             return;
         }
-        if let (Some(body), Ok(runtime)) = (self.body.take(), Handle::try_current()) {
+        if let Some(body) = self.body.take()
+            && let Ok(runtime) = Handle::try_current()
+        {
             runtime.spawn(async move {
                 // A client that sends more, or more slowly, is cut off.
                 let _in_time = timeout(LEFT_TIMEOUT, discard(body)).await;

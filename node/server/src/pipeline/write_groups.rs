@@ -63,7 +63,9 @@ impl WriteGroups {
             self.writes.fetch_add(1, Ordering::Relaxed);
             return Counted(&self.writes);
         }
-        self.peak.fetch_max(self.reads.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
+
+        let reads = self.reads.fetch_add(1, Ordering::Relaxed) + 1;
+        self.peak.fetch_max(reads, Ordering::Relaxed);
         Counted(&self.reads)
     }
 
@@ -77,8 +79,11 @@ impl WriteGroups {
     /// Adds a write to the open group, or opens a group. Returns the group to wait for, if the write is to
     /// wait.
     fn join(&self) -> Option<Group> {
-        let (mut state, now) = (self.state.lock(), Instant::now());
-        if state.open.take_if(|group| group.until <= now).is_some_and(|group| group.writes < WRITES_MIN) {
+        let mut state = self.state.lock();
+        let now = Instant::now();
+        if let Some(expired) = state.open.take_if(|group| group.until <= now)
+            && expired.writes < WRITES_MIN
+        {
             state.ungrouped = UNGROUPED;
         }
 
@@ -92,8 +97,10 @@ impl WriteGroups {
             state.ungrouped -= 1;
         } else {
             let wanted = (self.peak.swap(0, Ordering::Relaxed) / READS_PER_WRITE).min(WRITES_MAX);
-            let group = || Group { writes: 1, wanted, until: now + WAIT_MAX, full: CancellationToken::new() };
-            state.open = (wanted >= WRITES_MIN && self.writes.load(Ordering::Relaxed) > 1).then(group);
+            if wanted >= WRITES_MIN && self.writes.load(Ordering::Relaxed) > 1 {
+                state.open =
+                    Some(Group { writes: 1, wanted, until: now + WAIT_MAX, full: CancellationToken::new() });
+            }
         }
         state.open.clone()
     }

@@ -29,10 +29,10 @@ impl Default for KeyedLocks {
 impl KeyedLocks {
     /// Waits for earlier writes of the same subject: a record's name or key.
     pub async fn lock(&self, subject: &[u8]) -> OwnedMutexGuard<()> {
-        self.lock_of(self.hasher.hash_one(subject)).lock_owned().await
+        self.find_or_create(self.hasher.hash_one(subject)).lock_owned().await
     }
 
-    fn lock_of(&self, hash: u64) -> Arc<Mutex<()>> {
+    fn find_or_create(&self, hash: u64) -> Arc<Mutex<()>> {
         let mut shard = self.shards[hash as usize % SHARDS].lock();
         shard.retain(|(_, lock)| lock.strong_count() > 0);
         let used = shard.iter().filter(|(subject, _)| *subject == hash).find_map(|(_, lock)| lock.upgrade());

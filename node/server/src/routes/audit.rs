@@ -93,7 +93,7 @@ pub fn list(service: &Service, cluster: &Cluster) -> Result<Answer<AuditDevices>
             show(name, type_name, "", BTreeMap::from([("required".to_owned(), required.to_string())]));
         }
     }
-    Ok(Answer::of(Reply::of(&shown), Shape::Doubled, None))
+    Ok(Answer::from_reply(Reply::of(&shown), Shape::Doubled, None))
 }
 
 /// Enables a device on all nodes. This node opens it first, so that a device that cannot be opened is
@@ -134,7 +134,7 @@ pub async fn enable(
     }
     Ok(match warnings.is_empty() {
         true => Answer::no_content(),
-        false => Answer::of(Reply { warnings, ..Reply::empty(200) }, Shape::Envelope, None),
+        false => Answer::from_reply(Reply { warnings, ..Reply::empty(200) }, Shape::Envelope, None),
     })
 }
 
@@ -195,7 +195,7 @@ pub fn hash(
 
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let hash = audit::Salt::of_device(&unsealed.barrier, name).hash(&input);
-    Ok(Answer::of(Reply::of(&AuditHash { hash }), Shape::Doubled, None))
+    Ok(Answer::from_reply(Reply::of(&AuditHash { hash }), Shape::Doubled, None))
 }
 
 /// Returns the heads of all nodes' audit logs from the replicated state. They are the input of `conclave
@@ -211,5 +211,5 @@ pub fn anchors(cluster: &Cluster) -> Result<Answer<AuditAnchors>, Failure> {
         noted_ms: anchor.noted_ms,
         opening: anchor.opening,
     });
-    Ok(Answer::of(Reply::of(&AuditAnchors { anchors: anchors.collect() }), Shape::Doubled, None))
+    Ok(Answer::from_reply(Reply::of(&AuditAnchors { anchors: anchors.collect() }), Shape::Doubled, None))
 }

@@ -73,21 +73,19 @@ pub async fn follow(
                 Ok((provenance, mut coverage)) => {
                     let is_cut = provenance.has_grown && Instant::now() >= deadline;
                     leads.provenance.merge(provenance);
-                    coverage
-                        .gaps
-                        .pop()
-                        .or((is_cut || leads.provenance.truncated).then(|| "there is too much".to_owned()))
+                    let too_much =
+                        (is_cut || leads.provenance.truncated).then(|| "there is too much".to_owned());
+                    coverage.gaps.pop().or(too_much)
                 }
                 Err(reason) => Some(reason),
             });
-            lacking
-                .extend(reason.map(|reason| (name, format!("what was made there may be missing: {reason}"))));
+            if let Some(reason) = reason {
+                lacking.push((name, format!("what was made there may be missing: {reason}")));
+            }
         }
 
-        if !std::mem::take(&mut leads.provenance.has_grown)
-            || leads.provenance.truncated
-            || Instant::now() >= deadline
-        {
+        let has_grown = std::mem::take(&mut leads.provenance.has_grown);
+        if !has_grown || leads.provenance.truncated || Instant::now() >= deadline {
             return (leads.provenance, lacking);
         }
     }
@@ -115,9 +113,11 @@ pub fn add_accessors(
     let mut open: BTreeSet<_> = rows.iter().filter_map(|row| row.accessor_hash.clone()).collect();
     let mut found = BTreeMap::new();
     let mut offer = |accessor: &String| {
-        found.extend(
-            salts.iter().filter_map(|salt| Some((open.take(&salt.hash(accessor))?, accessor.clone()))),
-        );
+        for salt in &salts {
+            if let Some(hash) = open.take(&salt.hash(accessor)) {
+                found.insert(hash, accessor.clone());
+            }
+        }
         if open.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
     if known.iter().try_for_each(&mut offer).is_continue() {

@@ -92,15 +92,17 @@ pub async fn handle(
         let (provenance, unfollowed) =
             audit_provenance::follow(service, cluster, added.leads, followed_by).await;
         added.knows_credential |= provenance.is_known();
-        (query.tokens, query.objects, lacking) =
-            (&provenance.own | &provenance.made, provenance.objects, unfollowed);
+        query.tokens = &provenance.own | &provenance.made;
+        query.objects = provenance.objects;
+        lacking = unfollowed;
     }
-    if let Some(name) = query.by.clone().filter(|_| added.knows_name || !added.knows_credential) {
+    let may_be_name = added.knows_name || !added.knows_credential;
+    if may_be_name && let Some(name) = query.by.clone() {
         let time = followed_by.saturating_duration_since(Instant::now());
         let answers =
             ask_members(service, cluster, &Question::AuditIdentities { name, time }, time + ANSWER_TIME)
                 .await;
-        added.knows_name |= run_blocking(|| follow(answers, &mut query, &mut lacking));
+        added.knows_name |= run_blocking(|| add_identities(answers, &mut query, &mut lacking));
     }
 
     let is_known = query.by.is_some().then_some(added.knows_name || added.knows_credential);
@@ -109,7 +111,7 @@ pub async fn handle(
     data.former_paths = added.former_paths.into_iter().collect();
     data.replica_paths = added.replica_paths.into_iter().collect();
     data.found.by_known = is_known;
-    Ok(run_blocking(|| Answer::of(Reply::of(&data), Shape::Envelope, None)))
+    Ok(run_blocking(|| Answer::from_reply(Reply::of(&data), Shape::Envelope, None)))
 }
 
 /// Reads the state away from the threads that answer requests.
@@ -226,8 +228,10 @@ fn complete(ctx: &Context<'_>, query: &mut Query) -> Result<Additions, Error> {
             let mut leak = Leak::new(ctx, credentials(&mounts), name)?;
             let extent = leak.extent(ctx, credentials(&mounts))?;
             leak.learn(&extent);
-            (added.knows_credential, added.accessors) = (!extent.is_empty(), leak.ids.clone());
-            (added.leads.own, added.leads.made) = (leak.names(), leak.made_ids);
+            added.knows_credential = !extent.is_empty();
+            added.accessors = leak.ids.clone();
+            added.leads.own = leak.names();
+            added.leads.made = leak.made_ids;
         }
     }
 
@@ -272,7 +276,7 @@ fn add_other_paths(
             }
             // If the query asks for all versions of a path, do not narrow that path to some versions.
             let is_unlimited = !versions.contains_key(other) && paths.iter().any(|path| path == other);
-            if let Some(wanted) = versions.get(own).filter(|_| !is_unlimited).cloned() {
+            if !is_unlimited && let Some(wanted) = versions.get(own).cloned() {
                 versions.entry(other.to_owned()).or_default().extend(wanted);
             }
             all.insert(other.to_owned());
@@ -330,7 +334,11 @@ fn renamed_paths(mounts: &MountTable, typed: &str) -> Vec<String> {
 
 /// Widens `query` by the identities that the members have found for its name. Returns whether any audit log
 /// knows the name.
-fn follow(answers: Vec<(String, Result<Value, String>)>, query: &mut Query, lacking: &mut Lacking) -> bool {
+fn add_identities(
+    answers: Vec<(String, Result<Value, String>)>,
+    query: &mut Query,
+    lacking: &mut Lacking,
+) -> bool {
     let mut all = Identities::default();
     for (name, answer) in answers {
         let reason = match parse::<(Identities, Coverage)>(answer) {
@@ -341,9 +349,9 @@ fn follow(answers: Vec<(String, Result<Value, String>)>, query: &mut Query, lack
             }
             Err(reason) => Some(reason),
         };
-        lacking.extend(
-            reason.map(|reason| (name, format!("tokens that were made there may be missing: {reason}"))),
-        );
+        if let Some(reason) = reason {
+            lacking.push((name, format!("tokens that were made there may be missing: {reason}")));
+        }
     }
 
     let is_known = all.is_known;
@@ -376,11 +384,11 @@ fn merge(answers: Vec<(String, Result<Value, String>)>, limit: usize) -> (Found,
 /// an alias is used instead. AppRole aliases are skipped, because they are role IDs.
 pub(super) fn owner(ctx: &Context<'_>, id: &str) -> Option<String> {
     let entity = ResolvedEntity::load(ctx.view, ctx.barrier, id).ok()??.entity;
-    let alias = entity.aliases.iter().find(|alias| !alias.mount_accessor.starts_with("auth_approle_"));
-    Some(
-        alias
-            .filter(|_| entity.name.starts_with("entity_"))
-            .map_or(&entity.name, |alias| &alias.name)
-            .clone(),
-    )
+    if entity.name.starts_with("entity_")
+        && let Some(alias) =
+            entity.aliases.iter().find(|alias| !alias.mount_accessor.starts_with("auth_approle_"))
+    {
+        return Some(alias.name.clone());
+    }
+    Some(entity.name.clone())
 }

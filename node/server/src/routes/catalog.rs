@@ -96,13 +96,18 @@ impl Row {
 
     /// Returns the schema of a successful answer's `data`, or `None` if the answer has no data.
     pub fn response(&self, operation: Operation) -> Option<&'static Schema> {
-        let declared = self.responses.iter().find(|(own, _)| *own == operation).map(|(_, schema)| *schema);
-        declared.or(match operation {
-            _ if !self.supports_any(&[operation]) => None,
+        if let Some(&(_, declared)) = self.responses.iter().find(|(own, _)| *own == operation) {
+            return Some(declared);
+        }
+        if !self.supports_any(&[operation]) {
+            return None;
+        }
+
+        match operation {
             List => Some(Keys::SCHEMA),
             Scan => Some(Scanned::<Keys>::SCHEMA),
             _ => None,
-        })
+        }
     }
 
     /// Returns the names that stand in braces in the pattern.
@@ -117,6 +122,7 @@ impl Row {
     /// Returns the query parameters that any of `operations` reads.
     pub fn query(&self, operations: &[Operation]) -> Vec<&'static Field> {
         const GET: [Operation; 3] = [Read, List, Scan];
+        // A parameter that names no operation belongs to the row's reads, or to all its operations if it has no read.
         let is_default =
             !self.supports_any(&GET) || operations.iter().any(|operation| GET.contains(operation));
         let is_read = |field: &Field| field.operation.map_or(is_default, |only| operations.contains(&only));

@@ -92,7 +92,7 @@ struct SanitizedLockout {
 }
 
 impl SanitizedLockout {
-    fn of(method: &str, lockout: LockoutConfig) -> Self {
+    fn new(method: &str, lockout: LockoutConfig) -> Self {
         Self {
             kind: method.to_owned(),
             lockout_threshold: lockout.threshold,
@@ -147,8 +147,8 @@ pub fn sanitized(node: &Node) -> SanitizedConfig {
             },
         },
         user_lockout_configs: vec![
-            SanitizedLockout::of("userpass", defaults.lockout),
-            SanitizedLockout::of("ldap", defaults.ldap_lockout.unwrap_or(defaults.lockout)),
+            SanitizedLockout::new("userpass", defaults.lockout),
+            SanitizedLockout::new("ldap", defaults.ldap_lockout.unwrap_or(defaults.lockout)),
         ],
         block_cache_bytes: config.cache.block_bytes(),
         election_timeout_max_ms: config.election_timeout_max_ms,

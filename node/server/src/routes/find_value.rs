@@ -78,9 +78,9 @@ fn add_passwords(
                 expires_at_ms: record.expires_at_ms,
             };
             for Object { noun, path, whole, secrets, .. } in (object_type.read)(ctx, &source)? {
-                let (Secrets::Password { settings }, path) = (secrets, format!("{mount_path}{path}")) else {
-                    continue;
-                };
+                let Secrets::Password { settings } = secrets else { continue };
+                let path = format!("{mount_path}{path}");
+
                 // The password of a static role is read at another path, and the audit log knows its readers
                 // by that path.
                 let read_at = path.replacen("/static-roles/", "/static-creds/", 1);
@@ -119,9 +119,8 @@ fn add_credentials(
     wanted: &str,
     page: &mut SortedPage<ValueMatch>,
 ) -> Result<(), Error> {
-    for found in
-        (Credentials { engines: ENGINES, methods: METHODS, mounts, grants: &[] }).find(ctx, wanted)?
-    {
+    let credentials = Credentials { engines: ENGINES, methods: METHODS, mounts, grants: &[] };
+    for found in credentials.find(ctx, wanted)? {
         let name = found.kind.name;
         let id = &found.credential.id;
         let mount = found.mount.path();

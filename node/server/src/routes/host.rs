@@ -1,6 +1,7 @@
 //! `sys/host-info`: figures about the machine that this node runs on.
 
 use std::fs;
+use std::path::Path;
 
 use conclave_runtime::clock::wall_clock_ms;
 use conclave_schema::Response;
@@ -71,33 +72,36 @@ struct StateHash {
 pub async fn host_info(service: &Service) -> Result<Answer<HostInfo>, Failure> {
     let data_dir = service.node().config.data_dir.clone();
     let cluster = service.node().cluster();
-    let data = tokio::task::spawn_blocking(move || {
-        let uname = rustix::system::uname();
-        let disk = rustix::fs::statvfs(&data_dir).ok();
-        HostInfo {
-            timestamp: conclave_kernel::time::time_text(wall_clock_ms()),
-            host: HostSystem {
-                hostname: uname.nodename().to_string_lossy().into_owned(),
-                os: "linux".to_owned(),
-                kernel_version: uname.release().to_string_lossy().into_owned(),
-                kernel_arch: uname.machine().to_string_lossy().into_owned(),
-                uptime: first_number("/proc/uptime"),
-            },
-            cpu: cpus(),
-            memory: memory(),
-            disk: disk.map(|disk| {
-                vec![HostDisk {
-                    path: data_dir.display().to_string(),
-                    total: disk.f_blocks * disk.f_frsize,
-                    free: disk.f_bavail * disk.f_frsize,
-                }]
-            }),
-            state: cluster.map(|cluster| state(&cluster)),
-        }
-    })
-    .await
-    .map_err(Failure::internal)?;
+    let measure = move || measure_host(&data_dir, cluster.as_deref());
+    let data = tokio::task::spawn_blocking(measure).await.map_err(Failure::internal)?;
     Ok(Answer::data(&data, Shape::Envelope))
+}
+
+/// Collects the figures. This reads files, so it may block.
+fn measure_host(data_dir: &Path, cluster: Option<&Cluster>) -> HostInfo {
+    let uname = rustix::system::uname();
+    let disk = rustix::fs::statvfs(data_dir).ok();
+
+    HostInfo {
+        timestamp: conclave_kernel::time::time_text(wall_clock_ms()),
+        host: HostSystem {
+            hostname: uname.nodename().to_string_lossy().into_owned(),
+            os: "linux".to_owned(),
+            kernel_version: uname.release().to_string_lossy().into_owned(),
+            kernel_arch: uname.machine().to_string_lossy().into_owned(),
+            uptime: first_number("/proc/uptime"),
+        },
+        cpu: cpus(),
+        memory: memory(),
+        disk: disk.map(|disk| {
+            vec![HostDisk {
+                path: data_dir.display().to_string(),
+                total: disk.f_blocks * disk.f_frsize,
+                free: disk.f_bavail * disk.f_frsize,
+            }]
+        }),
+        state: cluster.map(state),
+    }
 }
 
 /// Returns hashes of the state at indexes that all nodes pass, to be compared with those of other nodes at

@@ -109,26 +109,33 @@ pub async fn handle(
         left = last;
     }
     if found.is_empty() && !provenance.is_known() {
-        return Err(unknown(&lacking));
+        return Err(unknown_credential(&lacking));
     }
 
     let mut activity = incident.requests(&leak, lacking, deadline).await?;
-    let now = left.as_ref().unwrap_or(&found);
-    let lasting = found.own.iter().find(|one| outlives_lease(one)).map(|one| &one.credential.description);
-    let advice = provenance.advice.as_ref().filter(|_| found.own.is_empty() || lasting.is_some()).or(lasting);
+    let current = left.as_ref().unwrap_or(&found);
+
+    // The state cannot tell whether a credential still works if it has no record of the credential, or if the
+    // credential outlives its lease. The report then gives advice instead.
+    let lasting = found.own.iter().find(|own| outlives_lease(own)).map(|own| &own.credential.description);
+    let needs_advice = found.own.is_empty() || lasting.is_some();
+    let advice = if needs_advice { provenance.advice.as_ref().or(lasting) } else { None };
+
     let audit = provenance.describe();
     // The login that issued a token names that token as its caller.
-    if let (Some(rows), Some(issued)) = (&mut activity.has_created, &audit.issued) {
+    if let Some(rows) = &mut activity.has_created
+        && let Some(issued) = &audit.issued
+    {
         rows.retain(|row| row.last != issued.time);
     }
 
     let status = LeakStatus {
-        active: advice.is_none().then(|| now.active().next().is_some()),
-        ended: left.as_ref().map(|left| ended(&found, left)),
-        remaining: now.remaining(),
+        active: advice.is_none().then(|| current.active().next().is_some()),
+        ended: left.as_ref().map(|left| count_revoked(&found, left)),
+        remaining: current.remaining(),
     };
     let described =
-        plan::read_state(cluster, |ctx| Ok(found.own.iter().map(|one| describe(ctx, one)).collect()))?;
+        plan::read_state(cluster, |ctx| Ok(found.own.iter().map(|own| describe(ctx, own)).collect()))?;
     let report = LeakReport {
         credentials: described,
         created: found.created.summary(),
@@ -142,7 +149,7 @@ pub async fn handle(
     if revokes && plan::read_state(cluster, |ctx| restore::kept_state_warning(ctx))?.is_some() {
         warnings.push(AFTER_UNDO.to_owned());
     }
-    Ok(Answer::of(Reply { warnings, ..Reply::of(&report) }, Shape::Envelope, None))
+    Ok(Answer::from_reply(Reply { warnings, ..Reply::of(&report) }, Shape::Envelope, None))
 }
 
 impl Incident<'_> {
@@ -155,7 +162,7 @@ impl Incident<'_> {
         leak.learn(&found);
         // A login with a certificate names only that certificate, and not its maker. So search again once the
         // created credentials are known.
-        if found.created.first.iter().any(|one| !one.mount.is_auth()) {
+        if found.created.first.iter().any(|created| !created.mount.is_auth()) {
             (found, txn) = self.step(leak, is_known).await?;
             leak.learn(&found);
         }
@@ -188,9 +195,11 @@ impl Incident<'_> {
             let extent = leak.extent(ctx, credentials(mounts))?;
             if !self.revokes || (extent.is_empty() && !is_known) {
                 return Ok((extent, Txn::default()));
-            } else if leak.includes(ctx, &caller.maker()) {
+            }
+            if leak.includes(ctx, &caller.maker()) {
                 return Err(Error::invalid(OWN_TOKEN));
             }
+
             let mut txn = leak.plan_end(ctx, credentials(mounts), &extent)?;
             txn.preconditions.extend(caller.preconditions.iter().cloned());
             Ok((extent, txn))
@@ -236,7 +245,7 @@ impl Incident<'_> {
 
 /// Returns the failure for an unknown credential. The message never repeats the pasted text, which may be a
 /// secret of another system.
-fn unknown(lacking: &Lacking) -> Failure {
+fn unknown_credential(lacking: &Lacking) -> Failure {
     let logs = match lacking.first() {
         None => "and no audit log shows that it ever was one".to_owned(),
         Some((node, reason)) => {
@@ -261,12 +270,12 @@ fn describe(ctx: &Context<'_>, found: &Found) -> LeakedCredential {
     LeakedCredential {
         credential: found.summary(),
         holder_name: audit_query::owner(ctx, holder),
-        holder_disabled: !holder.is_empty() && entity.is_none_or(|one| one.entity.disabled),
+        holder_disabled: !holder.is_empty() && entity.is_none_or(|resolved| resolved.entity.disabled),
     }
 }
 
 /// Counts, by type, the credentials that worked before and no longer do.
-fn ended(before: &Extent, after: &Extent) -> CredentialCounts {
+fn count_revoked(before: &Extent, after: &Extent) -> CredentialCounts {
     let [mut ended, left] = [before, after].map(|extent| {
         let mut counts = extent.created.counts.clone();
         extent.active().for_each(|found| *counts.entry(found.kind.name).or_default() += 1);
@@ -289,7 +298,7 @@ fn warnings(found: &Extent, provenance: &Provenance, ends_batch_tokens: bool) ->
         ));
     }
 
-    let lasting = found.created.first.iter().filter(|one| outlives_lease(one)).count();
+    let lasting = found.created.first.iter().filter(|created| outlives_lease(created)).count();
     if lasting > 0 {
         warnings.push(format!(
             "Credentials that it got work until they expire, even after their leases are revoked: {lasting}"

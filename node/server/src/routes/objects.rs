@@ -20,7 +20,7 @@ pub fn find_undo<'r, 'p>(
     Ok((Undo { realm, caller: request.rights(ctx)?, author: request.author(), place_of }, below))
 }
 
-/// Calls [`access::place_of`] with the server's routes, for rules that take a plain function.
+/// Calls [`access::path_properties`] with the server's routes, for rules that take a plain function.
 pub fn place_of(
     ctx: &Context<'_>,
     operation: Operation,
@@ -28,5 +28,5 @@ pub fn place_of(
     mounts: &MountTable,
     caller: &Caller,
 ) -> PathProperties {
-    access::place_of(&TABLE, ctx, operation, path, mounts, caller)
+    access::path_properties(&TABLE, ctx, operation, path, mounts, caller)
 }

@@ -46,7 +46,7 @@ pub async fn answer(
         report.to_rotate = Some(report.exposures(&reads));
         Answer {
             index,
-            ..Answer::of(Reply { warnings, ..Reply::of(&report).erase_type() }, Shape::Envelope, None)
+            ..Answer::from_reply(Reply { warnings, ..Reply::of(&report).erase_type() }, Shape::Envelope, None)
         }
     }))
 }

@@ -15,7 +15,8 @@ use crate::registry::{ENGINES, METHODS};
 /// How a path that is asked about matches a template.
 #[derive(PartialEq, Eq)]
 enum Fit {
-    Is,
+    /// The path is an instance of the template.
+    Exact,
     /// The template goes on where the path ends.
     Begins,
 }
@@ -28,7 +29,7 @@ enum Fit {
 pub fn answer(table: &MountTable, acl: &Acl, path: &str) -> Result<Reply<Object>, Failure> {
     let description = match table.resolve(path).filter(|(mount, _)| acl.reaches_below(mount.path())) {
         Some((mount, _)) => {
-            let (name, rows) = below(mount)?;
+            let (name, rows) = type_and_rows(mount)?;
             // People ask about `secret/a`, as `kv get` takes it: show them the paths that exist.
             describe(&rows, path)
                 .or_else(|| describe(&rows, mount.path()))
@@ -48,18 +49,15 @@ fn describe(rows: &[Row], path: &str) -> Option<String> {
         rows.iter().filter_map(|row| Some((fit(&row.pattern, path)?, row))).collect();
     // As in routing, the most specific template wins: `cert/ca` is not an instance of `cert/{serial}`.
     let fixed_parts = |row: &Row| row.pattern.split('/').count() - row.variables().count();
-    let best = fits.iter().filter(|(fit, _)| *fit == Fit::Is).map(|(_, row)| fixed_parts(row)).max();
+    let best = fits.iter().filter(|(fit, _)| *fit == Fit::Exact).map(|(_, row)| fixed_parts(row)).max();
     let is_exact = best.is_some();
-    let is_shown = |fit: &Fit, row: &Row| !is_exact || (*fit == Fit::Is && best == Some(fixed_parts(row)));
+    let is_shown = |fit: &Fit, row: &Row| !is_exact || (*fit == Fit::Exact && best == Some(fixed_parts(row)));
 
     let mut text = String::new();
     for (_, row) in fits.iter().filter(|(fit, row)| is_shown(fit, row)) {
         let name = |operation: &Operation| {
-            format!(
-                "{}{}",
-                operation_name(*operation),
-                if row.sudo.contains(operation) { " (sudo)" } else { "" }
-            )
+            let sudo = if row.sudo.contains(operation) { " (sudo)" } else { "" };
+            format!("{}{sudo}", operation_name(*operation))
         };
         let operations: Vec<String> = row.operations.iter().map(name).collect();
         let _written =
@@ -99,7 +97,7 @@ fn describe_input(text: &mut String, row: &Row) {
 }
 
 /// Returns the type of a mount, and the rows of all paths below it.
-fn below(mount: &Mount) -> Result<(&'static str, Vec<Row>), Failure> {
+fn type_and_rows(mount: &Mount) -> Result<(&'static str, Vec<Row>), Failure> {
     let (name, endpoints) = match METHODS.of(mount) {
         Some(method) => (method.kind().name(), method.endpoints()),
         None => {
@@ -118,13 +116,13 @@ fn fit(template: &str, path: &str) -> Option<Fit> {
             Some(_) if part == "{path}" => {
                 let suffix = template.rsplit("{path}").next().unwrap_or_default();
                 let is_whole = path.trim_end_matches('/').ends_with(suffix);
-                return Some(if is_whole { Fit::Is } else { Fit::Begins });
+                return Some(if is_whole { Fit::Exact } else { Fit::Begins });
             }
             Some(segment) if part.starts_with('{') || part == segment => {}
             Some(_) => return None,
         }
     }
-    asked.next().is_none().then_some(Fit::Is)
+    asked.next().is_none().then_some(Fit::Exact)
 }
 
 #[cfg(test)]

@@ -85,10 +85,8 @@ impl ClusterHandler for PeerService {
         let cluster = self.leading()?;
         let values: usize = request.txns.iter().map(Txn::values).sum();
         let revision = cluster.optimistic_now(|view, _| keyring_revision(view));
-        redact_outdated(
-            &mut request.txns,
-            revision.map_err(|error| Status::failed_precondition(error.to_string()))?,
-        );
+        let revision = revision.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        redact_outdated(&mut request.txns, revision);
 
         cluster.accept(request).map_err(|error| match error {
             ProposeError::Overloaded => Status::resource_exhausted(error.to_string()),

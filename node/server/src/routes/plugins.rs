@@ -19,7 +19,7 @@ fn names(plugin_type: &str) -> Result<Vec<String>, Error> {
     Ok(sorted.into_iter().map(str::to_owned).collect())
 }
 
-fn described(plugin_type: &str, name: &str) -> PluginInfo {
+fn describe(plugin_type: &str, name: &str) -> PluginInfo {
     PluginInfo {
         kind: plugin_type.to_owned(),
         name: name.to_owned(),
@@ -32,7 +32,7 @@ fn described(plugin_type: &str, name: &str) -> PluginInfo {
 pub fn all() -> Result<Reply<PluginCatalog>, Error> {
     let mut detailed = Vec::new();
     for plugin_type in ["auth", "database", "secret"] {
-        detailed.extend(names(plugin_type)?.iter().map(|name| described(plugin_type, name)));
+        detailed.extend(names(plugin_type)?.iter().map(|name| describe(plugin_type, name)));
     }
     Ok(Reply::of(&PluginCatalog {
         auth: names("auth")?,
@@ -50,5 +50,8 @@ pub fn list(plugin_type: &str) -> Result<Reply<Keys>, Error> {
 pub fn read(path: &str) -> Result<Reply<PluginInfo>, Error> {
     let (plugin_type, name) = path.split_once('/').ok_or(Error::NotFound)?;
     let is_known = names(plugin_type)?.iter().any(|known| known == name);
-    is_known.then(|| Reply::of(&described(plugin_type, name))).ok_or(Error::NotFound)
+    if !is_known {
+        return Err(Error::NotFound);
+    }
+    Ok(Reply::of(&describe(plugin_type, name)))
 }

@@ -40,7 +40,7 @@ pub async fn ask_members(
         } else {
             tokio::select! {
                 answer = ask_peer(cluster, member.node_id, question, deadline) => answer,
-                () = silence(cluster, member.node_id) => Err("the node does not respond".to_owned()),
+                () = until_unresponsive(cluster, member.node_id) => Err("the node does not respond".to_owned()),
             }
         };
         (member.node.name, answer)
@@ -126,7 +126,7 @@ fn audit_salts(service: &Service) -> Result<SaltSource, String> {
 
 /// Returns when a member stops responding. An answer may take long, but a frozen node must not use up the
 /// whole wait.
-async fn silence(cluster: &Cluster, node_id: u64) {
+async fn until_unresponsive(cluster: &Cluster, node_id: u64) {
     loop {
         sleep(CHECK_PERIOD).await;
         if cluster.peers.status(node_id, Instant::now() + CHECK_TIMEOUT).await.is_err() {

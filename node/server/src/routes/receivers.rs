@@ -35,7 +35,7 @@ pub async fn test(cluster: &Cluster, name: &str) -> Result<Answer, Failure> {
     }
 
     match rejection {
-        None => Ok(Answer::of(Reply::no_content(), Shape::Envelope, None)),
+        None => Ok(Answer::from_reply(Reply::no_content(), Shape::Envelope, None)),
         Some(Rejection { reason, .. }) => {
             Err(Failure::invalid(format!("the receiver did not accept the message: {reason}")))
         }

@@ -137,10 +137,8 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer<Bare<NodeHealth>>
     let allows_reads = |problem: &Problem| {
         matches!(problem, Problem::NoMajority { .. } | Problem::NoLeader { .. } | Problem::Waiting(_))
     };
-    let stale_for = cluster
-        .as_ref()
-        .and_then(|cluster| service.fallback_age(cluster))
-        .filter(|_| problems.iter().all(allows_reads));
+    let fallback_age = cluster.as_ref().and_then(|cluster| service.fallback_age(cluster));
+    let stale_for = if problems.iter().all(allows_reads) { fallback_age } else { None };
     let rejoining = service.node().rejoining();
     let is_starting = service.node().is_starting()
         || crate::membership::routes::seal_join::awaited_shares(service.node()).is_some();
@@ -156,7 +154,8 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer<Bare<NodeHealth>>
         Some(_) => standby,
     };
 
-    let follower = cluster.as_ref().filter(|_| !leads && !sealed && !fenced);
+    let unsealed_cluster = if sealed { None } else { cluster.as_ref() };
+    let follower = if leads || fenced { None } else { unsealed_cluster };
     let body = NodeHealth {
         initialized: cluster.is_some() || rejoining.is_some() || is_starting,
         sealed,
@@ -175,7 +174,7 @@ pub fn health(service: &Service, call: &Call) -> Result<Answer<Bare<NodeHealth>>
         ha_connection_healthy: follower.map(|cluster| !cluster.is_cut_off()),
         removed_from_cluster: fenced,
         rejoining: rejoining.as_deref().cloned(),
-        cluster: cluster.filter(|_| !sealed).map(|cluster| identity(service, &cluster)),
+        cluster: unsealed_cluster.map(|cluster| identity(service, cluster)),
     };
     Ok(Answer::bare(status, &body))
 }
@@ -185,6 +184,8 @@ pub fn seal_status(service: &Service) -> Answer<Bare<SealStatus>> {
     let config = cluster.as_ref().and_then(|cluster| cluster.seal_config());
     let attempt = cluster.as_ref().map(|cluster| cluster.seal.attempt()).unwrap_or_default();
     let sealed = cluster.as_ref().is_none_or(|cluster| cluster.seal.is_sealed());
+    let unsealed_cluster = if sealed { None } else { cluster.as_ref() };
+
     // Before initialization, report the configured seal, so that clients which initialize the cluster ask for
     // recovery keys and not for unseal keys.
     let own = service.node().config.seals.iter().find(|seal| !seal.is_disabled());
@@ -207,7 +208,7 @@ pub fn seal_status(service: &Service) -> Answer<Bare<SealStatus>> {
         hold: cluster.as_ref().and_then(|cluster| cluster.hold()).map(|hold| hold::api::status(&hold)),
         warnings: warnings(service),
         readiness: readiness(service, &health::problems(service.node())),
-        cluster: cluster.as_ref().filter(|_| !sealed).map(|cluster| identity(service, cluster)),
+        cluster: unsealed_cluster.map(|cluster| identity(service, cluster)),
     };
 
     if let Some((shares, threshold, progress)) =
@@ -215,7 +216,9 @@ pub fn seal_status(service: &Service) -> Answer<Bare<SealStatus>> {
     {
         body = SealStatus { initialized: true, sealed: true, shares, threshold, progress, ..body };
     }
-    if let (Some(cluster), Some(config)) = (&cluster, &config) {
+    if let Some(cluster) = &cluster
+        && let Some(config) = &config
+    {
         add_seals(&mut body, cluster, config);
     }
     Answer::bare(200, &body)
@@ -231,8 +234,8 @@ pub fn leader(service: &Service) -> Result<Answer<Bare<LeaderStatus>>, Failure> 
     }
 
     let raft = cluster.raft_metrics();
-    // The node that this one last knew as leader may be long dead.
-    let leader = cluster.leader().filter(|_| !cluster.is_cut_off());
+    // A node that is cut off names no leader, because the last leader that it knew may be long dead.
+    let leader = if cluster.is_cut_off() { None } else { cluster.leader() };
     let node = leader.and_then(|id| cluster.node(id));
     let body = LeaderStatus {
         ha_enabled: true,
@@ -280,7 +283,9 @@ fn add_seals(body: &mut SealStatus, cluster: &Cluster, config: &SealConfig) {
     for slot in config.slots() {
         let name = &slot.name;
         let proof = cluster.seal.proofs.of(name);
-        if let Some(proof) = proof.as_ref().filter(|_| slot.is_direct()) {
+        if slot.is_direct()
+            && let Some(proof) = &proof
+        {
             let status = match proof {
                 Ok(_) => StaticKeyStatus::Present,
                 Err(SealError::WrongKey(_)) => StaticKeyStatus::Wrong,

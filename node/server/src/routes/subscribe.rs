@@ -50,11 +50,8 @@ pub struct SubscribeRequest {
 pub fn subscribe(cluster: &Arc<Cluster>, call: &Call, pattern: &str) -> Result<Answer, Failure> {
     for name in ["filter", "namespaces"] {
         // `vault proxy` asks for all namespaces, and there is only the root.
-        if call
-            .query
-            .first(name)
-            .is_some_and(|value| !value.is_empty() && (name, value) != ("namespaces", "*"))
-        {
+        let is_unsupported = |value: &str| !value.is_empty() && (name, value) != ("namespaces", "*");
+        if call.query.first(name).is_some_and(is_unsupported) {
             return Err(Failure::invalid(format!("the parameter {name} is not supported: use path=PATH")));
         }
     }
@@ -110,9 +107,10 @@ fn position(text: &str) -> Option<Position> {
 
 /// Returns the position just before `at`.
 fn before(at: Position) -> Position {
-    at.write
-        .checked_sub(1)
-        .map_or(Position::end_of(at.index.saturating_sub(1)), |write| Position { write, ..at })
+    match at.write.checked_sub(1) {
+        Some(write) => Position { write, ..at },
+        None => Position::end_of(at.index.saturating_sub(1)),
+    }
 }
 
 struct Subscription {
@@ -222,7 +220,8 @@ impl Subscription {
         }
 
         let of_referrers = of_referrers.as_deref().unwrap_or_default();
-        let (wanted, mut has_sent): (Vec<_>, _) = (self.filter.among(of_referrers).collect(), false);
+        let wanted: Vec<_> = self.filter.among(of_referrers).collect();
+        let mut has_sent = false;
         for event in wanted {
             tokio::task::consume_budget().await;
             if self.may_see(Some(event))? {

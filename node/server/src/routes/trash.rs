@@ -28,10 +28,10 @@ pub fn list(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply<Tras
     mounts::list(caller.acl(), table, ctx.now_ms, prefix, &mut page);
     secrets::list(ctx, caller, table, prefix, &mut page)?;
     for path in table.iter().map(Mount::path).chain(["sys"]) {
-        find_undo(ctx, request, path)?
-            .0
-            .each_trashed(ctx, prefix, &mut |key, entry| page.add(key, || entry))?;
+        let (undo, _) = find_undo(ctx, request, path)?;
+        undo.each_trashed(ctx, prefix, &mut |key, entry| page.add(key, || entry))?;
     }
+
     let Rows { rows, total, next } = page.into_rows();
     Ok(Reply::of(&TrashList { entries: rows, retention: table.trash_retention_s, total, next }))
 }

@@ -366,7 +366,7 @@ impl Job {
         Ok(self
             .cluster
             .plan_on(restored, now_ms, &unsealed.barrier, new)?
-            .with_probes(|ctx, path, mounts, caller| plan::probes_of(&TABLE, ctx, path, mounts, caller))
+            .with_probes(|ctx, path, mounts, caller| plan::probes_for_path(&TABLE, ctx, path, mounts, caller))
             .with_restored_names(conclave_teams::project::moved::plan_restored_names))
     }
 

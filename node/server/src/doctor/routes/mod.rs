@@ -98,7 +98,7 @@ pub async fn answer(
         findings: Some(findings.into_iter().map(described).collect()),
         notes: vec![node_keys::note(cluster, &KeySettings::load(cluster)?)],
     };
-    Ok(Answer { index, ..Answer::of(Reply::of(&all).erase_type(), Shape::Envelope, stale_for) })
+    Ok(Answer { index, ..Answer::from_reply(Reply::of(&all).erase_type(), Shape::Envelope, stale_for) })
 }
 
 /// Returns the findings from the replicated state. This part of the answer is decided like any other read.

@@ -126,7 +126,7 @@ pub async fn remove_peer(
 
     Ok(match warning {
         Some(warning) => {
-            Answer::of(Reply { warnings: vec![warning], ..Reply::empty(200) }, Shape::Envelope, None)
+            Answer::from_reply(Reply { warnings: vec![warning], ..Reply::empty(200) }, Shape::Envelope, None)
         }
         None => Answer::no_content(),
     })

@@ -80,7 +80,7 @@ pub struct AuditCaller {
 }
 
 impl AuditCaller {
-    pub fn of(caller: &Identified, call: &Call, allowed: bool, target: &Target) -> Self {
+    pub fn new(caller: &Identified, call: &Call, allowed: bool, target: &Target) -> Self {
         let granted_by = allowed.then(|| granting(&caller.identity, call, target));
         Self {
             entry: Arc::clone(&caller.entry),
@@ -152,26 +152,28 @@ impl Service {
     }
 
     /// Answers a request, and writes its audit records if there is an audit log.
-    pub(crate) async fn recorded(self: &Arc<Self>, lookup: &RouteLookup, call: &Call) -> Answer {
-        let acts = lookup.as_ref().is_ok_and(|route| route.scope() != Scope::Replicated);
-        let mut watched =
+    pub(crate) async fn answer_audited(self: &Arc<Self>, lookup: &RouteLookup, call: &Call) -> Answer {
+        let mut guard =
             call.trace.as_ref().map(|trace| AuditGuard { service: self, call, trace, is_answered: false });
 
         // A node or the leader acts outside of any transaction, so the request must be recorded first.
-        if acts && let Err(failure) = Box::pin(self.record_before_act(call)).await {
+        let acts_without_txn = lookup.as_ref().is_ok_and(|route| route.scope() != Scope::Replicated);
+        if acts_without_txn && let Err(failure) = Box::pin(self.record_before_act(call)).await {
             // No device accepted the record of the request, so none would accept that of the response.
-            watched.iter_mut().for_each(|watched| watched.is_answered = true);
+            if let Some(guard) = &mut guard {
+                guard.is_answered = true;
+            }
             return Answer::failure(&failure);
         }
 
-        let mut answer = self.decided(lookup, call).await;
+        let mut answer = self.answer_unaudited(lookup, call).await;
         if let (Some(index), Some(cluster)) = (&mut answer.index, &*self.node.borrow_cluster()) {
             *index = crate::cluster::cuts::public_index(cluster.epoch_number(), *index);
         }
 
-        match watched {
+        match guard {
             None => answer,
-            Some(watched) => watched.record(answer).await,
+            Some(guard) => guard.record(answer).await,
         }
     }
 
@@ -188,9 +190,10 @@ impl Service {
             self.look_up_caller(call, trace);
         }
 
-        let error = trace.error(call);
-        let made = earlier.map_or_else(|| trace.records_of(call), |_| Vec::new());
+        let error = trace.denial(call);
+        let made = if earlier.is_none() { trace.request_records(call) } else { Vec::new() };
         let is_login = trace.is_login();
+
         move |device| {
             let record = &earlier.unwrap_or(&made)[device];
             let seen = trace.seen.lock();
@@ -233,20 +236,19 @@ impl Service {
     /// Writes the request's audit record, unless that is already done. Must be called before any step that
     /// may have an effect. Does nothing for a request without a trace.
     pub(crate) async fn record_before_effect(&self, call: &Call) -> Result<(), Failure> {
-        let Some(trace) = call.trace.as_ref().filter(|trace| trace.records.get().is_none()) else {
+        let Some(trace) = &call.trace else { return Ok(()) };
+        if trace.records.get().is_some() {
             return Ok(());
-        };
+        }
 
         self.look_up_caller(call, trace);
-        let records = trace.records_of(call);
-        let error = trace.error(call);
+        let records = trace.request_records(call);
+        let error = trace.denial(call);
 
         let request =
             |device: usize| Records::of(|out| records[device].request(trace.arrived_ns, error, out));
-        self.offer(&trace.devices, &call.path, None, request)
-            .taken()
-            .await
-            .map_err(|_| Failure::Unrecorded)?;
+        let offered = self.offer(&trace.devices, &call.path, None, request);
+        offered.taken().await.map_err(|_| Failure::Unrecorded)?;
         let _only_once = trace.records.set(records);
         Ok(())
     }
@@ -268,12 +270,13 @@ impl Service {
     /// limits like any other request, so that a client cannot fill the audit log with such requests.
     pub async fn refuse(&self, rejected: &RejectedRequest<'_>, failure: &Failure) -> Answer {
         match self.limit(rejected.path, rejected.client, |_| None) {
-            Ok(allowance) => Answer { allowance, ..self.refused(rejected, failure).await },
+            Ok(allowance) => Answer { allowance, ..self.refuse_and_record(rejected, failure).await },
             Err(limited) => self.refuse_rate_limited(rejected, &limited).await,
         }
     }
 
-    async fn refused(&self, rejected: &RejectedRequest<'_>, failure: &Failure) -> Answer {
+    /// Writes the audit records of a refused request, and returns its answer.
+    async fn refuse_and_record(&self, rejected: &RejectedRequest<'_>, failure: &Failure) -> Answer {
         let answer = Answer::failure(failure);
         if self.record_undecided(rejected, &answer).await {
             answer
@@ -314,15 +317,16 @@ impl Service {
         let Some(devices) = self.node.audit().devices() else { return true };
         let salts = self.salts(&devices);
         let salt = |device: usize| salts.as_ref().map(|salts| &salts.list()[device]);
-        let (now, response) = (wall_clock_ns(), Response::of(answer, true));
+        let now_ns = wall_clock_ns();
+        let response = Response::from_answer(answer, true);
 
-        let left = self.offer(&devices, asked.path, Some(answer), |device| {
+        let offered = self.offer(&devices, asked.path, Some(answer), |device| {
             let record = asked.write(salt(device));
-            let mut records = Records::of(|out| record.request(now, None, out));
+            let mut records = Records::of(|out| record.request(now_ns, None, out));
             records.add(|out| response.record(&record, salt(device), &[], false, out));
             records
         });
-        left.taken().await.is_ok()
+        offered.taken().await.is_ok()
     }
 
     /// Refuses a request that exceeds a rate limit. The refusal is audited only if the operator has enabled
@@ -335,7 +339,7 @@ impl Service {
         let failure =
             Failure::RateLimited { path: rejected.path.to_owned(), retry_after: limited.retry_after };
         let answer = match limited.recorded {
-            true => self.refused(rejected, &failure).await,
+            true => self.refuse_and_record(rejected, &failure).await,
             false => Answer::failure(&failure),
         };
         Answer { allowance: limited.allowance, ..answer }
@@ -370,7 +374,7 @@ impl Service {
 impl Trace {
     /// Stores what a decision has found out about the request. A later decision replaces the earlier
     /// findings.
-    pub fn saw(&self, seen: AuditContext) {
+    pub fn set_context(&self, seen: AuditContext) {
         *self.seen.lock() = Some(seen);
     }
 
@@ -391,7 +395,7 @@ impl Trace {
     }
 
     /// Makes the request's audit record for each device.
-    fn records_of(&self, call: &Call) -> Vec<Record> {
+    fn request_records(&self, call: &Call) -> Vec<Record> {
         let seen = self.seen.lock();
         let nothing = AuditContext::default();
         let seen = seen.as_ref().unwrap_or(&nothing);
@@ -433,12 +437,16 @@ impl Trace {
     }
 
     /// Returns the error for the request's record, if it is already known that the request will be denied.
-    fn error(&self, call: &Call) -> Option<&'static str> {
+    fn denial(&self, call: &Call) -> Option<&'static str> {
         let seen = self.seen.lock();
         let denied = match seen.as_ref().and_then(|seen| seen.caller.as_ref()) {
             Some(known) => known.granted_by.is_none(),
             None if seen.as_ref().is_some_and(|seen| seen.proves_identity_in_body) => false,
-            None => self.salts.is_some() && !(self.open && call.headers.token.is_none()),
+            None => {
+                // Without salts this node is sealed, and has not looked for the caller at all.
+                let needs_no_caller = self.open && call.headers.token.is_none();
+                self.salts.is_some() && !needs_no_caller
+            }
         };
         (denied && !call.is_relayed()).then_some(DENIED)
     }
@@ -463,13 +471,17 @@ impl AuditGuard<'_> {
             None => Failure::Unrecorded,
         };
 
-        let left = {
-            let response = Response::of(&answer, self.trace.records_data);
+        let offered = {
+            let response = Response::from_answer(&answer, self.trace.records_data);
             let records = self.service.last_records(self.call, self.trace, &response);
             self.service.offer(&self.trace.devices, &self.call.path, Some(&answer), records)
         };
         observed::count(&self.service.node, self.call, self.trace, &answer);
-        left.taken().await.map_or_else(|_| Answer::failure(&unrecorded), |()| answer)
+
+        match offered.taken().await {
+            Ok(()) => answer,
+            Err(_) => Answer::failure(&unrecorded),
+        }
     }
 }
 
@@ -477,7 +489,7 @@ impl Drop for AuditGuard<'_> {
     fn drop(&mut self) {
         if !self.is_answered {
             let answer = Answer::failure(&Failure::Unknown);
-            let response = Response::of(&answer, self.trace.records_data);
+            let response = Response::from_answer(&answer, self.trace.records_data);
             let records = self.service.last_records(self.call, self.trace, &response);
             let _nobody_waits = self.service.offer(&self.trace.devices, &self.call.path, None, records);
         }

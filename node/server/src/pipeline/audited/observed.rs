@@ -28,12 +28,13 @@ pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
         return;
     }
 
-    let (status, is_login) = (answer.status, trace.is_login() && !answer.is_pending_login());
+    let is_finished_login = trace.is_login() && !answer.is_pending_login();
     let seen = trace.seen.lock();
     let Some(context) = seen.as_ref() else { return };
-    let request_kind = match (status, call.operation) {
+    let request_kind = match (answer.status, call.operation) {
+        (403, _) => RequestKind::Refused,
         // A failed login is a bad request, as in Vault.
-        (403, _) | (400, _) if status == 403 || is_login => RequestKind::Refused,
+        (400, _) if is_finished_login => RequestKind::Refused,
         (200..300, Operation::Read) if !WITHOUT_SECRETS.iter().any(|area| call.path.starts_with(area)) => {
             RequestKind::Read { is_stale: answer.stale_for.is_some() }
         }
@@ -54,7 +55,8 @@ pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
     };
 
     let from = call.client.map(|client| client.ip());
-    let (path, request_id) = (call.path.as_str(), call.request_id.as_str());
+    let path = call.path.as_str();
+    let request_id = call.request_id.as_str();
     node.activities.count(&Observed { sender, from, path, request_id, request_kind });
 }
 

@@ -19,13 +19,13 @@ pub(super) struct Response<'a> {
 
 impl<'a> Response<'a> {
     /// Extracts the data for the record. Unless `with_data` is set, the answer's own data is marked as omitted.
-    pub(super) fn of(answer: &'a Answer, with_data: bool) -> Self {
+    pub(super) fn from_answer(answer: &'a Answer, with_data: bool) -> Self {
         let (mut contents, errors) = match &answer.body {
-            Body::Reply(reply, shape) => (Contents::of_reply(reply, *shape), None),
+            Body::Reply(reply, shape) => (Contents::from_reply(reply, *shape), None),
             Body::Failure(failure) => (Contents::default(), Some(failure.messages())),
             Body::Whole(_) if answer.content_type != JSON => (Contents::default(), None),
             Body::Whole(body) => match envelope::errors(answer.status, body) {
-                None => (Contents::of(body), None),
+                None => (Contents::from_json(body), None),
                 errors => (Contents::default(), errors),
             },
             // Streams are recorded without contents. A backup is as large as the state, and sealed. The
@@ -87,18 +87,19 @@ struct Contents<'a> {
 }
 
 impl<'a> Contents<'a> {
-    fn of_reply(reply: &'a Reply, shape: Shape) -> Self {
+    fn from_reply(reply: &'a Reply, shape: Shape) -> Self {
         let [data, auth, wrap_info] =
             [&reply.data, &reply.auth, &reply.wrap_info].map(|part| part.as_deref().map(Vec::as_slice));
         if shape == Shape::Bare {
-            return Self::of(data.unwrap_or_default());
+            return Self::from_json(data.unwrap_or_default());
         }
         let lease_id =
             Some(&reply.lease.id).filter(|id| !id.is_empty()).and_then(|id| serde_json::to_vec(id).ok());
         Self { data: data.or(Some(b"null")), auth, lease_id, wrap_info, warnings: reply.warnings.clone() }
     }
 
-    fn of(body: &'a [u8]) -> Self {
+    /// Finds the parts in a rendered body. A JSON object without an envelope counts as data.
+    fn from_json(body: &'a [u8]) -> Self {
         let body = body.trim_ascii();
         if !body.starts_with(b"{") {
             return Self::default();
@@ -110,13 +111,13 @@ impl<'a> Contents<'a> {
             return Self { data: Some(body), ..Self::default() };
         }
 
-        let given = |part: &&[u8]| part.trim_ascii() != b"null";
-        let warnings = warnings.filter(given).and_then(|list| serde_json::from_slice(list).ok());
+        let is_set = |part: &&[u8]| part.trim_ascii() != b"null";
+        let warnings = warnings.filter(is_set).and_then(|list| serde_json::from_slice(list).ok());
         Self {
             data,
-            auth: auth.filter(given),
+            auth: auth.filter(is_set),
             lease_id: lease_id.filter(|id| id.trim_ascii() != b"\"\"").map(<[u8]>::to_vec),
-            wrap_info: wrap_info.filter(given),
+            wrap_info: wrap_info.filter(is_set),
             warnings: warnings.unwrap_or_default(),
         }
     }

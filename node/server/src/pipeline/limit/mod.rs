@@ -125,16 +125,21 @@ impl Limits {
         let before_ms = self.looked_up_ms.load(Ordering::Relaxed);
         let interval_ms = LOOK_UP_INTERVAL.as_millis() as u64;
         let is_due = before_ms == u64::MAX || now_ms >= before_ms + interval_ms;
-        let taken =
-            || self.looked_up_ms.compare_exchange(before_ms, now_ms, Ordering::Relaxed, Ordering::Relaxed);
-        if !is_due || taken().is_err() {
+        if !is_due {
+            return;
+        }
+        if self
+            .looked_up_ms
+            .compare_exchange(before_ms, now_ms, Ordering::Relaxed, Ordering::Relaxed)
+            .is_err()
+        {
             return;
         }
 
-        match changed(cluster, self.rules.load().revision) {
+        match load_if_changed(cluster, self.rules.load().revision) {
             Ok(Some((quotas, revision))) => {
                 let former = self.rules.load_full();
-                self.rules.store(Arc::new(Rules::of(quotas, revision, &former.counters)));
+                self.rules.store(Arc::new(Rules::new(quotas, revision, &former.counters)));
             }
             Ok(None) => {}
             Err(error) => tracing::warn!(
@@ -150,7 +155,7 @@ impl Rules {
     fn count(&self, index: usize, client: IpAddr, now: Instant) -> Result<Option<Allowance>, RateLimited> {
         let Some(counter) = self.counters.get(index) else { return Ok(None) };
         let rule = counter.rule();
-        let disclosed = |allowance| Some(allowance).filter(|_| self.quotas.with_headers);
+        let disclosed = |allowance: Allowance| self.quotas.with_headers.then_some(allowance);
         match counter.count(network_of(client), now) {
             Ok(allowance) => Ok(disclosed(allowance)),
             Err(retry_after) => {
@@ -163,7 +168,7 @@ impl Rules {
     }
 
     /// Builds the counters for `quotas`. A rule that did not change keeps its `former` counter.
-    fn of(quotas: Quotas, revision: u64, former: &[Arc<Counter>]) -> Self {
+    fn new(quotas: Quotas, revision: u64, former: &[Arc<Counter>]) -> Self {
         let counters = quotas.rules().iter().map(|rule| {
             let same = former.iter().find(|counter| counter.rule() == rule);
             same.map_or_else(|| Arc::new(Counter::new(rule.clone())), Arc::clone)
@@ -175,7 +180,7 @@ impl Rules {
 
 /// Loads the rules if they have changed since `revision`. Returns `None` on a sealed node, which cannot read
 /// them.
-fn changed(cluster: &Cluster, revision: u64) -> Result<Option<(Quotas, u64)>, Error> {
+fn load_if_changed(cluster: &Cluster, revision: u64) -> Result<Option<(Quotas, u64)>, Error> {
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(None) };
     cluster.optimistic_now(|view, _| {
         let stamp = view.stamp(&record_key())?;

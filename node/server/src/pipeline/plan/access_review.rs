@@ -23,16 +23,13 @@ pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Rep
     let rights = request.rights(ctx)?;
     let &Permitted { mounts, captured, fields, .. } = request;
     let routes = request.decision.routes;
-    let mut all = probes::of(routes, ctx, captured, mounts, rights)?;
+    let mut all_probes = probes::for_path(routes, ctx, captured, mounts, rights)?;
     let mut warnings = Vec::new();
 
     // Readers of a replica can read the same values.
     for replica in replicas(ctx, mounts, captured)? {
-        let Some(read) =
-            probes::of(routes, ctx, &replica, mounts, rights)?.into_iter().find(|probe| probe.verb == "read")
-        else {
-            continue;
-        };
+        let replica_probes = probes::for_path(routes, ctx, &replica, mounts, rights)?;
+        let Some(read) = replica_probes.into_iter().find(|probe| probe.verb == "read") else { continue };
         let name = if may_name(ctx, rights, mounts, &read.right.path) {
             replica.as_str()
         } else {
@@ -41,23 +38,18 @@ pub fn who_reaches(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Rep
         warnings.push(format!(
             "Replication keeps the same values in {name}: its readers are shown with read-replica"
         ));
-        all.push(Probe { verb: "read-replica", ..read });
+        all_probes.push(Probe { verb: "read-replica", ..read });
     }
 
     // A preview's service gets keys only from the secrets that its preview refers to.
-    for read in all.iter_mut().filter(|probe| matches!(probe.verb, "read" | "read-replica")) {
+    for read in all_probes.iter_mut().filter(|probe| matches!(probe.verb, "read" | "read-replica")) {
         read.referrers = references::referring_paths(ctx, mounts, &read.right.path)?;
     }
 
-    warnings.extend(follow_references(
-        routes,
-        ctx,
-        &Rights { caller: rights, table: mounts },
-        captured,
-        &mut all,
-    )?);
+    let reference_rights = Rights { caller: rights, table: mounts };
+    warnings.extend(follow_references(routes, ctx, &reference_rights, captured, &mut all_probes)?);
 
-    let mut reply = who::answer(ctx, review(request), &all, fields)?;
+    let mut reply = who::answer(ctx, review(request), &all_probes, fields)?;
     match no_secret_warning(ctx, mounts, rights, captured)? {
         Some(warning) => reply.warnings.push(warning),
         None => reply.warnings.extend(warnings),
@@ -84,12 +76,13 @@ fn follow_references(
     let &Rights { caller, table } = rights;
     let mut notes = Vec::new();
     let targets = references::targets(ctx, table, typed)?;
-    notes.extend(
-        targets.is_none().then(|| "One of its references is broken, so reads fail at present".to_owned()),
-    );
+    if targets.is_none() {
+        notes.push("One of its references is broken, so reads fail at present".to_owned());
+    }
+
     for target in targets.unwrap_or_default() {
         for read in all.iter_mut().filter(|probe| matches!(probe.verb, "read" | "read-replica")) {
-            let probes = probes::of(routes, ctx, &target.path, table, caller)?;
+            let probes = probes::for_path(routes, ctx, &target.path, table, caller)?;
             let found = probes.into_iter().find(|probe| probe.verb == "read");
             read.targets.extend(found.map(|probe| (probe, target.keys.clone())));
         }
@@ -101,12 +94,12 @@ fn follow_references(
         notes.push(format!("It refers to {name}: who may change that changes it too, and who may not read that has only read-raw, unless the keys are shared"));
     }
 
-    let listed =
-        match references::list(ctx, rights, typed, &Map::from_iter([("limit".to_owned(), 10.into())])) {
-            // The path is not a secret, or not one that the caller may know of.
-            Err(Error::Invalid(_) | Error::Refused(_)) => return Ok(notes),
-            listed => listed?,
-        };
+    let first_page = Map::from_iter([("limit".to_owned(), 10.into())]);
+    let listed = match references::list(ctx, rights, typed, &first_page) {
+        // The path is not a secret, or not one that the caller may know of.
+        Err(Error::Invalid(_) | Error::Refused(_)) => return Ok(notes),
+        listed => listed?,
+    };
     let names: Vec<_> = listed.referrers.iter().map(|row| row.path.as_str()).collect();
     if !names.is_empty() {
         let more = if listed.next.is_none() && listed.hidden == 0 { "" } else { " and more" };
@@ -118,12 +111,16 @@ fn follow_references(
     Ok(notes)
 }
 
+/// Returns the paths of the secret's replicas in other regions.
 fn replicas(ctx: &Context<'_>, table: &MountTable, typed: &str) -> Result<Vec<String>, Error> {
     let mut found = Vec::new();
     if let Ok(location) = Location::find(table, typed) {
         let shown = location.shown();
-        location
-            .each_replica(ctx, table, |own, other| found.extend((own == shown).then(|| other.to_owned())))?;
+        location.each_replica(ctx, table, |own, other| {
+            if own == shown {
+                found.push(other.to_owned());
+            }
+        })?;
     }
     Ok(found)
 }
@@ -161,9 +158,13 @@ pub fn access_of(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Rep
     let caller = permitted.rights(ctx)?;
     let request = permitted.fields;
 
-    let key = AccessKey::load(ctx.view, ctx.barrier, permitted.captured)?
-        .filter(|_| may_list_accessors(review.acl));
-    let accessor = key.map(|key| token::public_id(ctx.view, ctx.barrier, &key.token)).transpose()?;
+    // An access key stands for its token, but only for a caller who may know the accessors of tokens.
+    let accessor = match AccessKey::load(ctx.view, ctx.barrier, permitted.captured)? {
+        Some(key) if may_list_accessors(review.acl) => {
+            Some(token::public_id(ctx.view, ctx.barrier, &key.token)?)
+        }
+        _ => None,
+    };
 
     let reach = reach::of(ctx, review, accessor.as_deref().unwrap_or(permitted.captured))?;
     let mut report = ReachReport { principals: reach.rows, readable: None };
@@ -175,7 +176,9 @@ pub fn access_of(ctx: &mut Context<'_>, permitted: &Permitted<'_>) -> Result<Rep
         let other_secrets =
             shared_readable_by(ctx, credentials(review.mounts), review.acl, &reach.callers, &mut warnings)?;
         report.readable = Some(ReadableSecrets { secrets: paths, page, other_secrets });
-        warnings.extend((!review.acl.is_root()).then(|| ONLY_LISTED.to_owned()));
+        if !review.acl.is_root() {
+            warnings.push(ONLY_LISTED.to_owned());
+        }
     }
     Ok(Reply { warnings, ..Reply::of(&report) })
 }

@@ -80,13 +80,8 @@ impl Decision<'_> {
         let mut warnings = gate.pass(ctx, &mut plan.txn)?.warnings;
         if self.call.operation == Operation::Write {
             warnings.extend(self.own_routes_warning(ctx, caller, table)?);
-            plan.reply.warnings.extend(keep_unversioned(
-                ctx,
-                &mut plan.txn,
-                table,
-                &self.call.path,
-                gate.replay.author,
-            )?);
+            let kept = keep_unversioned(ctx, &mut plan.txn, table, &self.call.path, gate.replay.author)?;
+            plan.reply.warnings.extend(kept);
         }
 
         plan.reply.warnings.extend(warnings.iter().map(|warning| format!("{WARNING_IMPORT}{warning}")));
@@ -113,10 +108,11 @@ impl Decision<'_> {
         caller: &Identified,
         table: &MountTable,
     ) -> Result<Option<String>, Error> {
-        let body = self.route.is(Special::WritesPolicy).then(|| self.call.json().ok()).flatten();
-        let Some(policy) = body.and_then(|body| api::written(api::Form::Policies, body)) else {
+        if !self.route.is(Special::WritesPolicy) {
             return Ok(None);
-        };
+        }
+        let Ok(body) = self.call.json() else { return Ok(None) };
+        let Some(policy) = api::written(api::Form::Policies, body) else { return Ok(None) };
 
         let name = self.captured();
         let named = Named { name: name.into(), policy: policy.into(), expires_ms: None };
@@ -131,12 +127,13 @@ impl Decision<'_> {
             }
         });
 
-        Ok((!gained.is_empty()).then(|| {
-            format!(
-                "Access is gained by all who have the policy {name:?}: its wildcards match routes that Vault or OpenBao lacks. Deny \
-                 those that they should not have: {}",
-                gained.join(", ")
-            )
-        }))
+        if gained.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(format!(
+            "Access is gained by all who have the policy {name:?}: its wildcards match routes that Vault or OpenBao lacks. Deny \
+             those that they should not have: {}",
+            gained.join(", ")
+        )))
     }
 }

@@ -29,12 +29,13 @@ impl Decision<'_> {
         // A repeat may get the stored answer, because its body has the same secret as the first request.
         let decided = self.once(ctx, |ctx| {
             let outcome = method.login(ctx, mount, &request)?;
-            self.logged_in(ctx, outcome)
+            self.finish_login(ctx, outcome)
         })?;
         Ok(Some(decided))
     }
 
-    fn logged_in(&self, ctx: &mut Context<'_>, outcome: PlanOutcome) -> Result<Decided, Failure> {
+    /// Turns the outcome of a login into a decision, and wraps its response if the client asked for that.
+    fn finish_login(&self, ctx: &mut Context<'_>, outcome: PlanOutcome) -> Result<Decided, Failure> {
         if let PlanOutcome::Ready(plan) = &outcome
             && plan.reply.auth.is_none()
             && self.call.headers.wrap_ttl_s.is_some()
@@ -43,7 +44,7 @@ impl Decision<'_> {
             return Err(not_wrappable());
         }
 
-        let mut decided = Decided::of(outcome, Shape::Envelope);
+        let mut decided = Decided::from_outcome(outcome, Shape::Envelope);
         if decided.answers() {
             self.wrap(ctx, &mut decided, None)?;
         }
@@ -62,7 +63,7 @@ impl Decision<'_> {
         let from = self.call.client.map(|client| client.ip());
         self.once(ctx, |ctx| {
             let outcome = mfa::validate(ctx, &table, payload, from)?;
-            self.logged_in(ctx, outcome)
+            self.finish_login(ctx, outcome)
         })
     }
 

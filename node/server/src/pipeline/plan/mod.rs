@@ -3,10 +3,10 @@
 //! A decision is synchronous and reads nothing but its view. Its plan names the records that it was made from (I7).
 
 pub(crate) mod access_review;
-mod advice;
 pub(crate) mod gate;
 mod lockouts;
 mod logins;
+mod lookups;
 mod moved;
 mod objects;
 mod probes;
@@ -34,18 +34,19 @@ use conclave_kernel::paging::page_of;
 use conclave_kernel::{Context, Error, MountTable, Operation, PlanOutcome, Reply, ResolvedPath, View};
 use conclave_proto::log::Txn;
 use conclave_schema::payload::Payload;
-use conclave_system::audit::{self, DeviceTable};
 use conclave_system::cubbyhole;
 use conclave_system::seal::ceremony;
-use conclave_teams::project::names;
+use conclave_teams::Actor;
+use conclave_teams::project::{advice, names};
 use serde_json::{Map, Value};
 
 pub(crate) use self::gate::gate;
-pub(crate) use self::probes::of as probes_of;
+pub use self::lookups::{audit_devices, look_up_caller, look_up_token, read_state};
+pub(crate) use self::probes::for_path as probes_for_path;
 pub(crate) use self::system::Permitted;
 pub use self::watching::{Subscriber, current_mounts, may_see, notification, watched_path};
 use super::access::{Target, permit};
-use super::audited::{AuditCaller, AuditContext, Trace};
+use super::audited::Trace;
 use super::call::{Call, LazyPayload};
 use super::decided::{Decided, envelope};
 use super::idempotency::{Name, REPLAYED, Recalled};
@@ -78,7 +79,8 @@ fn mounts(
     let barrier = &unsealed.barrier;
     let stamp = view.stamp(&MountTable::record_key(barrier))?;
     let cached = unsealed.caches.mounts.load();
-    if let (Some(table), Some(stamp)) = (cached.as_ref(), stamp)
+    if let Some(table) = cached.as_ref()
+        && let Some(stamp) = stamp
         && table.revision() == stamp.revision
     {
         return Ok(Arc::clone(table));
@@ -139,9 +141,11 @@ pub async fn decide(
             };
 
             // A list reads so much that an optimistic read would often have to be repeated.
-            let decided = match route.scans || matches!(call.operation, Operation::List | Operation::Scan) {
-                true => cluster.view_at(read_at_ms, make),
-                false => cluster.optimistic_at(read_at_ms, make),
+            let reads_many = route.scans || matches!(call.operation, Operation::List | Operation::Scan);
+            let decided = if reads_many {
+                cluster.view_at(read_at_ms, make)
+            } else {
+                cluster.optimistic_at(read_at_ms, make)
             };
 
             if let Some(table) = loaded_mounts.take() {
@@ -157,8 +161,9 @@ pub async fn decide(
     let Some(&excess) = excess.get() else { return decided };
 
     drop(decided);
-    let excess = if route.scans { Resource::LongReads } else { excess };
-    long_read::run(&cluster.queues, excess, queueing::caller_of(cluster, call), || attempt(usize::MAX)).await
+    let resource = if route.scans { Resource::LongReads } else { excess };
+    long_read::run(&cluster.queues, resource, queueing::caller_of(cluster, call), || attempt(usize::MAX))
+        .await
 }
 
 /// Runs one step of a request that has several steps, away from the threads that answer requests. The caller's
@@ -245,80 +250,6 @@ fn charge(ctx: &mut Context<'_>, by: Identified, txn: &mut Txn) -> Result<(), Fa
     Ok(())
 }
 
-/// Looks up the caller and the mounts in this node's state, for the audit record of a request that is not
-/// decided from the state.
-pub fn look_up_caller(routes: &Table, cluster: &Cluster, call: &Call) -> Result<AuditContext, Failure> {
-    with_fresh_keys(cluster, |unsealed| {
-        let loaded_mounts = LoadedMounts::default();
-        let seen = cluster.optimistic_at(time_of_rights(cluster, call), |view, now_ms| {
-            loaded_mounts.take();
-            let mounts = mounts(view, unsealed, &loaded_mounts).ok();
-            let caller = match identify(view, unsealed, now_ms, call) {
-                Ok(caller) => {
-                    // The record names the caller also if the target cannot be read.
-                    let target = cluster
-                        .plan_on(view, now_ms, &unsealed.barrier, |ctx| {
-                            let table = mounts.as_ref()?;
-                            let path = names::resolve(ctx, table, call.operation, &call.path).ok()?;
-                            let found = Target::find(
-                                ctx,
-                                &caller,
-                                &OnceCell::new(),
-                                (routes, table),
-                                call,
-                                &path,
-                                false,
-                            );
-                            found.ok().map(|(target, _)| target)
-                        })
-                        .unwrap_or_default();
-                    let allowed = permit(routes, &caller.identity, call, &target).is_ok();
-                    Some(AuditCaller::of(&caller, call, allowed, &target))
-                }
-                Err(failure) if failure.is_denial() => None,
-                Err(failure) => return Err(failure),
-            };
-            Ok(AuditContext { caller, mounts, ..AuditContext::default() })
-        });
-
-        if let Some(table) = loaded_mounts.take() {
-            unsealed.caches.mounts.store(Some(table));
-        }
-        seen
-    })
-}
-
-/// Identifies the holder of a token in this node's state, which may lag.
-pub fn look_up_token(cluster: &Cluster, token: &str, from: Option<IpAddr>) -> Result<Identified, Failure> {
-    with_fresh_keys(cluster, |unsealed| {
-        cluster.optimistic_now(|view, now_ms| identify_token(view, unsealed, now_ms, token, from))
-    })
-}
-
-/// Reads a few records of this node's state, for a wire API that must know them to make its call.
-pub fn read_state<T>(
-    cluster: &Cluster,
-    read: impl Fn(&mut Context<'_>) -> Result<T, Error>,
-) -> Result<T, Failure> {
-    with_fresh_keys(cluster, |unsealed| {
-        Ok(cluster.optimistic_now(|view, now_ms| cluster.plan_on(view, now_ms, &unsealed.barrier, &read))?)
-    })
-}
-
-/// Returns the audit devices that are enabled in this node's state, or `None` if their table still has
-/// `revision`.
-pub fn audit_devices(cluster: &Cluster, revision: Option<u64>) -> Result<Option<DeviceTable>, Failure> {
-    with_fresh_keys(cluster, |unsealed| {
-        cluster.optimistic_now(|view, _| {
-            let stamp = view.stamp(&audit::devices_key())?;
-            if revision.is_some_and(|revision| stamp.map_or(0, |stamp| stamp.revision) == revision) {
-                return Ok(None);
-            }
-            Ok(Some(audit::devices(view, &unsealed.barrier)?))
-        })
-    })
-}
-
 /// Runs `decide`, and runs it again with newer keys if it may have failed because its keys were outdated. A
 /// record does not decrypt if the keyring has a newer term, and no token is found if all keys were replaced.
 fn with_fresh_keys<T>(
@@ -387,11 +318,12 @@ impl Decision<'_> {
         if self.route.is(Special::ListsVisibleMounts) && self.call.headers.token.is_none() {
             let table = mounts(ctx.view, self.unsealed, self.loaded_mounts)?;
             self.trace(None, &table, &Target::default());
-            return Ok(envelope(
-                Reply::of(&public_mounts::visible_to_all(&table, &self.call.query)?).erase_type().into(),
-            ));
+            let visible = public_mounts::visible_to_all(&table, &self.call.query)?;
+            return Ok(envelope(Reply::of(&visible).erase_type().into()));
         }
-        if let (Handler::Ceremony(step, form), None) = (self.route.handler, &self.call.headers.token) {
+        if let Handler::Ceremony(step, form) = self.route.handler
+            && self.call.headers.token.is_none()
+        {
             return self.authorize_by_key_share(ctx, step, form);
         }
         if let Handler::Anonymous(function, handle) = self.route.handler {
@@ -405,7 +337,7 @@ impl Decision<'_> {
 
         // Some endpoints of secrets engines need no token either.
         let load_mounts = |view| mounts(view, self.unsealed, self.loaded_mounts);
-        let table = self.route.is_engine().then(|| load_mounts(ctx.view)).transpose()?;
+        let table = if self.route.is_engine() { Some(load_mounts(ctx.view)?) } else { None };
         if let Some(table) = &table
             && let Some(decided) = self.open_endpoint(ctx, table)?
         {
@@ -420,11 +352,14 @@ impl Decision<'_> {
             }
             identified => identified.inspect_err(|failure| self.trace_unauthenticated(failure))?,
         };
-        let table = table.map_or_else(|| load_mounts(ctx.view), Ok)?;
+        let table = match table {
+            Some(table) => table,
+            None => load_mounts(ctx.view)?,
+        };
 
         let decided = self
             .at_present_path(ctx, &identified, &table)
-            .map_err(|failure| advice::advised(ctx, &system::actor(&identified, &table), failure));
+            .map_err(|failure| with_advice(ctx, &system::actor(&identified, &table), failure));
         let mut decided = match decided {
             // A token with limited uses loses one even if the request is refused, so the refusal must be
             // committed.
@@ -451,7 +386,7 @@ impl Decision<'_> {
     }
 
     /// Checks the caller's policies, and decides the request if they allow it.
-    fn allowed(
+    fn check_and_decide(
         &self,
         ctx: &mut Context<'_>,
         caller: &Identified,
@@ -492,9 +427,11 @@ impl Decision<'_> {
 
         // The body is parsed only now, so that unauthorized clients cannot cause that work.
         let mut decided = self.with_fields(ctx, target.has_raw_body, |ctx, fields| {
-            self.decide(ctx, &permit, caller, table, fields)
+            self.run_handler(ctx, &permit, caller, table, fields)
         })?;
-        if let Some(secret) = secret.filter(|_| !decided.plan.txn.is_empty()) {
+        if let Some(secret) = secret
+            && !decided.plan.txn.is_empty()
+        {
             secret.guard(ctx, &mut decided.plan.txn)?;
         }
         Ok(decided)
@@ -535,8 +472,8 @@ impl Decision<'_> {
         ctx: &mut Context<'_>,
         decide: impl FnOnce(&mut Context<'_>) -> Result<Decided, Failure>,
     ) -> Result<Decided, Failure> {
-        let name = Name::of(ctx, self.call);
-        match name.as_ref().map_or(Ok(Recalled::Nothing), |name| name.recall(ctx))? {
+        let Some(name) = Name::for_call(ctx, self.call) else { return decide(ctx) };
+        match name.recall(ctx)? {
             Recalled::Nothing => {}
             Recalled::Reply(reply) => return Ok(Decided::new((*reply).into(), self.route.shape)),
             Recalled::SpentSignature => {
@@ -554,7 +491,7 @@ impl Decision<'_> {
 
         let mut decided = decide(ctx)?;
         let is_done = !decided.plan.txn.is_empty() && decided.answers() && !decided.has_more_steps();
-        if let Some(name) = name.filter(|_| is_done) {
+        if is_done {
             name.remember(ctx, &mut decided.plan)?;
         }
         Ok(decided)
@@ -583,10 +520,11 @@ impl Decision<'_> {
         if self.route.is(Special::WritesTokenRole) {
             return Ok(!token::has_role(ctx, self.captured())?);
         }
-        if !self.route.is_below_mount()
-            || self.call.operation != Operation::Write
-            || (caller.identity.is_root() && self.trace.is_none())
-        {
+        if !self.route.is_below_mount() || self.call.operation != Operation::Write {
+            return Ok(false);
+        }
+        // Root may both create and update, so only an audit record would need the lookup.
+        if caller.identity.is_root() && self.trace.is_none() {
             return Ok(false);
         }
 
@@ -602,7 +540,7 @@ impl Decision<'_> {
 
     /// Runs the route's handler for a permitted request, and then the checks and warnings that all handlers
     /// share.
-    fn decide(
+    fn run_handler(
         &self,
         ctx: &mut Context<'_>,
         permit: &Permit,
@@ -646,18 +584,18 @@ impl Decision<'_> {
         self.follow_names(ctx, caller, table, &mut outcome)?;
         self.warn_of_locked_out_services(ctx, caller, table, &mut outcome)?;
         self.warn(ctx, caller, table, body, &mut outcome)?;
-        self.completed(ctx, permit, caller, outcome)
+        self.finish(ctx, permit, caller, outcome)
     }
 
     /// Finishes a decision that policies have allowed: cuts a list to its page, and wraps the response.
-    fn completed(
+    fn finish(
         &self,
         ctx: &mut Context<'_>,
         permit: &Permit,
         caller: &Identified,
         outcome: PlanOutcome,
     ) -> Result<Decided, Failure> {
-        let mut decided = Decided::of(outcome, self.route.shape);
+        let mut decided = Decided::from_outcome(outcome, self.route.shape);
         if !decided.answers() {
             return Ok(decided);
         }
@@ -670,6 +608,20 @@ impl Decision<'_> {
         self.wrap(ctx, &mut decided, Some(caller))?;
         Ok(decided)
     }
+}
+
+/// Adds a project's advice to the refusal of a request for its secrets.
+fn with_advice(ctx: &Context<'_>, actor: &Actor<'_>, mut failure: Failure) -> Failure {
+    match &mut failure {
+        Failure::NotAllowed { operation, path, advice } => {
+            *advice = advice::refused(ctx, actor, *operation, path).map(Box::from);
+        }
+        Failure::NoMountToSee { path, advice } => {
+            *advice = advice::without_mount(ctx, actor, path).map(Box::from)
+        }
+        _ => {}
+    }
+    failure
 }
 
 /// Returns the failure for a request to wrap a response that is not made from the replicated state alone.

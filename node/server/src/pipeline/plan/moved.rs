@@ -49,7 +49,7 @@ impl Decision<'_> {
         let mut decided = if path.is_former() {
             self.by_former_name(ctx, caller, table, &path)?
         } else {
-            self.allowed_and_recorded(ctx, caller, table, &path)?
+            self.decide_recording_reads(ctx, caller, table, &path)?
         };
 
         // A cache may have rules for another name of the secret than the one that its client has used.
@@ -69,7 +69,7 @@ impl Decision<'_> {
     ) -> Result<Decided, Failure> {
         let call = &self.call.at(path.present().to_owned());
         let decision = Decision { call, caller: OnceCell::new(), has_passed_gate: Cell::new(false), ..*self };
-        let mut decided = decision.allowed_and_recorded(ctx, caller, table, path);
+        let mut decided = decision.decide_recording_reads(ctx, caller, table, path);
 
         // A denial must not reveal the present name to a caller who may not know it.
         if let Err(Failure::NotAllowed { operation, path: refused, .. }) = &mut decided

@@ -32,10 +32,14 @@ impl Decision<'_> {
         }
 
         let (realm, path) = Realm::of(RECORD_TYPES, table, &self.call.path);
-        let (query, author) = (&self.call.query, requester(caller, ""));
+        let query = &self.call.query;
+        let author = requester(caller, "");
         let undo_hint = Tracker { realm, path, query, author, cause: VersionCause::Write }.track(ctx, txn)?;
+
         // Programs written for Vault expect no warning here.
-        if let Some(reply) = reply.filter(|_| self.call.headers.all_warnings) {
+        if self.call.headers.all_warnings
+            && let Some(reply) = reply
+        {
             reply.warnings.extend(undo_hint);
         }
         Ok(())

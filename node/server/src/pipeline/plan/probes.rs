@@ -10,7 +10,7 @@ use conclave_kv::Location;
 use conclave_kv::statements::Lookup;
 use conclave_teams::project::names;
 
-use crate::pipeline::access::{only_updates, place_of};
+use crate::pipeline::access::{only_updates, path_properties};
 use crate::pipeline::route::Table;
 use crate::registry::ENGINES;
 
@@ -49,7 +49,7 @@ const PLAIN: &[Way] = &[
 
 /// Returns a probe for each way to read or change `typed`, which is a secret as `kv get` takes it, or any
 /// other path of the API.
-pub fn of(
+pub fn for_path(
     routes: &Table,
     ctx: &Context<'_>,
     typed: &str,
@@ -65,17 +65,17 @@ pub fn of(
 
     let probe = |&(verb, folder, operation, creates): &Way| {
         let path = format!("{mount}{folder}{rest}");
-        let place = place_of(routes, ctx, operation, &path, table, caller);
+        let properties = path_properties(routes, ctx, operation, &path, table, caller);
         // Unlike `explain`, a review also covers the mounts that its caller cannot reach.
-        let can_create = place.distinguishes_create && !only_updates(ctx, table, &path);
+        let can_create = properties.distinguishes_create && !only_updates(ctx, table, &path);
         let is_possible = (can_create || !creates) && is_served(routes, operation, &path, table);
         let right = Right {
             own_route: OwnRoute::below_mount(table, &path, None),
             operation,
             path,
-            canonical_path: place.canonical_path,
+            canonical_path: properties.canonical_path,
             creates,
-            needs_sudo: place.root_protected,
+            needs_sudo: properties.root_protected,
         };
         (is_possible, (verb, right, None))
     };

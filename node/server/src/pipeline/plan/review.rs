@@ -155,22 +155,17 @@ pub fn offboard(
         return Ok(Plan { txn, reply });
     };
 
-    // With `revoke_created`, earlier steps may have ended all that there was.
-    match person.standing {
-        _ if belongings.held.total != 0 || belongings.created.total != 0 => {}
-        Standing::Unknown if dry_run || !revoke_created => {
-            return Err(Error::invalid(format!("there is no user, alias or entity named {name:?}")));
-        }
-        Standing::Offboarded if !revoke_created => {
-            return Err(Error::invalid(format!(
-                "{name:?} was offboarded before, and nothing is left to revoke"
-            )));
-        }
-        _ => {}
+    if belongings.held.total == 0 && belongings.created.total == 0 {
+        check_standing(&person.standing, name, dry_run, revoke_created)?;
     }
 
-    let mut warnings = Vec::from_iter((!review.acl.is_root()).then(|| ONLY_LISTED.to_owned()));
-    warnings.extend(restore::kept_state_warning(ctx)?.map(|_| BEFORE_RESTORE.to_owned()));
+    let mut warnings = Vec::new();
+    if !review.acl.is_root() {
+        warnings.push(ONLY_LISTED.to_owned());
+    }
+    if restore::kept_state_warning(ctx)?.is_some() {
+        warnings.push(BEFORE_RESTORE.to_owned());
+    }
     if dry_run && revoke_created && !request.contains_key("after") {
         warnings.extend(conclave_teams::grant::lockout_warnings(ctx, &offboard::selection(&person))?);
     }
@@ -189,7 +184,7 @@ pub fn offboard(
         knows = Some(known.into_iter().map(|(path, reason)| (path, reason.to_owned())).collect());
     }
 
-    let moved = dry_run.then(|| everywhere.moved(ctx)).transpose()?;
+    let moved = if dry_run { Some(everywhere.moved(ctx)?) } else { None };
     let present_paths = moved.iter().flat_map(|moved| moved.values().flatten()).chain(&could_read);
     let renamed = present_paths
         .flat_map(|path| mounts.former_paths(path).into_iter().map(move |former| (former, path.clone())));
@@ -209,6 +204,20 @@ pub fn offboard(
         revoke_created,
     };
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&report) } })
+}
+
+/// Refuses to offboard a person who holds and has created nothing, if they are unknown or were offboarded before.
+/// With `revoke_created` that may be no mistake, because earlier steps may have revoked all that there was.
+fn check_standing(standing: &Standing, name: &str, dry_run: bool, revoke_created: bool) -> Result<(), Error> {
+    match standing {
+        Standing::Unknown if dry_run || !revoke_created => {
+            Err(Error::invalid(format!("there is no user, alias or entity named {name:?}")))
+        }
+        Standing::Offboarded if !revoke_created => {
+            Err(Error::invalid(format!("{name:?} was offboarded before, and nothing is left to revoke")))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns the secrets outside KV that one of `readers` may read. Names only those that `own` may read or

@@ -30,7 +30,9 @@ impl Decision<'_> {
         body: &Map<String, Value>,
     ) -> Result<PlanOutcome, Failure> {
         let query = self.call.query.paged(permit.page());
-        if let Some(path) = cubbyhole::below(&self.call.path).filter(|_| self.call.cloud.is_none()) {
+        if self.call.cloud.is_none()
+            && let Some(path) = cubbyhole::below(&self.call.path)
+        {
             let request = Request::new(self.call.operation, path, &query, body);
             return Ok(cubbyhole::handle(ctx, permit, caller, &request)?.into());
         }
@@ -90,9 +92,11 @@ impl Decision<'_> {
                 dispatch::permitted(ctx, permit, mount, &request)?
             };
 
+            // Remember when each secret was last read.
             if self.call.operation == Operation::Read && mount.is_kv() {
                 let path = if mount.is_versioned() { rest.strip_prefix("data/") } else { Some(rest) };
-                if let (Some(path), PlanOutcome::Ready(plan)) = (path, &outcome)
+                if let Some(path) = path
+                    && let PlanOutcome::Ready(plan) = &outcome
                     && plan.reply.status == 200
                 {
                     reader.note_read(ctx, mount, path);
@@ -109,13 +113,9 @@ impl Decision<'_> {
         ctx: &mut Context<'_>,
         table: &Arc<MountTable>,
     ) -> Result<Option<Decided>, Failure> {
-        let endpoint =
-            ENGINES.endpoint(table, self.call.operation, &self.call.path).filter(|endpoint| endpoint.open);
-        let Some((endpoint, (mount, rest))) =
-            endpoint.and_then(|endpoint| Some((endpoint, table.resolve(&self.call.path)?)))
-        else {
-            return Ok(None);
-        };
+        let endpoint = ENGINES.endpoint(table, self.call.operation, &self.call.path);
+        let Some(endpoint) = endpoint.filter(|endpoint| endpoint.open) else { return Ok(None) };
+        let Some((mount, rest)) = table.resolve(&self.call.path) else { return Ok(None) };
 
         // A caller without a token must not be able to create wrapping tokens.
         if self.call.headers.wrap_ttl_s.is_some() {
@@ -126,7 +126,7 @@ impl Decision<'_> {
         let decide = |ctx: &mut Context<'_>, body: &Map<String, Value>| {
             let outcome = self
                 .with_request(Some(endpoint), rest, body, |request| dispatch::open(ctx, mount, &request))?;
-            Ok(Decided::of(outcome, Shape::Envelope))
+            Ok(Decided::from_outcome(outcome, Shape::Envelope))
         };
         self.with_fields(ctx, endpoint.takes_raw_body(), decide).map(Some)
     }

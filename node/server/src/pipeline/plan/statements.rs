@@ -10,7 +10,7 @@ use conclave_kv::{references, statements};
 use conclave_teams::project::names;
 
 use super::{Decision, moved};
-use crate::pipeline::access::{caller_of, place_of};
+use crate::pipeline::access::{caller_of, path_properties};
 
 const UNDOING_ROUTES: [&str; 2] = ["sys/trash/restore/", "sys/history/rollback/"];
 
@@ -60,7 +60,7 @@ impl Decision<'_> {
             mounts: table,
             resolve: names::resolve,
             may_learn_name: &|operation, path| moved::may_learn_name(ctx, by, table, operation, path),
-            place_of: &|operation, path| place_of(self.routes, ctx, operation, path, table, caller),
+            place_of: &|operation, path| path_properties(self.routes, ctx, operation, path, table, caller),
             equivalent: &|action, path, members| statements::equivalent(table, action, path, members),
             scope: &|caller, path, access, action| statements::scope(ctx, caller, path, access, action),
             targets: &|path| {
@@ -86,13 +86,8 @@ impl Decision<'_> {
         }
 
         let is_undo = UNDOING_ROUTES.iter().any(|route| self.call.path.starts_with(route));
-        plan.reply.warnings.extend(principals::follow(
-            ctx,
-            by.identity.acl(),
-            table,
-            &mut plan.txn,
-            is_undo,
-        )?);
+        let warnings = principals::follow(ctx, by.identity.acl(), table, &mut plan.txn, is_undo)?;
+        plan.reply.warnings.extend(warnings);
 
         // Clients of this route expect warnings. Elsewhere programs rely on the status 204.
         if self.route.pattern == "sys/config/cloud-apis" {

@@ -136,7 +136,7 @@ impl Decision<'_> {
         body: &Map<String, Value>,
     ) -> Result<Plan, Failure> {
         let root_key = &self.unsealed.root_key;
-        let own_key = (step == Step::SealChangeInit).then(|| self.cluster.seal.key_of_file()).flatten();
+        let own_key = if step == Step::SealChangeInit { self.cluster.seal.key_of_file() } else { None };
         let static_key = own_key.as_ref();
         let ceremony = Ceremony {
             step,

@@ -14,19 +14,22 @@ use crate::failure::Failure;
 use crate::pipeline::decided::Decided;
 
 impl Decision<'_> {
-    /// Like [`Decision::allowed`], but records the values that a caller with time-limited access reads.
-    pub(super) fn allowed_and_recorded(
+    /// Like [`Decision::check_and_decide`], but records the values that a caller with time-limited access reads.
+    pub(super) fn decide_recording_reads(
         &self,
         ctx: &mut Context<'_>,
         caller: &Identified,
         table: &Arc<MountTable>,
         path: &ResolvedPath<'_>,
     ) -> Result<Decided, Failure> {
-        let view = RecordingView::of(ctx.view, caller, ctx.now_ms).filter(|_| !self.shows_no_values(table));
-        let Some(view) = view else { return self.allowed(ctx, caller, table, path) };
+        let view = match RecordingView::of(ctx.view, caller, ctx.now_ms) {
+            Some(view) if !self.shows_no_values(table) => view,
+            _ => return self.check_and_decide(ctx, caller, table, path),
+        };
 
-        let mut decided =
-            self.allowed(&mut Context { view: &view, rng: &mut *ctx.rng, ..*ctx }, caller, table, path)?;
+        let mut recording = Context { view: &view, rng: &mut *ctx.rng, ..*ctx };
+        let mut decided = self.check_and_decide(&mut recording, caller, table, path)?;
+
         let copied_to = if decided.acts { self.copy_target(ctx)? } else { None };
         view.record(ctx, table, path.present(), copied_to.as_deref(), &mut decided.plan)?;
         Ok(decided)

@@ -22,7 +22,7 @@ impl Decision<'_> {
         if self.trace.is_none() {
             return;
         }
-        let caller = caller.map(|(caller, allowed)| AuditCaller::of(caller, self.call, allowed, target));
+        let caller = caller.map(|(caller, allowed)| AuditCaller::new(caller, self.call, allowed, target));
         let mounts = Some(Arc::clone(table));
         self.note(AuditContext { caller, mounts, creates: target.creates, proves_identity_in_body: false });
     }
@@ -48,7 +48,7 @@ impl Decision<'_> {
 
     fn note(&self, seen: AuditContext) {
         if let Some(trace) = self.trace {
-            trace.saw(seen);
+            trace.set_context(seen);
         }
     }
 }

@@ -130,15 +130,16 @@ impl Decision<'_> {
             return Ok(());
         }
 
-        let mut said = Reply::no_content();
+        // Collect the warnings that the request would get, from its handler and from the declared fields.
+        let mut draft = Reply::no_content();
         if let PlanOutcome::Ready(plan) = outcome {
-            said.warnings.clone_from(&plan.reply.warnings);
+            draft.warnings.clone_from(&plan.reply.warnings);
         }
         if let Some(known) = self.known_fields(table) {
-            known_fields::warn_of_unknown(&mut said, body, known);
+            known_fields::warn_of_unknown(&mut draft, body, known);
         }
 
-        match said.warnings.iter().find_map(|warning| warning.strip_prefix(known_fields::IGNORED)) {
+        match draft.warnings.iter().find_map(|warning| warning.strip_prefix(known_fields::IGNORED)) {
             Some(names) => Err(Failure::invalid(format!("correct or remove these unknown fields{names}"))),
             None => Ok(()),
         }
@@ -172,17 +173,17 @@ impl Decision<'_> {
         if !["auth/token/revoke", "identity/entity"].iter().any(|prefix| self.call.path.starts_with(prefix)) {
             return Ok(None);
         }
-        let Some(ended) = Revocations::by(ctx, txn)? else { return Ok(None) };
+        let Some(revocations) = Revocations::by(ctx, txn)? else { return Ok(None) };
 
         let view = StepLimitedView::new(ctx.view, SURVIVORS_STEPS_MAX);
         let ctx = &mut Context { view: &view, rng: &mut *ctx.rng, ..*ctx };
+        let credentials = Credentials { engines: ENGINES, methods: METHODS, mounts, grants: &[] };
         // Neither many credentials nor a damaged one may hold up a revocation.
-        let counted = ended
-            .survivors_warning(ctx, Credentials { engines: ENGINES, methods: METHODS, mounts, grants: &[] });
+        let counted = revocations.survivors_warning(ctx, credentials);
         Ok(counted.unwrap_or_else(|_| {
             Some(format!(
                 "What it has made stays valid, and was not counted. To list or revoke that: {}",
-                ended.command
+                revocations.command
             ))
         }))
     }

@@ -37,7 +37,8 @@ pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notific
         return Ok((change.key == plain_key(Kind::RestoreMarker)).then_some(Notification::All));
     }
 
-    let (name, id) = (cluster.name(), event_id(cluster.epoch_number(), change.at));
+    let name = cluster.name();
+    let id = event_id(cluster.epoch_number(), change.at);
     with_mounts(cluster, |view, unsealed, table| {
         let Some(key) = RestoreMarker::load(view)?.slot.key_at(&change.key) else { return Ok(None) };
         let sealed = SealedChange {
@@ -55,6 +56,7 @@ pub fn notification(cluster: &Cluster, change: &Change) -> Result<Option<Notific
             return Ok(None);
         }
 
+        // The change also causes events at the secrets that refer to this one, and at all former paths.
         let follow = |view: &dyn View| {
             let found = cluster.plan_on(view, change.time_ms, &unsealed.barrier, |ctx| {
                 references::events(ctx, table, &event.event_type, &event.data_path)

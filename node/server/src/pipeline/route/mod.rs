@@ -78,12 +78,12 @@ impl Table {
         }
 
         let path = path.trim_end_matches('/');
-        let mut known = false;
-        for route in self.beside(path).filter(|route| route.matches(path)) {
+        let mut is_known_path = false;
+        for route in self.candidates(path).filter(|route| route.matches(path)) {
             if route.operations.contains(&operation) {
                 return Ok(route);
             }
-            known = true;
+            is_known_path = true;
         }
 
         if is_below_auth_mount(path) {
@@ -93,7 +93,7 @@ impl Table {
                 Err(Failure::Unsupported)
             };
         }
-        Err(if known { Failure::Unsupported } else { Failure::NoRoute { path: path.to_owned() } })
+        Err(if is_known_path { Failure::Unsupported } else { Failure::NoRoute { path: path.to_owned() } })
     }
 
     /// Whether a request may send more than fits in memory.
@@ -101,20 +101,20 @@ impl Table {
         let takes_it = |route: &Route| {
             route.takes_upload() && route.operations.contains(&operation) && route.matches(path)
         };
-        is_reserved(path) && self.beside(path).any(takes_it)
+        is_reserved(path) && self.candidates(path).any(takes_it)
     }
 
     /// Returns the fields that a body for `route` is checked against. A deletion uses the fields of the write
     /// to the same path.
     pub fn known_fields(&self, route: &Route) -> Option<Fields> {
-        self.beside(route.pattern)
+        self.candidates(route.pattern)
             .filter(|row| row.pattern == route.pattern)
             .find_map(|row| row.body.checked())
     }
 
     /// Returns the routes that begin with the same two segments as `path`. No other route can match, since no
     /// pattern has a variable part there.
-    fn beside(&self, path: &str) -> impl Iterator<Item = &'static Route> {
+    fn candidates(&self, path: &str) -> impl Iterator<Item = &'static Route> {
         self.by_beginning.get(beginning(path)).into_iter().flatten().copied()
     }
 }
@@ -130,8 +130,9 @@ fn is_reserved(path: &str) -> bool {
 }
 
 fn is_below_auth_mount(path: &str) -> bool {
-    let rest = path.strip_prefix(TOKEN_PATHS).map(|rest| rest.is_empty() || rest.starts_with('/'));
-    path.starts_with("auth/") && rest != Some(true)
+    let is_token_path =
+        path.strip_prefix(TOKEN_PATHS).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    path.starts_with("auth/") && !is_token_path
 }
 
 impl Route {

@@ -237,7 +237,7 @@ impl Unhandled {
     {
         let caller: CallPermitted =
             |function, ctx, request| typed::<F>(function)(ctx, request).map(R::into_outcome).map_err(E::into);
-        self.declared(format, Handler::Permitted(function, caller), None, R::RESPONSE)
+        self.declare(format, Handler::Permitted(function, caller), None, R::RESPONSE)
     }
 
     pub const fn with_payload<F, P, R, E>(self, format: Format, function: &'static F) -> Route
@@ -251,7 +251,7 @@ impl Unhandled {
             let planned = typed::<F>(function)(ctx, request, Payload::new(request.fields));
             planned.map(R::into_outcome).map_err(E::into)
         };
-        self.declared(format, Handler::Permitted(function, caller), Some(P::BODY), R::RESPONSE)
+        self.declare(format, Handler::Permitted(function, caller), Some(P::BODY), R::RESPONSE)
     }
 
     pub const fn any_token<F, T>(self, function: &'static F) -> Route
@@ -261,7 +261,7 @@ impl Unhandled {
     {
         let caller: CallAnyToken =
             |function, table, caller, path| typed::<F>(function)(table, caller, path).map(Reply::erase_type);
-        self.declared(Format::Any, Handler::AnyToken(function, caller), None, T::DECLARED)
+        self.declare(Format::Any, Handler::AnyToken(function, caller), None, T::DECLARED)
     }
 
     pub const fn personal<F, R, T>(self, format: Format, function: &'static F) -> Route
@@ -272,7 +272,7 @@ impl Unhandled {
     {
         let caller: CallPersonal =
             |function, ctx, actor, query| Ok(typed::<F>(function)(ctx, actor, query)?.into().erase_type());
-        self.declared(format, Handler::Personal(function, caller), None, T::DECLARED)
+        self.declare(format, Handler::Personal(function, caller), None, T::DECLARED)
     }
 
     pub const fn personal_with_payload<F, P, T>(self, format: Format, function: &'static F) -> Route
@@ -284,7 +284,7 @@ impl Unhandled {
         let caller: CallPersonal = |function, ctx, actor, body| {
             typed::<F>(function)(ctx, actor, Payload::new(body)).map(Plan::erase_type)
         };
-        self.declared(format, Handler::Personal(function, caller), Some(P::BODY), T::DECLARED)
+        self.declare(format, Handler::Personal(function, caller), Some(P::BODY), T::DECLARED)
     }
 
     pub const fn anonymous<F, T>(self, format: Format, function: &'static F) -> Route
@@ -294,7 +294,7 @@ impl Unhandled {
     {
         let caller: CallAnonymous =
             |function, ctx, decision| typed::<F>(function)(ctx, decision).map(Decided::erase_type);
-        self.declared(format, Handler::Anonymous(function, caller), None, T::DECLARED).open()
+        self.declare(format, Handler::Anonymous(function, caller), None, T::DECLARED).open()
     }
 
     pub const fn anonymous_with_payload<F, P, T>(self, format: Format, function: &'static F) -> Route
@@ -308,7 +308,7 @@ impl Unhandled {
         let caller: CallAnonymous = |function, ctx, decision| {
             typed::<F>(function)(ctx, decision, LazyPayload::new(decision.call)).map(Decided::erase_type)
         };
-        self.declared(format, Handler::Anonymous(function, caller), Some(P::BODY), T::DECLARED).open()
+        self.declare(format, Handler::Anonymous(function, caller), Some(P::BODY), T::DECLARED).open()
     }
 
     pub const fn when_sealed<F, T>(self, function: &'static F) -> Route
@@ -316,7 +316,8 @@ impl Unhandled {
         F: for<'a> Fn(&'a Arc<Service>, &'a Call) -> Answering<'a, T> + Send + Sync,
         T: AnswerData + 'static,
     {
-        let caller: CallWhenSealed = |function, service, call| erased(typed::<F>(function)(service, call));
+        let caller: CallWhenSealed =
+            |function, service, call| erase_type(typed::<F>(function)(service, call));
         self.answering::<T>(Handler::WhenSealed(function, caller), None).open()
     }
 
@@ -327,7 +328,7 @@ impl Unhandled {
         T: AnswerData + 'static,
     {
         let caller: CallWhenSealed =
-            |function, service, call| erased(typed::<F>(function)(service, call, LazyPayload::new(call)));
+            |function, service, call| erase_type(typed::<F>(function)(service, call, LazyPayload::new(call)));
         self.answering::<T>(Handler::WhenSealed(function, caller), Some(P::BODY)).open()
     }
 
@@ -349,7 +350,7 @@ impl Unhandled {
         T: AnswerData + 'static,
     {
         let caller: CallLocal = |function, service, cluster, call, name| {
-            erased(typed::<F>(function)(service, cluster, call, name))
+            erase_type(typed::<F>(function)(service, cluster, call, name))
         };
         self.answering::<T>(Handler::Local(function, caller), None)
     }
@@ -368,7 +369,7 @@ impl Unhandled {
         T: AnswerData + 'static,
     {
         let caller: CallLocal = |function, service, cluster, call, name| {
-            erased(typed::<F>(function)(service, cluster, call, name, LazyPayload::new(call)))
+            erase_type(typed::<F>(function)(service, cluster, call, name, LazyPayload::new(call)))
         };
         self.answering::<T>(Handler::Local(function, caller), Some(P::BODY))
     }
@@ -381,7 +382,7 @@ impl Unhandled {
         T: AnswerData + 'static,
     {
         let caller: CallLeader =
-            |function, node, cluster, call, name| erased(typed::<F>(function)(node, cluster, call, name));
+            |function, node, cluster, call, name| erase_type(typed::<F>(function)(node, cluster, call, name));
         self.answering::<T>(Handler::Leader(function, caller), None)
     }
 
@@ -399,7 +400,7 @@ impl Unhandled {
         T: AnswerData + 'static,
     {
         let caller: CallLeader = |function, node, cluster, call, name| {
-            erased(typed::<F>(function)(node, cluster, call, name, LazyPayload::new(call)))
+            erase_type(typed::<F>(function)(node, cluster, call, name, LazyPayload::new(call)))
         };
         self.answering::<T>(Handler::Leader(function, caller), Some(P::BODY))
     }
@@ -407,7 +408,7 @@ impl Unhandled {
     /// Makes the row a step of a key ceremony. The step's handler names the body and the response.
     pub const fn step(self, step: Step, form: ceremony::Form) -> Route {
         let payload = if has_write(self.operations) { Some(step.body()) } else { None };
-        self.declared(
+        self.declare(
             Format::OfCeremony(step),
             Handler::Ceremony(step, form),
             payload,
@@ -417,11 +418,11 @@ impl Unhandled {
 
     /// Makes the row of a handler that makes a whole `Answer<T>`.
     const fn answering<T: AnswerData>(self, handler: Handler, payload: Option<Body>) -> Route {
-        Route { has_bare_answer: T::IS_BARE, ..self.declared(Format::Any, handler, payload, T::RESPONSE) }
+        Route { has_bare_answer: T::IS_BARE, ..self.declare(Format::Any, handler, payload, T::RESPONSE) }
     }
 
     /// Makes the row of a handler whose signature names `payload` and `response`.
-    const fn declared(
+    const fn declare(
         self,
         format: Format,
         handler: Handler,
@@ -546,6 +547,7 @@ pub(crate) fn ready<'a, T: 'a>(answer: Result<Answer<T>, Failure>) -> Answering<
     Box::pin(std::future::ready(answer))
 }
 
-fn erased<'a, T: 'a, E: 'a>(answering: Answering<'a, T, E>) -> Answering<'a, Undeclared, E> {
+/// Erases the type of the answer that a future yields.
+fn erase_type<'a, T: 'a, E: 'a>(answering: Answering<'a, T, E>) -> Answering<'a, Undeclared, E> {
     Box::pin(async move { answering.await.map(Answer::erase_type) })
 }

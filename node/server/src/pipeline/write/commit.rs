@@ -55,16 +55,15 @@ impl Service {
         plans_max: usize,
         deadline: Instant,
     ) -> Result<Answer, AttemptError> {
-        let (is_confirmed, lock) = (first.is_some(), WriteLock::None);
         let mut write = PendingWrite {
             service: self,
             cluster,
             route,
             call,
             deadline,
-            is_confirmed,
+            is_confirmed: first.is_some(),
             plans: 0,
-            lock,
+            lock: WriteLock::None,
             turn: None,
             locked_out: false,
             has_room: false,
@@ -142,7 +141,12 @@ impl PendingWrite<'_> {
         }
 
         // A turn is for a proposal, and must not be held through an effect.
-        let turn = self.turn.take().filter(|_| decided.as_ref().is_ok_and(|decided| !decided.is_blocked()));
+        let may_propose = decided.as_ref().is_ok_and(|decided| !decided.is_blocked());
+        if !may_propose {
+            self.turn = None;
+        }
+        let turn = self.turn.take();
+
         match decided {
             // A stale state could send a secret to a receiver that has been replaced, or send the wrong one.
             Ok(decided) if !self.is_confirmed && decided.sends_secrets() => self.confirm().await?,
@@ -212,12 +216,16 @@ impl PendingWrite<'_> {
     async fn propose_in_turn(
         &mut self,
         decided: Decided,
-        turn: Option<Turn>,
+        mut turn: Option<Turn>,
     ) -> Result<Option<Answer>, AttemptError> {
-        let (cluster, bytes) = (self.cluster, decided.plan.txn.size_bytes());
+        let cluster = self.cluster;
+        let bytes = decided.plan.txn.size_bytes();
         let bypass = if turn.is_none() { cluster.queues.bypass(bytes) } else { None };
-        let enter = || cluster.queues.enter(Resource::Proposals, &caller_of(cluster, self.call), bytes);
-        match turn.or_else(|| bypass.is_none().then(enter)) {
+        if turn.is_none() && bypass.is_none() {
+            turn = Some(cluster.queues.enter(Resource::Proposals, &caller_of(cluster, self.call), bytes));
+        }
+
+        match turn {
             Some(turn) if !turn.is_granted() => {
                 drop(decided);
                 let began = Instant::now();
@@ -225,10 +233,10 @@ impl PendingWrite<'_> {
                 self.deadline += began.elapsed();
                 Ok(None)
             }
-            turn => Ok(self
-                .propose(&decided, (bypass, turn))
-                .await?
-                .map(|revision| self.answer(decided, revision))),
+            turn => {
+                let revision = self.propose(&decided, (bypass, turn)).await?;
+                Ok(revision.map(|revision| self.answer(decided, revision)))
+            }
         }
     }
 
@@ -259,7 +267,9 @@ impl PendingWrite<'_> {
             Outcome::Applied { .. }
                 if decided.has_more_steps() && !self.cluster.deadlines.has_passed(self.deadline) =>
             {
-                (self.plans, self.is_confirmed) = (0, false);
+                // The next step of the request starts like a new write.
+                self.plans = 0;
+                self.is_confirmed = false;
             }
             Outcome::Applied { revision } => return Ok(Some(revision)),
             Outcome::Conflict { precondition } => {
@@ -307,26 +317,28 @@ impl PendingWrite<'_> {
         };
 
         // A rehearsal calls no other system.
-        if service.node.config.is_rehearsal
-            && let Effect::Request(request) = effect
-            && !acts_outside
-            && !matches!(request.task, Task::PodFile(_))
-        {
-            // Imported settings are still stored, as they are when their provider is down.
-            let outcome = Err("a rehearsal calls no other system".into());
-            call.results.lock().add(EffectResult::Response(request.clone(), outcome.into()));
-            return Ok(());
-        }
-        if service.node.config.is_rehearsal && acts_outside {
-            return Err(Failure::invalid(
-                "it needs another system, which a rehearsal does not call: try it in a real import",
-            )
-            .into());
+        if service.node.config.is_rehearsal {
+            if acts_outside {
+                let message =
+                    "it needs another system, which a rehearsal does not call: try it in a real import";
+                return Err(Failure::invalid(message).into());
+            }
+            if let Effect::Request(request) = effect
+                && !matches!(request.task, Task::PodFile(_))
+            {
+                // Imported settings are still stored, as they are when their provider is down.
+                let outcome = Err("a rehearsal calls no other system".into());
+                call.results.lock().add(EffectResult::Response(request.clone(), outcome.into()));
+                return Ok(());
+            }
         }
 
         // An external request without an intent does not count as a plan: one such request leads to the next,
         // and they have a limit of their own.
-        self.plans += usize::from(!matches!(effect, Effect::Request(_)) || !intent.is_empty());
+        if !matches!(effect, Effect::Request(_)) || !intent.is_empty() {
+            self.plans += 1;
+        }
+
         if acts_outside || !intent.is_empty() {
             self.check_room(&intent)?;
             self.check_format().await?;
@@ -334,17 +346,7 @@ impl PendingWrite<'_> {
         }
 
         if self.commit_intent(intent).await? {
-            // Other systems may be slower than this cluster. But if this node was held up, the intent may fall due soon.
-            let change_max = Duration::from_millis(CHANGE_MS_MAX);
-            let deadline = match effect {
-                Effect::Change(_) => Instant::now().min(decided_at + change_max) + change_max,
-                Effect::Request(request)
-                    if request.is_private() || matches!(request.task, Task::Document { .. }) =>
-                {
-                    Instant::now() + external_client::OWN_TIME
-                }
-                _ => self.deadline,
-            };
+            let deadline = self.effect_deadline(effect, decided_at);
             match service.effects.run(effect, deadline, &cluster.queues, || caller_of(cluster, call)).await? {
                 result @ EffectResult::Response(..) => {
                     service.limit_by_answer(cluster, call, || call.results.lock().add(result))?
@@ -355,8 +357,29 @@ impl PendingWrite<'_> {
 
         // A change in another system may take long, so the state no longer counts as current afterwards.
         self.extend_deadline();
-        self.is_confirmed &= !matches!(effect, Effect::Change(_));
+        if matches!(effect, Effect::Change(_)) {
+            self.is_confirmed = false;
+        }
         Ok(())
+    }
+
+    /// Returns the time by which an effect must end. Other systems may be slower than this cluster, so some effects
+    /// get a time of their own in place of the request's deadline.
+    fn effect_deadline(&self, effect: &Effect, decided_at: Instant) -> Instant {
+        match effect {
+            Effect::Change(_) => {
+                // If this node was held up since the decision, the change gets less time, because its intent may
+                // fall due soon.
+                let change_max = Duration::from_millis(CHANGE_MS_MAX);
+                Instant::now().min(decided_at + change_max) + change_max
+            }
+            Effect::Request(request)
+                if request.is_private() || matches!(request.task, Task::Document { .. }) =>
+            {
+                Instant::now() + external_client::OWN_TIME
+            }
+            _ => self.deadline,
+        }
     }
 
     /// Commits the intent of an effect. Returns `false` if it conflicts, so that the request must be decided
@@ -376,7 +399,7 @@ impl PendingWrite<'_> {
 
     /// Locks the secret that the request writes, if its path names one.
     async fn lock_secret(&mut self) -> Result<(), AttemptError> {
-        if let Some(record) = record_of(self.cluster, self.route, self.call) {
+        if let Some(record) = record_to_lock(self.cluster, self.route, self.call) {
             self.lock = WriteLock::Secret { _guard: self.acquire(record.as_bytes()).await? };
         }
         Ok(())
@@ -407,7 +430,7 @@ impl PendingWrite<'_> {
 
 /// Returns the name of the record to lock before a write is planned. Returns `None` for writes that take a
 /// lock only after a conflict.
-fn record_of(cluster: &Cluster, route: &Route, call: &Call) -> Option<String> {
+fn record_to_lock(cluster: &Cluster, route: &Route, call: &Call) -> Option<String> {
     // A token's whole cubbyhole is one record, which the path does not name. That record is locked after a
     // conflict.
     if !route.is_engine() || !call.changes() || cubbyhole::below(&call.path).is_some() {
@@ -416,10 +439,10 @@ fn record_of(cluster: &Cluster, route: &Route, call: &Call) -> Option<String> {
     if known_endpoint(cluster, call).is_some_and(|endpoint| endpoint.shares_no_record) {
         return None;
     }
-    Some(known_mounts(cluster).map_or_else(
-        || call.path.clone(),
-        |mounts| ENGINES.record_of(&mounts, mounts.resolve_path(&call.path).present()),
-    ))
+
+    let Some(mounts) = known_mounts(cluster) else { return Some(call.path.clone()) };
+    let path = mounts.resolve_path(&call.path);
+    Some(ENGINES.record_of(&mounts, path.present()))
 }
 
 /// Returns the key of the record, or of the count of records, whose precondition has failed.

@@ -34,7 +34,7 @@ const HEAVY_PART: u64 = 32;
 /// Counts the first transaction of a request, and decides whether it may be proposed.
 pub fn admit(cluster: &Cluster, route: &Route, call: &Call, txn: &Txn) -> Result<(), Failure> {
     let bytes = txn.size_bytes();
-    cluster.writers.note(bytes as u64, || writer_of(cluster, call));
+    cluster.writers.note(bytes as u64, || identify_writer(cluster, call));
     let Some(shortage) = cluster.shortage() else { return Ok(()) };
 
     // Writes that end something, and an operator's small writes, are always taken.
@@ -60,7 +60,7 @@ pub fn admit(cluster: &Cluster, route: &Route, call: &Call, txn: &Txn) -> Result
     let stores_data = route.is_engine() && call.changes() && !issues_credential;
     if bytes > LARGE_BYTES
         || (matches!(shortage, Shortage::Full(_)) && stores_data)
-        || cluster.writers.bytes_of(&writer_of(cluster, call)) > heavy_bytes
+        || cluster.writers.bytes_of(&identify_writer(cluster, call)) > heavy_bytes
     {
         return Err(Failure::NoSpace(shortage));
     }
@@ -83,10 +83,12 @@ fn ends_something(view: &StateView<'_>, slot: Slot, txn: &Txn) -> Result<bool, S
         written += write.value.as_ref().map_or(0, |value| value.len());
     }
 
-    Ok(freed >= 2 * written || ((deletes || !adds) && written <= LARGE_BYTES.min(freed + BOOKKEEPING_BYTES)))
+    let frees_much = freed >= 2 * written;
+    let is_small = written <= LARGE_BYTES.min(freed + BOOKKEEPING_BYTES);
+    Ok(frees_much || (is_small && (deletes || !adds)))
 }
 
-fn writer_of(cluster: &Cluster, call: &Call) -> Writer {
+fn identify_writer(cluster: &Cluster, call: &Call) -> Writer {
     let mount =
         known_mounts(cluster).and_then(|mounts| Some(mounts.resolve_shown(&call.path)?.path().to_owned()));
     let first_segment = || call.path.split_inclusive('/').next().unwrap_or_default().to_owned();

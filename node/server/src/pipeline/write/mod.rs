@@ -152,7 +152,7 @@ impl Service {
 
         let deadline = Instant::now() + wait.max(self.node.config.request_wait);
         let changed = self.decide_at_leader(cluster, route, call, deadline, Duration::ZERO).await;
-        changed.map_err(|failure| or_pending(cluster, failure))
+        changed.map_err(|failure| timeout_as_pending(cluster, failure))
     }
 
     /// Takes a request that changes another system to the leader, with extra time for that system.
@@ -335,9 +335,11 @@ fn unknown_unless_definitive(failure: Failure, may_be_applied: bool) -> Failure 
 
 /// Reports a timeout as "pending" if a membership change is in the log. The change may still commit, so the
 /// request must not look refused.
-fn or_pending(cluster: &Cluster, failure: Failure) -> Failure {
-    match cluster.membership.pending_text().filter(|_| failure.bound() == Some("time")) {
-        Some(change) => Failure::Pending(MembershipError::Pending(change).to_string()),
-        None => failure,
+fn timeout_as_pending(cluster: &Cluster, failure: Failure) -> Failure {
+    if failure.bound() == Some("time")
+        && let Some(change) = cluster.membership.pending_text()
+    {
+        return Failure::Pending(MembershipError::Pending(change).to_string());
     }
+    failure
 }

@@ -51,7 +51,7 @@ decision.admit_anonymous(ctx)?;
 let hashed = decision.call.results.lock().password.clone();
 decision.with_payload(ctx, payload, |ctx, payload| {
 let outcome = invitation::accept(ctx, RECORD_TYPES, payload, hashed.as_ref())?;
-Ok(Decided::of(outcome, decision.route.shape))
+Ok(Decided::from_outcome(outcome, decision.route.shape))
 })
 })
 .allow_unknown_fields(),

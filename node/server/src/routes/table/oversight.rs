@@ -13,7 +13,7 @@ use conclave_system::{alert, cors};
 
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::plan::Permitted;
-use crate::pipeline::quotas::mounted;
+use crate::pipeline::quotas::find_mount;
 use crate::pipeline::route::Label::{Quota, Sys};
 use crate::pipeline::route::row::Format::{Any, Since};
 use crate::pipeline::route::row::{Route, ready, route};
@@ -169,7 +169,7 @@ pub(super) const ROUTES: &[Route] =
             .on(Any, &|ctx, request| rate_limits::read(ctx, request.captured)),
         route(Quota, &[Write], "sys/quotas/rate-limit/{name}", "Create or update a rate limit.")
             .with_payload(Any, &|ctx, request, payload| {
-                rate_limits::write(ctx, request.captured, payload, &|path| mounted(request.mounts, path))
+                rate_limits::write(ctx, request.captured, payload, &|path| find_mount(request.mounts, path))
             }),
         route(Quota, &[Delete], "sys/quotas/rate-limit/{name}", "Delete a rate limit.")
             .on(Any, &|ctx, request| rate_limits::delete(ctx, request.captured)),
@@ -182,11 +182,11 @@ pub(super) const ROUTES: &[Route] =
             "Read a lease count quota, and how many leases count towards it.",
         )
         .on(Any, &|ctx, request| {
-            lease_quotas::read(ctx, request.captured, &|path| mounted(request.mounts, path))
+            lease_quotas::read(ctx, request.captured, &|path| find_mount(request.mounts, path))
         }),
         route(Quota, &[Write], "sys/quotas/lease-count/{name}", "Create or update a lease count quota.")
             .with_payload(Any, &|ctx, request, payload| {
-                lease_quotas::write(ctx, request.captured, payload, &|path| mounted(request.mounts, path))
+                lease_quotas::write(ctx, request.captured, payload, &|path| find_mount(request.mounts, path))
             }),
         route(Quota, &[Delete], "sys/quotas/lease-count/{name}", "Delete a lease count quota.")
             .on(Any, &|ctx, request| lease_quotas::delete(ctx, request.captured)),

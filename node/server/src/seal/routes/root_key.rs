@@ -63,7 +63,7 @@ pub async fn rotate(
         }));
         // OpenBao's clients expect no body.
         return Ok(match call.headers.all_warnings || replace_ca {
-            true => Answer::of(reply, Shape::Envelope, None),
+            true => Answer::from_reply(reply, Shape::Envelope, None),
             false => Answer::no_content(),
         });
     }

@@ -60,7 +60,7 @@ pub enum Change {
 
 pub async fn read(service: &Arc<Service>, cluster: &Cluster) -> Result<Answer<SealList>, Failure> {
     let (config, _) = load(cluster)?;
-    Ok(Answer::of(list(service, cluster, &config).await, Shape::Envelope, None))
+    Ok(Answer::from_reply(list(service, cluster, &config).await, Shape::Envelope, None))
 }
 
 pub async fn change(
@@ -96,7 +96,7 @@ pub async fn change(
     let Plan { txn, reply } =
         cluster.plan(&unsealed, |ctx| plan_seal_change(ctx, name, &future, revision))?;
     commit(cluster, txn).await?;
-    Ok(Answer::of(Reply { warnings, ..reply }, Shape::Envelope, None))
+    Ok(Answer::from_reply(Reply { warnings, ..reply }, Shape::Envelope, None))
 }
 
 /// Wraps `slot` again if its seal's key has a new version, because a KMS may destroy the old version. Runs at

@@ -65,7 +65,7 @@ pub async fn answer(
         warnings.extend(settings.strict_mode_gap(cluster));
     }
     let reply = Reply::of(&StrictMode { enabled: settings.is_strict });
-    Ok(Answer::of(Reply { warnings, ..reply }, Shape::Envelope, None))
+    Ok(Answer::from_reply(Reply { warnings, ..reply }, Shape::Envelope, None))
 }
 
 /// Checks that the members can restart without being unsealed by peers, which hides a seal that does not
@@ -126,7 +126,7 @@ pub async fn rekey(
     {
         *data = [members, format!(",\"warnings\":{}}}", json!(reply.warnings)).as_bytes()].concat().into();
     }
-    Ok(Answer { index, ..Answer::of(reply, route.shape, None) })
+    Ok(Answer { index, ..Answer::from_reply(reply, route.shape, None) })
 }
 
 fn to_former_member(member: Member) -> (u64, FormerMember) {

@@ -108,7 +108,7 @@ pub async fn check_share(
             "this node reaches no majority: the key shares may have been replaced without its knowledge";
         reply.warnings.push(warning.to_owned());
     }
-    Ok(Answer::of(reply, Shape::Envelope, None))
+    Ok(Answer::from_reply(reply, Shape::Envelope, None))
 }
 
 fn submit(cluster: &Cluster, share: &str) -> Result<AttemptStatus, Failure> {

@@ -109,7 +109,7 @@ pub async fn answer(
     }
 
     call.trace = service.trace(lookup).await;
-    let answer = service.recorded(lookup, call).await;
+    let answer = service.answer_audited(lookup, call).await;
     if answer.status < 500 {
         return answer;
     }

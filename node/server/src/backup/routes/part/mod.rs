@@ -108,7 +108,7 @@ pub async fn restore_part(
             "restored a part of a backup"
         );
     }
-    Ok(Answer::of(Reply { warnings, ..reply }, Shape::Envelope, None))
+    Ok(Answer::from_reply(Reply { warnings, ..reply }, Shape::Envelope, None))
 }
 
 fn read_mount_table(contents: &Contents, barrier: &Barrier, scratch: File) -> Result<MountTable, Failure> {

@@ -182,7 +182,7 @@ pub async fn changes(
     if folder.marker.revision > folder.cut_index {
         warnings.push(RESTORED_THERE.to_owned());
     }
-    Ok(Answer::of(Reply { warnings, ..Reply::of(&data) }, Shape::Envelope, None))
+    Ok(Answer::from_reply(Reply { warnings, ..Reply::of(&data) }, Shape::Envelope, None))
 }
 
 /// Returns up to `count` of a folder's revocations that this node's state lacks.
