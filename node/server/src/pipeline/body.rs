@@ -68,7 +68,8 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         if let Some(budget) = &self.budget {
-            budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
+            let used = budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
+            debug_assert!(used >= self.bytes, "the budget counts every reservation");
         }
     }
 }

@@ -96,6 +96,7 @@ impl<T> Decided<T> {
     }
 
     pub fn into_answer(self, stale_for: Option<Duration>) -> Answer {
+        debug_assert!(!self.is_blocked(), "a decision that waits for an effect has no answer yet");
         match &self.refusal {
             Some(refusal) => Answer { stale_for, ..Answer::failure(refusal) },
             None => Answer::from_reply(self.plan.reply, self.shape, stale_for),

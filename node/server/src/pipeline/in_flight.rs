@@ -50,7 +50,8 @@ pub struct Listed<'a>(&'a Mutex<Shard>, u64);
 
 impl Drop for Listed<'_> {
     fn drop(&mut self) {
-        self.0.lock().requests.remove(&self.1);
+        let removed = self.0.lock().requests.remove(&self.1);
+        debug_assert!(removed.is_some(), "only its guard removes a request");
     }
 }
 

@@ -32,6 +32,11 @@ impl Service {
         route: &'static Route,
         call: &Call,
     ) -> Result<Answer, Failure> {
+        debug_assert_eq!(
+            route.scope(),
+            Scope::Replicated,
+            "only decisions on the replicated state are relayed"
+        );
         call.relayed.store(true, Ordering::Relaxed);
         // This node's mount table may be too old to tell whether another system is involved.
         self.forward_external_change(cluster, route, call).await

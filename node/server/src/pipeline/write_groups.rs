@@ -88,6 +88,7 @@ impl WriteGroups {
         }
 
         if let Some(group) = &mut state.open {
+            debug_assert!(group.writes < group.wanted, "a full group is closed");
             group.writes += 1;
             if group.writes == group.wanted {
                 group.full.cancel();

@@ -243,6 +243,13 @@ impl PendingWrite<'_> {
     /// Proposes the decision's transaction. `room` is the write's place in the queue of proposals, which is held
     /// meanwhile. Returns the transaction's revision if the request is complete, or `None` if it must be decided again.
     async fn propose(&mut self, decided: &Decided, room: impl Send) -> Result<Option<u64>, AttemptError> {
+        debug_assert!(!decided.is_blocked(), "an intent is committed together with running its effect");
+        debug_assert!(!decided.plan.txn.is_empty(), "a decision without a transaction is answered at once");
+        debug_assert!(
+            self.is_confirmed || decided.only_changes(self.call),
+            "an answer that reveals the state needs a read barrier"
+        );
+
         self.plans += 1;
         self.check_room(&decided.plan.txn)?;
         // Checked only now, so that unauthorized clients do not learn which releases run here.
@@ -303,6 +310,11 @@ impl PendingWrite<'_> {
         effect: &Effect,
         decided_at: Instant,
     ) -> Result<(), AttemptError> {
+        debug_assert!(
+            self.is_confirmed || !effect.sends_secrets(),
+            "secrets are sent only from a current state"
+        );
+
         let Self { service, cluster, call, .. } = *self;
         let acts_outside = match effect {
             Effect::Change(_) if cluster.leader() != Some(cluster.node_id) => {
@@ -399,6 +411,7 @@ impl PendingWrite<'_> {
 
     /// Locks the secret that the request writes, if its path names one.
     async fn lock_secret(&mut self) -> Result<(), AttemptError> {
+        debug_assert!(matches!(self.lock, WriteLock::None), "no write may wait for a second lock");
         if let Some(record) = record_to_lock(self.cluster, self.route, self.call) {
             self.lock = WriteLock::Secret { _guard: self.acquire(record.as_bytes()).await? };
         }

@@ -183,6 +183,7 @@ impl Service {
             .get()
             .cloned()
             .unwrap_or_else(|| Bytes::copy_from_slice(&rand::random::<[u8; ATTEMPT_ID_BYTES]>()));
+        debug_assert_eq!(attempt.len(), ATTEMPT_ID_BYTES, "the leader refuses any other ID");
         let began = Instant::now();
         let mut may_be_applied = false;
 
