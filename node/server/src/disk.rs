@@ -77,7 +77,7 @@ pub struct Space {
 
 impl Space {
     /// Measures the file system at `path`. Returns `None` if that reports no size. Blocks on the disk.
-    pub fn of(path: &Path) -> std::io::Result<Option<Self>> {
+    pub fn measure(path: &Path) -> std::io::Result<Option<Self>> {
         let disk = rustix::fs::statvfs(path)?;
         // Leave out the reserved blocks, because even root cannot use all of them.
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -149,7 +149,7 @@ pub struct Disk {
 impl Disk {
     /// Measures the disk at `path` and remembers the result. Blocks on the disk.
     pub fn measure(&self, path: &Path) -> std::io::Result<Option<Space>> {
-        let space = Space::of(path)?;
+        let space = Space::measure(path)?;
         *self.space.lock() = space;
         Ok(space)
     }

@@ -204,7 +204,7 @@ impl Contacts {
     }
 
     /// Returns a copy of the last known status of another member.
-    pub fn of(&self, node_id: u64) -> Option<Contact> {
+    pub fn get(&self, node_id: u64) -> Option<Contact> {
         self.others.lock().get(&node_id).cloned()
     }
 
@@ -261,7 +261,7 @@ mod tests {
         let begun = Instant::now();
         contacts.hear_at(begun, 2, probe(), &StatusResponse::default());
         let dead_and_reached = |now| {
-            let contact = contacts.of(2).unwrap();
+            let contact = contacts.get(2).unwrap();
             (contact.is_dead_at(now), contact.is_reached_at(now))
         };
         assert_eq!(dead_and_reached(begun + SILENCE_MAX), (false, true));
@@ -279,10 +279,10 @@ mod tests {
         let known = [900, 1, 700, 200, 300, 250, 400].map(|took_ms| {
             let probe = probe();
             contacts.hear_at(probe.at + Duration::from_millis(took_ms), 2, probe, &StatusResponse::default());
-            contacts.of(2).unwrap().round_trip().map(|took| took.as_millis())
+            contacts.get(2).unwrap().round_trip().map(|took| took.as_millis())
         });
         assert_eq!(known, [None, None, None, None, Some(1), Some(1), Some(200)]);
-        assert_eq!(contacts.of(2).unwrap().sync_latency, None, "an earlier release does not say");
+        assert_eq!(contacts.get(2).unwrap().sync_latency, None, "an earlier release does not say");
     }
 
     #[test]
@@ -301,13 +301,13 @@ mod tests {
         contacts.keep(&[2, 3]);
         let now = Instant::now() + Duration::from_secs(7200);
         contacts.hear_at(now, 2, probe(), &reported(3, 3_600_000));
-        let dead = contacts.of(3).unwrap();
+        let dead = contacts.get(3).unwrap();
         assert!(dead.is_dead_at(now) && dead.was_heard, "{dead:?}");
         assert_eq!(now.duration_since(dead.last), Duration::from_secs(3600));
         contacts.hear_at(now, 2, probe(), &reported(3, 7_000_000));
-        assert_eq!(contacts.of(3).unwrap(), dead, "what is older says nothing new");
+        assert_eq!(contacts.get(3).unwrap(), dead, "what is older says nothing new");
         contacts.keep(&[2]);
-        assert_eq!(contacts.of(3), None);
+        assert_eq!(contacts.get(3), None);
     }
 
     #[test]

@@ -93,7 +93,7 @@ impl DataFiles {
     }
 
     fn has_room(&self) -> bool {
-        Space::of(&self.data_dir).ok().flatten().is_none_or(Space::allows_flush)
+        Space::measure(&self.data_dir).ok().flatten().is_none_or(Space::allows_flush)
     }
 
     /// Records and logs the outcome of a round: the files that it has restored, or its error.

@@ -138,7 +138,7 @@ impl Cluster {
         let mut common = if is_current { NEWEST } else { OLDEST };
 
         for member in &members {
-            let status = self.status_of(member.node_id, Instant::now() + TIMEOUT).await.unwrap_or_default();
+            let status = self.ask_status(member.node_id, Instant::now() + TIMEOUT).await.unwrap_or_default();
             // This member has already heard from all members, so the others need not be asked.
             if status.adopted_format >= NEWEST {
                 common = NEWEST;

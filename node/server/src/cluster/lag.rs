@@ -74,7 +74,7 @@ impl Cluster {
         lags.measure(round, self.node_id, committed);
 
         for &node_id in others {
-            let Some(contact) = self.contacts.of(node_id) else { continue };
+            let Some(contact) = self.contacts.get(node_id) else { continue };
             let Some((_, applied)) = contact.applied.filter(|(epoch, _)| *epoch == own_epoch) else {
                 lags.members.remove(&node_id);
                 continue;
@@ -97,7 +97,7 @@ impl Cluster {
 
     /// Returns a member's lag. A dead member's lag is computed from its last answer. Returns `None` if the
     /// member has not answered this node, or if this node is cut off and so cannot know what is committed.
-    pub fn lag_of(&self, node_id: u64) -> Option<Lag> {
+    pub fn member_lag(&self, node_id: u64) -> Option<Lag> {
         let (_, lag) = *self.contacts.lags.lock().members.get(&node_id)?;
         if self.is_cut_off() {
             return None;

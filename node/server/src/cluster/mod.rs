@@ -299,7 +299,7 @@ impl Cluster {
     }
 
     /// Like [`Cluster::view`], but reads the given slot, whether it is in use or not.
-    pub fn view_of<T>(&self, slot: Slot, read: impl FnOnce(&dyn View) -> T) -> T {
+    pub fn view_slot<T>(&self, slot: Slot, read: impl FnOnce(&dyn View) -> T) -> T {
         self.reader.view(|view| read(&Replica { slot: Cell::new(Some(slot)), ..self.replica(view) }))
     }
 
@@ -573,7 +573,7 @@ impl Cluster {
         if node_id == self.node_id {
             return self.queues.heavy.list().iter().map(ToString::to_string).collect();
         }
-        let contact = self.contacts.of(node_id).filter(|contact| contact.is_reached());
+        let contact = self.contacts.get(node_id).filter(|contact| contact.is_reached());
         contact.map(|contact| contact.heavy_callers).unwrap_or_default()
     }
 
@@ -619,14 +619,14 @@ impl Cluster {
     /// Asks another member for its status, and remembers the answer, or that there was none.
     pub async fn probe_member(&self, node_id: u64, deadline: Instant) {
         let probe = Probe { at: Instant::now(), wall_ms: (self.wall_clock)() };
-        match self.status_of(node_id, deadline).await {
+        match self.ask_status(node_id, deadline).await {
             Some(status) => self.contacts.hear(node_id, probe, &status),
             None => self.contacts.miss(node_id),
         }
     }
 
     /// Asks a member for its own status. Returns `None` if it does not answer by `deadline`.
-    pub async fn status_of(&self, node_id: u64, deadline: Instant) -> Option<StatusResponse> {
+    pub async fn ask_status(&self, node_id: u64, deadline: Instant) -> Option<StatusResponse> {
         if node_id == self.node_id {
             return self.own_status().ok();
         }

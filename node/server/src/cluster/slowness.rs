@@ -25,16 +25,16 @@ impl Cluster {
         if node_id == self.node_id {
             return Some(self.sync_latency());
         }
-        self.contacts.of(node_id).filter(|contact| contact.is_reached())?.sync_latency
+        self.contacts.get(node_id).filter(|contact| contact.is_reached())?.sync_latency
     }
 
     /// The round trips between a member and the others, by their names, as far as either end has measured them.
     pub fn round_trips_of(&self, node_id: u64) -> Vec<(String, Duration)> {
         let measured = |from: u64, to: u64| {
             if from == self.node_id {
-                return self.contacts.of(to)?.round_trip();
+                return self.contacts.get(to)?.round_trip();
             }
-            self.contacts.of(from).filter(|contact| contact.is_reached())?.links.get(&to).copied()
+            self.contacts.get(from).filter(|contact| contact.is_reached())?.links.get(&to).copied()
         };
         let between = |other| measured(node_id, other).or_else(|| measured(other, node_id));
         self.members()
@@ -53,7 +53,7 @@ impl Cluster {
         links.retain(|(name, _)| !remote.contains(name));
 
         let is_reached = node_id == self.node_id || self.contacts.is_reached(node_id);
-        let lag = if is_reached { self.lag_of(node_id).and_then(lag_warning) } else { None };
+        let lag = if is_reached { self.member_lag(node_id).and_then(lag_warning) } else { None };
 
         [disk, link_warning(&links), lag].into_iter().flatten().collect()
     }

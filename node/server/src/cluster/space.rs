@@ -139,7 +139,7 @@ impl Cluster {
         for &voter in voters {
             if voter == self.node_id {
                 reports.push(Some(own));
-            } else if let Some(contact) = self.contacts.of(voter)
+            } else if let Some(contact) = self.contacts.get(voter)
                 && contact.is_reached()
             {
                 reports.push(contact.disk_space);

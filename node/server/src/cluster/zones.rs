@@ -12,7 +12,7 @@ impl Cluster {
     /// Returns the zones, sorted by name. Members without a zone are left out.
     pub fn zones(&self) -> Vec<Zone> {
         let works = |node_id| {
-            self.contacts.of(node_id).is_none_or(|contact| !contact.is_dead())
+            self.contacts.get(node_id).is_none_or(|contact| !contact.is_dead())
                 && self.sync_latency_of(node_id) < Some(SYNC_HUNG)
         };
         group_by_zone(&self.members(), &self.membership.quorum_sets(), works)

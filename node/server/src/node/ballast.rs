@@ -113,7 +113,7 @@ pub fn release_for_start(data_dir: &Path) -> Result<(), StartError> {
     for unit in [Unit::Bytes, Unit::Inodes] {
         // Each unit gets a new measurement, because released bytes are also inodes on some file systems. A
         // directory that does not exist yet has no ballast, and opening it reports other errors.
-        let Ok(Some(space)) = Space::of(data_dir) else { return Ok(()) };
+        let Ok(Some(space)) = Space::measure(data_dir) else { return Ok(()) };
         if let Some(supply) = space.supplies().find(|supply| supply.unit == unit) {
             release(data_dir, supply)?;
         }

@@ -81,7 +81,7 @@ impl Target {
         let access = Access { parameters: fields.as_deref(), ..target.access(call) };
         let scope = secret.question(ctx, &access, call.cloud)?.into();
 
-        let caller = caller_of(ctx, by, table, call.origin())?;
+        let caller = load_caller(ctx, by, table, call.origin())?;
         Ok((Self { scope, caller: Some(cached.get_or_init(|| caller).clone()), ..target }, Some(secret)))
     }
 
@@ -102,7 +102,7 @@ impl Target {
 }
 
 /// Returns the caller with all attributes that IAM statements can ask about.
-pub fn caller_of(
+pub fn load_caller(
     ctx: &Context<'_>,
     by: &Identified,
     mounts: &MountTable,

@@ -13,7 +13,7 @@ use crate::node::connections::network_of;
 
 /// Identifies the caller of a request for the fair queues. This node's state may lag, which is harmless: the
 /// result decides a place in a queue, and no right.
-pub fn caller_of(cluster: &Cluster, call: &Call) -> Arc<Caller> {
+pub fn queue_caller(cluster: &Cluster, call: &Call) -> Arc<Caller> {
     if quotas::login_method(cluster, call).is_none() {
         return identify_holder(cluster, call.token().unwrap_or_default(), call.client);
     }

@@ -42,7 +42,7 @@ use crate::failure::Failure;
 use crate::fair::Resource;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::question::Question;
-use crate::pipeline::queueing::caller_of;
+use crate::pipeline::queueing::queue_caller;
 use crate::pipeline::{Answer, Call, LazyPayload, Service, plan};
 use crate::registry::{METHODS, RECORD_TYPES, credentials};
 use crate::routes::questions::ask_members;
@@ -122,7 +122,7 @@ async fn scan<T>(
 ) -> Result<T, Failure> {
     let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
     let read = || Ok(cluster.plan(&unsealed, read)?);
-    long_read::run(&cluster.queues, Resource::LongReads, caller_of(cluster, call), read).await
+    long_read::run(&cluster.queues, Resource::LongReads, queue_caller(cluster, call), read).await
 }
 
 /// An audit query that is ready to run: the names, credentials and objects that it asks about have been

@@ -282,7 +282,7 @@ fn add_seals(body: &mut SealStatus, cluster: &Cluster, config: &SealConfig) {
     let waits = cluster.waits_for_keys();
     for slot in config.slots() {
         let name = &slot.name;
-        let proof = cluster.seal.proofs.of(name);
+        let proof = cluster.seal.proofs.get(name);
         if slot.is_direct()
             && let Some(proof) = &proof
         {

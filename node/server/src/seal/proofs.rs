@@ -35,7 +35,7 @@ impl Proofs {
         }
     }
 
-    pub fn of(&self, slot: &str) -> Option<Proof> {
+    pub fn get(&self, slot: &str) -> Option<Proof> {
         self.by_slot.lock().get(slot).cloned().flatten()
     }
 

@@ -39,7 +39,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
 /// Whether this node and all other members serve, as of the last round.
 fn all_serve(cluster: &Cluster) -> bool {
     let serves = |member: &Member| {
-        let contact = cluster.contacts.of(member.node_id);
+        let contact = cluster.contacts.get(member.node_id);
         contact.is_some_and(|contact| contact.is_reached() && contact.reasons.is_empty())
     };
     cluster.own_reasons().is_empty()

@@ -19,7 +19,7 @@ use crate::registry::{METHODS, RECORD_TYPES};
 pub async fn merge_after_earlier_release(cluster: &Cluster) -> Result<(), Failure> {
     let marker = cluster.marker()?;
     let spare = marker.slot.other();
-    let stamp = |slot, kind| cluster.view_of(slot, |view| view.stamp(&plain_key(kind)));
+    let stamp = |slot, kind| cluster.view_slot(slot, |view| view.stamp(&plain_key(kind)));
     // Deletion goes in key order, so the old state is whole while it has its mount table.
     let is_whole = stamp(spare, Kind::Mounts)?.is_some_and(|stamp| stamp.revision <= marker.revision);
     let is_merged = stamp(spare, Kind::Lineage)?.or(stamp(marker.slot, Kind::Lineage)?).is_some();
@@ -42,7 +42,7 @@ pub async fn merge_after_earlier_release(cluster: &Cluster) -> Result<(), Failur
                 Ok::<_, Error>(txn)
             })
         };
-        let txn = match run_blocking(|| cluster.view_of(spare, plan)) {
+        let txn = match run_blocking(|| cluster.view_slot(spare, plan)) {
             Err(Error::Corrupt(_)) => {
                 tracing::warn!(
                     "the state before the restore does not open with today's keys: nothing is carried over"

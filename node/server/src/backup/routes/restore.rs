@@ -44,7 +44,7 @@ use crate::failure::Failure;
 use crate::fair::Resource;
 use crate::membership::routes::node_key::KeySettings;
 use crate::pipeline::envelope::Shape;
-use crate::pipeline::queueing::caller_of;
+use crate::pipeline::queueing::queue_caller;
 use crate::pipeline::{Answer, Call, LazyPayload, Service, plan};
 use crate::recovery::promoted;
 use crate::registry::{METHODS, RECORD_TYPES};
@@ -142,7 +142,7 @@ pub async fn restore(
             let backup = Excerpt::collect(scratch, |keep| backup::read(BufReader::new(file), keep).map(drop));
             job.predict(&backup.map_err(unreadable)?)
         };
-        long_read::run(&cluster.queues, Resource::LongReads, caller_of(cluster, call), predict).await?
+        long_read::run(&cluster.queues, Resource::LongReads, queue_caller(cluster, call), predict).await?
     } else {
         job.spawn(Source::Backup { file, contents: Box::new(contents), is_own }).await?
     };
@@ -177,8 +177,8 @@ pub async fn undo(
     job.mode.backup_ms = restored_ms(&kept);
 
     let report = if job.mode.is_dry_run {
-        let predict = || cluster.view_of(job.marker.slot.other(), |view| job.predict(view));
-        long_read::run(&cluster.queues, Resource::LongReads, caller_of(cluster, call), predict).await?
+        let predict = || cluster.view_slot(job.marker.slot.other(), |view| job.predict(view));
+        long_read::run(&cluster.queues, Resource::LongReads, queue_caller(cluster, call), predict).await?
     } else {
         job.spawn(Source::Kept { revision: kept.revision }).await?
     };
@@ -437,7 +437,7 @@ impl Job {
         }
 
         // The new lineage also names the backups from which the restored state descends.
-        let theirs = self.cluster.view_of(staging.target(), Lineage::load)?;
+        let theirs = self.cluster.view_slot(staging.target(), Lineage::load)?;
         if self.mode.is_undo {
             self.lineage.exact_ms = theirs.exact_ms.or(self.mode.is_exact.then_some(self.mode.backup_ms));
         }
@@ -450,7 +450,7 @@ impl Job {
             return Ok(None);
         }
 
-        let mut merger = run_blocking(|| self.cluster.view_of(staging.target(), |view| self.merger(view)))?;
+        let mut merger = run_blocking(|| self.cluster.view_slot(staging.target(), |view| self.merger(view)))?;
         staging.merge_and_switch(&mut merger, &self.lineage, is_foreign).await?;
         Ok(Some(merger.report))
     }
@@ -555,7 +555,7 @@ async fn check_members(cluster: &Cluster, data_dir: &Path) -> Result<(), Failure
 async fn status_with_retries(cluster: &Cluster, node_id: u64) -> Option<StatusResponse> {
     let until = Instant::now() + MEMBER_PATIENCE;
     loop {
-        let status = cluster.status_of(node_id, Instant::now() + STATUS_TIMEOUT).await;
+        let status = cluster.ask_status(node_id, Instant::now() + STATUS_TIMEOUT).await;
         if status.is_some() || Instant::now() >= until {
             return status;
         }

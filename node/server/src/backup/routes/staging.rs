@@ -125,7 +125,7 @@ impl<'a> Staging<'a> {
         let mut from = Vec::new();
         let mut overwrite = |wanted: &mut VecDeque<Record>| {
             run_blocking(|| {
-                cluster.view_of(slot, |view| slot::overwrite(slot, view, &mut from, wanted, PIECE_DELETES))
+                cluster.view_slot(slot, |view| slot::overwrite(slot, view, &mut from, wanted, PIECE_DELETES))
             })
         };
 
@@ -226,7 +226,7 @@ impl<'a> Staging<'a> {
         let cluster = self.cluster;
         let slot = self.target();
         while !merger.is_done() {
-            let txn = run_blocking(|| cluster.view_of(slot, |view| next_batch(cluster, view, merger)))?;
+            let txn = run_blocking(|| cluster.view_slot(slot, |view| next_batch(cluster, view, merger)))?;
             self.write(slot.place(txn)).await?;
         }
         Ok(())

@@ -85,7 +85,7 @@ impl Sweep {
         let spare = marker.slot.other();
         let nothing = &mut VecDeque::new();
         let mut txn = cluster
-            .view_of(spare, |view| slot::overwrite(spare, view, &mut self.from, nothing, PIECE_DELETES))?;
+            .view_slot(spare, |view| slot::overwrite(spare, view, &mut self.from, nothing, PIECE_DELETES))?;
         if txn.is_empty() {
             self.from.clear();
             self.found_empty = Some(Instant::now());

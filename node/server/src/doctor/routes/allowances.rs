@@ -61,7 +61,7 @@ impl FolderDisk {
         let device = existing.metadata().ok()?.dev();
         let is_data_disk = node.config.data_dir.metadata().is_ok_and(|data| data.dev() == device);
 
-        let space = Space::of(existing).ok()??.bytes;
+        let space = Space::measure(existing).ok()??.bytes;
         let mut spare = space.free.cast_signed() - reserve_bytes(space.size).cast_signed();
         if is_data_disk && let Some(beside_data) = cluster.space.own().and_then(|own| spare_bytes(&own)) {
             spare = spare.min(beside_data);
@@ -197,7 +197,7 @@ fn spare_at_all_members(disk: &FolderDisk, cluster: &Cluster) -> i64 {
     if !disk.is_data_disk {
         return disk.spare;
     }
-    let contacts = cluster.members().into_iter().filter_map(|member| cluster.contacts.of(member.node_id));
+    let contacts = cluster.members().into_iter().filter_map(|member| cluster.contacts.get(member.node_id));
     let reports = contacts.filter(|contact| contact.is_reached()).filter_map(|contact| contact.disk_space);
     reports.filter_map(|report| spare_bytes(&report)).fold(disk.spare, i64::min)
 }

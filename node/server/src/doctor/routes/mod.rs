@@ -33,7 +33,7 @@ use crate::failure::Failure;
 use crate::fair::HeavyCaller;
 use crate::membership::routes::node_key::KeySettings;
 use crate::node::Node;
-use crate::pipeline::access::caller_of;
+use crate::pipeline::access::load_caller;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::question::Question;
 use crate::pipeline::route::Route;
@@ -112,7 +112,7 @@ pub fn check_state(
     findings.extend(check_contents(
         ctx,
         caller.identity.acl(),
-        &caller_of(ctx, caller, mounts, Origin::default())?,
+        &load_caller(ctx, caller, mounts, Origin::default())?,
         mounts,
     )?);
     Ok(Reply::json(&Findings { findings }))
@@ -174,7 +174,7 @@ async fn check_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
         }
     }
 
-    let contacts = members.iter().filter_map(|member| cluster.contacts.of(member.node_id));
+    let contacts = members.iter().filter_map(|member| cluster.contacts.get(member.node_id));
     let others = contacts.filter(|contact| contact.is_reached()).map(|contact| contact.version);
     let versions: BTreeSet<_> = others.chain([crate::version::current().to_owned()]).collect();
     if versions.len() > 1 {
@@ -206,7 +206,7 @@ fn check_voter_count(voters: usize) -> Option<Finding> {
 async fn silent_member_finding(node: &Node, cluster: &Cluster, member: &Member, reason: &str) -> Finding {
     let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
     let (status, waiting) = tokio::join!(
-        cluster.status_of(member.node_id, deadline),
+        cluster.ask_status(member.node_id, deadline),
         recover::waiting_member_finding(node, member)
     );
     if let Some(finding) = waiting {
@@ -327,7 +327,7 @@ pub async fn check_majority(cluster: &Cluster, members: &[Member]) -> Option<Fin
 
     let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
     let describe = async |member: &Member| {
-        let status = cluster.status_of(member.node_id, deadline).await;
+        let status = cluster.ask_status(member.node_id, deadline).await;
         match status.and_then(|status| Some((status.last_log_term?, status.last_log_index))) {
             Some((term, index)) => {
                 format!("{} has entries up to term {term}, index {index}", member.node.name)

@@ -79,7 +79,7 @@ fn old_key_since(cluster: &Cluster, member: &Member) -> Option<String> {
         Some(made_ms) if cluster.now_ms().saturating_sub(made_ms) > KEY_AGE_MS_MAX => Some(shown(made_ms)),
         // A member without a pinned key is reported only if it is dead. A running, unsealed member is
         // about to replace its key.
-        None if cluster.contacts.of(member.node_id).is_some_and(|contact| contact.is_dead()) => {
+        None if cluster.contacts.get(member.node_id).is_some_and(|contact| contact.is_dead()) => {
             Some("it has joined".to_owned())
         }
         _ => None,
@@ -93,7 +93,7 @@ fn remedy(cluster: &Cluster, member: &Member) -> &'static str {
     if member.node_id == cluster.node_id {
         return RUNNING;
     }
-    match cluster.contacts.of(member.node_id).filter(|contact| contact.is_reached()) {
+    match cluster.contacts.get(member.node_id).filter(|contact| contact.is_reached()) {
         None => "Start and unseal it, so that it replaces its key, or remove it",
         Some(contact) if contact.sealed => {
             "Make sure that it is your own node, and unseal it, so that it replaces its key"

@@ -317,7 +317,7 @@ async fn lost_member(
     let Some(member) = registry.replaced_by(&token.id()).and_then(|name| cluster.find_member(name)) else {
         return Ok(None);
     };
-    if cluster.status_of(member.node_id, Instant::now() + patience::ANSWER).await.is_some() {
+    if cluster.ask_status(member.node_id, Instant::now() + patience::ANSWER).await.is_some() {
         return Err(Failure::invalid(
             "the node to be replaced is still running: stop it, or remove it with 'conclave operator raft remove-peer'",
         )

@@ -136,7 +136,7 @@ pub async fn state(cluster: &Cluster) -> Result<Answer<AutopilotState>, Error> {
     let last_index = cluster.raft_metrics().last_log_index.unwrap_or(0);
     let deadline = Instant::now() + STATUS_TIMEOUT;
     let asked = cluster.members().into_iter().map(|member| async move {
-        let status = cluster.status_of(member.node_id, deadline).await;
+        let status = cluster.ask_status(member.node_id, deadline).await;
         (member, status)
     });
 

@@ -260,7 +260,7 @@ pub async fn challenge(node: &Node) -> Answer<Bare<Object>> {
     let serving = cluster.as_ref().filter(|cluster| !cluster.seal.is_sealed() && !cluster.fence.is_fenced());
     let config = serving.and_then(|cluster| cluster.seal_config());
     let are_all_slots_tried = serving.zip(config.as_ref()).is_some_and(|(cluster, config)| {
-        config.slots().iter().all(|slot| cluster.seal.proofs.of(&slot.name).is_some())
+        config.slots().iter().all(|slot| cluster.seal.proofs.get(&slot.name).is_some())
     });
 
     let challenge = Challenge {

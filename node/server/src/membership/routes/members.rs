@@ -139,7 +139,7 @@ async fn tolerance_warning(cluster: &Cluster, leaving: &Member) -> Option<String
     voters.retain(|member| member.role != Role::Learner && member.node_id != leaving.node_id);
 
     let deadline = Instant::now() + STATUS_TIMEOUT;
-    let statuses = join_all(voters.iter().map(|voter| cluster.status_of(voter.node_id, deadline))).await;
+    let statuses = join_all(voters.iter().map(|voter| cluster.ask_status(voter.node_id, deadline))).await;
     let answering = voters.iter().zip(statuses).filter(|(_, status)| status.is_some());
     let living: Vec<_> = answering.map(|(voter, _)| voter.node.name.as_str()).collect();
     if living.len() > voters.len() / 2 + 1 {
@@ -299,7 +299,7 @@ pub fn raft_configuration(cluster: &Cluster) -> RaftConfiguration {
 /// Handles `sys/ha-status`.
 pub fn ha_status(cluster: &Cluster) -> HaStatus {
     let node = |member: Member| {
-        let contact = cluster.contacts.of(member.node_id);
+        let contact = cluster.contacts.get(member.node_id);
         let heard = contact.as_ref().filter(|contact| contact.was_heard);
         // During an upgrade, the members' versions differ.
         let version = heard.map(|contact| contact.version.as_str()).filter(|version| !version.is_empty());
@@ -327,7 +327,7 @@ pub(super) fn redundancy_zone(member: &Member) -> Option<String> {
 /// first.
 pub fn members(cluster: &Cluster) -> ClusterMembers {
     let describe = |member: Member| {
-        let contact = cluster.contacts.of(member.node_id);
+        let contact = cluster.contacts.get(member.node_id);
         let dead = contact.as_ref().filter(|contact| contact.is_dead());
         let (sealed, reasons) = match &contact {
             _ if member.node_id == cluster.node_id => {
@@ -358,7 +358,7 @@ pub fn members(cluster: &Cluster) -> ClusterMembers {
         let warnings =
             warnings.map(|why| NodeProblem { code: why.code.to_owned(), message: why.message }).collect();
         let pending = cluster.membership.pending().filter(|(node_id, _)| *node_id == member.node_id);
-        let lag = cluster.lag_of(member.node_id);
+        let lag = cluster.member_lag(member.node_id);
 
         ClusterMember {
             id: member.node.name.clone(),

@@ -158,7 +158,7 @@ async fn former_self(
     if has_others_name || registry.barred().contains(&member.node.name) {
         return Ok(None);
     }
-    let is_running = cluster.status_of(member.node_id, Instant::now() + patience::ANSWER).await.is_some();
+    let is_running = cluster.ask_status(member.node_id, Instant::now() + patience::ANSWER).await.is_some();
     Ok(if is_running { None } else { Some(member) })
 }
 
@@ -196,7 +196,7 @@ async fn replace_and_add(
 
     let namesake = cluster.find_member(name);
     if let Some(namesake) = &namesake
-        && cluster.status_of(namesake.node_id, Instant::now() + patience::ANSWER).await.is_some()
+        && cluster.ask_status(namesake.node_id, Instant::now() + patience::ANSWER).await.is_some()
     {
         let message =
             format!("a running member is named {name}: each node needs a name (node_id) of its own");

@@ -90,7 +90,7 @@ pub async fn run(job: Job, cluster: Arc<Cluster>) {
 
 /// Returns the members of the zone that should lead, except those with a full disk.
 fn candidates_in(cluster: &Cluster, zone: &str) -> BTreeSet<u64> {
-    let has_room = |id: &u64| cluster.contacts.of(*id).is_none_or(|contact| !is_disk_full(&contact.reasons));
+    let has_room = |id: &u64| cluster.contacts.get(*id).is_none_or(|contact| !is_disk_full(&contact.reasons));
     members_in(cluster, zone).iter().flatten().map(|member| member.node_id).filter(has_room).collect()
 }
 
@@ -98,7 +98,7 @@ fn candidates_in(cluster: &Cluster, zone: &str) -> BTreeSet<u64> {
 fn dead_for(cluster: &Cluster, member: &Member) -> Option<Duration> {
     cluster
         .contacts
-        .of(member.node_id)
+        .get(member.node_id)
         .filter(|contact| contact.is_dead())
         .map(|contact| contact.last.elapsed())
 }
@@ -158,7 +158,7 @@ async fn is_healthy(cluster: &Cluster, settings: &Settings, member: &Member) -> 
         return false;
     }
     let last_index = cluster.raft_metrics().last_log_index.unwrap_or(0);
-    let status = cluster.status_of(member.node_id, Instant::now() + STATUS_TIMEOUT).await;
+    let status = cluster.ask_status(member.node_id, Instant::now() + STATUS_TIMEOUT).await;
     settings.is_healthy(member, status.as_ref().filter(|status| !cluster.lags_in_format(status)), last_index)
 }
 
@@ -193,7 +193,7 @@ async fn remove_dead_member(cluster: &Arc<Cluster>, settings: &Settings, member:
     let is_kept = member.role != Role::Learner
         && cluster.membership.voters().len() as u64 <= settings.min_quorum
         && !planted::is(Bug::MinQuorumIgnored);
-    if is_kept || cluster.status_of(member.node_id, Instant::now() + STATUS_TIMEOUT).await.is_some() {
+    if is_kept || cluster.ask_status(member.node_id, Instant::now() + STATUS_TIMEOUT).await.is_some() {
         return;
     }
 

@@ -90,7 +90,7 @@ async fn compare_states(cluster: &Cluster) -> Result<(), JobError> {
         if member.node_id == cluster.node_id {
             continue;
         }
-        let Some(theirs) = cluster.status_of(member.node_id, Instant::now() + TIMEOUT).await else {
+        let Some(theirs) = cluster.ask_status(member.node_id, Instant::now() + TIMEOUT).await else {
             continue;
         };
         cluster.book.hear_progress(member.node_id, theirs.applied_index, theirs.term);

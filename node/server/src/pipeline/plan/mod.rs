@@ -162,7 +162,7 @@ pub async fn decide(
 
     drop(decided);
     let resource = if route.scans { Resource::LongReads } else { excess };
-    long_read::run(&cluster.queues, resource, queueing::caller_of(cluster, call), || attempt(usize::MAX))
+    long_read::run(&cluster.queues, resource, queueing::queue_caller(cluster, call), || attempt(usize::MAX))
         .await
 }
 
@@ -184,7 +184,7 @@ pub async fn as_caller<T>(
         })
     };
 
-    let caller = queueing::caller_of(cluster, call);
+    let caller = queueing::queue_caller(cluster, call);
     long_read::run(&cluster.queues, Resource::LongReads, caller, || with_fresh_keys(cluster, run)).await
 }
 

@@ -10,7 +10,7 @@ use conclave_kv::{references, statements};
 use conclave_teams::project::names;
 
 use super::{Decision, moved};
-use crate::pipeline::access::{caller_of, path_properties};
+use crate::pipeline::access::{load_caller, path_properties};
 
 const UNDOING_ROUTES: [&str; 2] = ["sys/trash/restore/", "sys/history/rollback/"];
 
@@ -26,7 +26,7 @@ impl Decision<'_> {
         if let Some(known) = self.caller.get() {
             return Ok(known);
         }
-        let made = caller_of(ctx, by, table, self.call.origin())?;
+        let made = load_caller(ctx, by, table, self.call.origin())?;
         Ok(self.caller.get_or_init(|| made))
     }
 

@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::cluster::long_read::{STEPS_MAX, StepLimitedView};
 use crate::cluster::watchers::{Notification, event_id};
 use crate::failure::Failure;
-use crate::pipeline::access::{caller_of, permit_read};
+use crate::pipeline::access::{load_caller, permit_read};
 use crate::registry::ENGINES;
 use crate::seal::Unsealed;
 
@@ -108,7 +108,7 @@ pub fn may_see(cluster: &Cluster, subscriber: &Subscriber, event: Option<&Event>
             }
 
             Ok(cluster.plan_on(view, now_ms, &unsealed.barrier, |ctx| {
-                let caller = caller_of(ctx, &caller, &table, subscriber.origin)?;
+                let caller = load_caller(ctx, &caller, &table, subscriber.origin)?;
                 let metadata = event.metadata.as_deref().map(Vec::as_slice);
                 statements::may_subscribe(ctx, &caller, &path, &event.event_type, metadata)
             })?)

@@ -30,7 +30,7 @@ use crate::fair::{Resource, Turn};
 use crate::pipeline::answer::Answer;
 use crate::pipeline::call::Call;
 use crate::pipeline::decided::Decided;
-use crate::pipeline::queueing::caller_of;
+use crate::pipeline::queueing::queue_caller;
 use crate::pipeline::route::{Route, Special};
 use crate::pipeline::{Service, known_endpoint, known_mounts, plan, relay};
 use crate::raft::ProposeError;
@@ -222,7 +222,7 @@ impl PendingWrite<'_> {
         let bytes = decided.plan.txn.size_bytes();
         let bypass = if turn.is_none() { cluster.queues.bypass(bytes) } else { None };
         if turn.is_none() && bypass.is_none() {
-            turn = Some(cluster.queues.enter(Resource::Proposals, &caller_of(cluster, self.call), bytes));
+            turn = Some(cluster.queues.enter(Resource::Proposals, &queue_caller(cluster, self.call), bytes));
         }
 
         match turn {
@@ -359,7 +359,11 @@ impl PendingWrite<'_> {
 
         if self.commit_intent(intent).await? {
             let deadline = self.effect_deadline(effect, decided_at);
-            match service.effects.run(effect, deadline, &cluster.queues, || caller_of(cluster, call)).await? {
+            match service
+                .effects
+                .run(effect, deadline, &cluster.queues, || queue_caller(cluster, call))
+                .await?
+            {
                 result @ EffectResult::Response(..) => {
                     service.limit_by_answer(cluster, call, || call.results.lock().add(result))?
                 }

@@ -20,7 +20,7 @@ use crate::cluster::writers::Writer;
 use crate::disk::Shortage;
 use crate::failure::Failure;
 use crate::pipeline::call::Call;
-use crate::pipeline::queueing::caller_of;
+use crate::pipeline::queueing::queue_caller;
 use crate::pipeline::route::Route;
 use crate::pipeline::{known_endpoint, known_mounts, quotas};
 
@@ -93,7 +93,7 @@ fn identify_writer(cluster: &Cluster, call: &Call) -> Writer {
         known_mounts(cluster).and_then(|mounts| Some(mounts.resolve_shown(&call.path)?.path().to_owned()));
     let first_segment = || call.path.split_inclusive('/').next().unwrap_or_default().to_owned();
     Writer {
-        caller: caller_of(cluster, call),
+        caller: queue_caller(cluster, call),
         mount: mount.unwrap_or_else(first_segment),
         is_login: quotas::login_method(cluster, call).is_some(),
     }

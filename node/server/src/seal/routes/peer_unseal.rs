@@ -35,7 +35,7 @@ pub async fn admit(
     }
 
     // Ask at the member's own address, and not on the caller's connection.
-    let verdict = match cluster.status_of(peer, Instant::now() + STEP_TIMEOUT).await {
+    let verdict = match cluster.ask_status(peer, Instant::now() + STEP_TIMEOUT).await {
         Some(status) if !status.sealed => Err(Failure::invalid("that member is running and unsealed")),
         _ => Ok(()),
     };

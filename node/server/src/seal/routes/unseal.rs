@@ -124,7 +124,7 @@ fn submit(cluster: &Cluster, share: &str) -> Result<AttemptStatus, Failure> {
 /// Returns `None` if the share is not one of those.
 fn submit_former(cluster: &Cluster, share: &str) -> Option<AttemptStatus> {
     let marker = cluster.marker().ok().filter(RestoreMarker::is_handed_over)?;
-    cluster.view_of(marker.slot.other(), |view| {
+    cluster.view_slot(marker.slot.other(), |view| {
         let (config, _) = load_config(view).ok()??;
         cluster.seal.submit(view, &config, share).ok()
     })

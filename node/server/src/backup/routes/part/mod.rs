@@ -29,7 +29,7 @@ use super::upload;
 use crate::backup::{self, Contents, Excerpt, Record, room};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::pipeline::access::{caller_of, requester};
+use crate::pipeline::access::{load_caller, requester};
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::{Answer, Call, Service, plan};
 use crate::registry::{METHODS, RECORD_TYPES};
@@ -262,7 +262,7 @@ impl Part<'_> {
                     None => None,
                 };
                 let realm = Realm { types: RECORD_TYPES, table, mount };
-                let rights = caller_of(ctx, caller, table, self.call.origin())?;
+                let rights = load_caller(ctx, caller, table, self.call.origin())?;
                 let undo = Undo { realm, caller: &rights, author: requester(caller, ""), place_of };
                 let mut batch = undo.restore_from(ctx, &self.records, below, from.as_deref())?;
 
@@ -374,7 +374,7 @@ impl Part<'_> {
                 Some(mount) => Location { mount, path: None },
                 None => Location::find(table, self.to)?,
             };
-            let rights = caller_of(ctx, caller, table, self.call.origin())?;
+            let rights = load_caller(ctx, caller, table, self.call.origin())?;
             let transfer = self.transfer(ctx, table, (caller, &rights), target)?;
             let mut survey = transfer.survey(ctx)?;
             survey.warnings.extend(Audiences::load(ctx)?.warnings(self.path, self.to, true));
@@ -403,7 +403,7 @@ impl Part<'_> {
         let mut from = None;
         loop {
             let batch = self.commit(|ctx, caller, table| {
-                let rights = caller_of(ctx, caller, table, self.call.origin())?;
+                let rights = load_caller(ctx, caller, table, self.call.origin())?;
                 let target = Location::find(table, self.to)?;
                 let transfer = self.transfer(ctx, table, (caller, &rights), target)?;
                 let batch = transfer.next_batch(ctx, from.as_deref())?;

@@ -126,7 +126,7 @@ pub async fn changes(
     let (folder, barrier) = open(service, cluster, name).await?;
     let listed = plan::as_caller(&TABLE, cluster, call, |present, caller, table| {
         let present = &*present;
-        let caller = access::caller_of(present, caller, table, call.origin())?;
+        let caller = access::load_caller(present, caller, table, call.origin())?;
         let mut page = SortedPage::parse(&call.query.fields())?;
         let (cut, has_all_deletions) = folder.cut()?;
         let sees_credentials =
@@ -257,7 +257,7 @@ pub async fn save(service: &Service, cluster: &Cluster, call: &Call, name: &str)
         }))
     };
     let draft =
-        long_read::run(&cluster.queues, Resource::LongReads, queueing::caller_of(cluster, call), draft)
+        long_read::run(&cluster.queues, Resource::LongReads, queueing::queue_caller(cluster, call), draft)
             .await?;
 
     // The backup's log index does not belong to this history, so the answer has none.

@@ -106,8 +106,8 @@ fn healthy_members(cluster: &Cluster, is_serving: bool, lag_entries_max: u64) ->
         if *node_id == cluster.node_id {
             return is_serving && !cluster.seal.is_sealed();
         }
-        let Some(contact) = cluster.contacts.of(*node_id) else { return false };
-        let is_behind = cluster.lag_of(*node_id).is_some_and(|lag| lag.entries > lag_entries_max);
+        let Some(contact) = cluster.contacts.get(*node_id) else { return false };
+        let is_behind = cluster.member_lag(*node_id).is_some_and(|lag| lag.entries > lag_entries_max);
         let is_hung = contact.sync_latency >= Some(SYNC_HUNG);
         contact.is_reached() && !contact.sealed && contact.reasons.is_empty() && !is_behind && !is_hung
     };
@@ -133,12 +133,12 @@ fn observe_members(cluster: &Cluster, healthy: &BTreeSet<u64>) {
         let seconds = |took: Option<Duration>| took.map_or(f64::NAN, |took| took.as_secs_f64());
         gauge!("conclave_member_sync_seconds", "member" => member.node.name.clone())
             .set(seconds(cluster.sync_latency_of(member.node_id)));
-        if let Some(contact) = cluster.contacts.of(member.node_id) {
+        if let Some(contact) = cluster.contacts.get(member.node_id) {
             gauge!("conclave_member_round_trip_seconds", "member" => member.node.name.clone())
                 .set(seconds(contact.round_trip()));
         }
         let name = &member.node.name;
-        let lag = cluster.lag_of(member.node_id);
+        let lag = cluster.member_lag(member.node_id);
         gauge!("conclave_member_lag_seconds", "member" => name.clone()).set(seconds(lag.map(|lag| lag.time)));
         gauge!("conclave_member_lag_entries", "member" => name.clone())
             .set(lag.map_or(f64::NAN, |lag| lag.entries as f64));
