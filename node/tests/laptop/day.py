@@ -165,7 +165,7 @@ class Day:
             self.conclave("kv", "patch", SECRET, "@more.json")
             equal(self.field("CITY"), "Köln", "a field from a file in UTF-16")
 
-            self.conclave("kv", "put", "secret/odd/a\\..\\..\\..\\..\\escaped", "A=1")
+            self.conclave("kv", "put", "secret/odd/a:b", "A=1")
             self.conclave("export", "files", "-to=../odd", "-only=secret/odd", code=2, says="cannot be that of a file")
 
     def runs_commands(self) -> None:
