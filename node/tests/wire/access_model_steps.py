@@ -93,6 +93,11 @@ TOUR = [
     ("approve", "ann#1", "r38"),
     ("restore", 18, False),
     ("restore", REPLACED, False),
+    # A restore brings that service back in the place of another, which lacks the key too.
+    ("back_up", 42),
+    ("remove_service", ROOT, "orders/dev", "app37"),
+    ("add_service", ROOT, "orders/dev", "app44"),
+    ("restore", 42, True),
 ]
 SHAREABLE = (*SECRETS, *(secret + KEY for secret in SECRETS))
 SERVICES_MAX = 3

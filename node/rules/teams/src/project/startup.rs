@@ -175,7 +175,7 @@ impl Comparison<'_> {
                     let path = main_path(&on_view(ctx, self.preview), self.after.table, new, one)?;
                     reach.secrets.insert(path, former_path);
                 }
-                if service_count(new, one) > service_count(old, earlier) {
+                if !own_services(new, one).is_subset(&own_services(old, earlier)) {
                     let ctx = &on_view(ctx, self.preview);
                     // A new environment often gets its service before its first key.
                     match Obstacle::find(ctx, self.after.table, new, one)? {
@@ -396,9 +396,10 @@ impl Obstacle {
     }
 }
 
-/// Counts an environment's own services.
-fn service_count(project: &Project, environment: &Environment) -> usize {
-    project.services.iter().filter(|service| service.environment == environment.name).count()
+/// Returns the names of an environment's own services.
+fn own_services<'a>(project: &'a Project, environment: &Environment) -> BTreeSet<&'a str> {
+    let own = project.services.iter().filter(|service| service.environment == environment.name);
+    own.map(|service| service.name.as_str()).collect()
 }
 
 /// Warns of the services that the restore of a whole backup leaves without their keys. `ctx` has the restored
@@ -417,14 +418,14 @@ fn compare_with_restored(ctx: &mut Context<'_>, present: &dyn View) -> Result<Ve
 
     let mut warnings = Vec::new();
     for project in Project::all(ctx)? {
-        for environment in project.environments.iter().filter(|one| service_count(&project, one) > 0) {
+        for environment in project.environments.iter().filter(|one| !own_services(&project, one).is_empty()) {
             let Some(obstacle) = Obstacle::find(ctx, &table, &project, environment)? else { continue };
 
             // The obstacle is no news if the same services have it now.
             let ctx = &on_view(ctx, present);
             if let Some(found) = Project::find_fixed(ctx, project.fixed_name())?
                 && let Some(now) = found.value.fixed_environment(environment.fixed_name())
-                && service_count(&found.value, now) >= service_count(&project, environment)
+                && own_services(&project, environment).is_subset(&own_services(&found.value, now))
                 && Obstacle::find(ctx, &present_table, &found.value, now)? == Some(obstacle)
             {
                 continue;
