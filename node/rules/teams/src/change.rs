@@ -126,9 +126,15 @@ fn draft(
     let retarget = &|ctx: &Context<'_>, reference: Reference<'_>| {
         from.map_or(Ok(None), |from| promotion::retarget(ctx, table, project, [from, to], reference))
     };
+    // A key that belongs to an environment also belongs to its previews.
+    let parent = to.preview.as_ref().and_then(|preview| project.fixed_environment(&preview.parent));
+    let names_target =
+        &|name: &str| project.environment(name).is_ok_and(|named| named == to || Some(named) == parent);
+
     let target = folder(&to.name)?;
     let source = from.map(|from| folder(&from.name)).transpose()?;
-    let drafter = Drafter { caller, table, retarget, target, source, is_missing_only: asked.missing_only };
+    let is_missing_only = asked.missing_only;
+    let drafter = Drafter { caller, table, retarget, target, source, is_missing_only, names_target };
     let mut proposal = drafter.draft(ctx, asked.changes)?;
     if asked.emergency {
         proposal.declare_emergency()?;

@@ -18,7 +18,7 @@ use crate::wiped::WipedValue;
 
 /// The key in custom metadata that holds a secret's expiry date. The date of a single field is in
 /// `expires.FIELD`.
-const LABEL: &str = "expires";
+pub(crate) const LABEL: &str = "expires";
 const NEVER: &str = "never";
 /// How long before its expiry a secret is reported.
 const WARNING_MS: u64 = 14 * DAY_MS;

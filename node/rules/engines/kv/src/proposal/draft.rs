@@ -17,7 +17,7 @@ use serde::Deserialize as _;
 use serde_json::{Map, Value as Json};
 use zeroize::{Zeroize as _, Zeroizing};
 
-use super::{Action, BYTES_PER_STEP, Base, Edit, Proposal};
+use super::{Action, BYTES_PER_STEP, Base, Edit, Proposal, key_labels};
 use crate::approval;
 use crate::reference_syntax::{self, ALL_KEYS, Reference, format_target};
 use crate::references::Rights;
@@ -76,6 +76,8 @@ pub struct Drafter<'a> {
     pub source: Option<Location<'a>>,
     /// Whether a promotion leaves out the keys that the target already has.
     pub is_missing_only: bool,
+    /// Whether the name of an environment, as a key's label lists it, stands for `target`.
+    pub names_target: &'a dyn Fn(&str) -> bool,
 }
 
 impl Drafter<'_> {
@@ -351,6 +353,21 @@ impl Drafter<'_> {
             keys.as_ref().is_none_or(|keys| keys.contains(*key))
                 && !(self.is_missing_only && present.contains_key(key))
         });
+
+        // A key that belongs only to other environments is promoted only if the request names it.
+        if keys.is_none() {
+            chosen.retain(|key, _| {
+                let belongs = key_labels::belongs_to(found.meta.as_ref(), key, self.names_target);
+                if !belongs {
+                    edit.warnings.push(format!(
+                        "{} of {} is left out, because it belongs only to other environments",
+                        quoted(key),
+                        found.shown()
+                    ));
+                }
+                belongs
+            });
+        }
         edit.authors.retain(|key, _| chosen.contains_key(key.as_str()));
 
         let replaces_all =

@@ -6,6 +6,7 @@
 
 mod draft;
 mod edit;
+mod key_labels;
 mod rename;
 #[cfg(test)]
 mod tests;
@@ -456,7 +457,7 @@ impl Proposal {
                     edit.base = Base::from_meta(slot.meta.as_ref(), ctx.now_ms);
                     let value = edit.result(ctx, rights.table, &slot, &self.mount)?;
                     if let Some((renamed, meta)) = edit.renamed_key(&self.mount).zip(slot.meta.as_mut()) {
-                        renamed.move_note(meta);
+                        key_labels::rename(meta, &renamed.from, &renamed.to);
                     }
 
                     ctx.view.spend(value.json.len() / BYTES_PER_STEP)?;

@@ -12,13 +12,13 @@ use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Operation};
 use conclave_proto::log::Txn;
 
-use super::{Action, BYTES_PER_STEP, Edit, Proposal};
+use super::{Action, BYTES_PER_STEP, Edit, Proposal, key_labels};
 use crate::references::{Referrers, Rights};
 use crate::rights::{self, Place};
 use crate::store::Secret;
 use crate::v2::reference_target::present_path;
 use crate::v2::value::Value;
-use crate::v2::{Author, CUSTOM_METADATA_KEY_BYTES_MAX, Meta, Slot, data};
+use crate::v2::{Author, Slot, data};
 use crate::{reference_syntax, whole};
 
 const TOO_LARGE: &str = "too much refers to this key for one change: add the new key, change the referrers, and then \
@@ -53,18 +53,6 @@ impl Edit {
 }
 
 impl RenamedKey {
-    /// Moves the note on the key to its new name. The console keeps such a note in the custom metadata
-    /// `note.KEY`.
-    pub(super) fn move_note(&self, meta: &mut Meta) {
-        let name = format!("note.{}", self.to);
-        if name.len() <= CUSTOM_METADATA_KEY_BYTES_MAX
-            && let Some(note) = meta.custom_metadata.remove(&format!("note.{}", self.from))
-        {
-            meta.custom_metadata.insert(name, note);
-            meta.metadata_version += 1;
-        }
-    }
-
     /// Renames the key in a value and in its references, or returns `None` if nothing changes. `has_key` says
     /// that the value belongs to the key's secret, or inherits from it.
     pub(super) fn apply(
@@ -181,6 +169,9 @@ impl Rewriter<'_> {
             let mount = referrer.mount.approved();
             let mut slot = Slot::load(ctx, &mount, &referrer.path)?;
             slot.keeps_all_versions = self.proposal.is_emergency;
+            if inherits && let Some(meta) = &mut slot.meta {
+                key_labels::rename(meta, &key.from, &key.to);
+            }
             let (plan, meta) = data::next_version(ctx, slot, &renamed, None, &self.author)?;
             txn.append(plan.txn);
             self.followed.updated.insert(referrer.shown());

@@ -55,8 +55,15 @@ impl Cluster {
             Location::find(table, &format!("v2/p/{environment}"))?,
             Location::find(table, "v2/p/staging").ok(),
         );
-        let drafter =
-            Drafter { caller, table, retarget: &|_, _| Ok(None), target, source, is_missing_only: false };
+        let drafter = Drafter {
+            caller,
+            table,
+            retarget: &|_, _| Ok(None),
+            target,
+            source,
+            is_missing_only: false,
+            names_target: &|name| name == environment,
+        };
         let mut proposal = drafter.draft(&self.0.context(), Some(&changes))?;
         proposal.check(&mut self.0.context(), &Rights { caller, table })?;
         Ok(proposal)
@@ -98,6 +105,40 @@ fn each_action_writes_what_it_says() {
         cluster.change("prod", json!([change]));
         assert_eq!(cluster.raw(), expected, "{change}");
     }
+}
+
+#[test]
+fn a_key_of_other_environments_is_promoted_only_by_name() {
+    let mut cluster = Cluster::new(json!({ "a": 1 }));
+    cluster.put(STAGING, json!({ "a": 2, "b": 2, "debug": 2 }));
+    cluster.0.send(
+        r#"POST v2/metadata/p/staging/app {"custom_metadata":{"only.b":"dev, prod","only.debug":"staging"}}"#,
+    );
+
+    let all = json!([{ "action": "promote" }]);
+    let warnings = Vec::from_iter(cluster.draft(&root(), "prod", all.clone()).unwrap().warnings());
+    assert!(matches!(&warnings[..], [only] if only.starts_with(r#""debug" of"#)), "{warnings:?}");
+    cluster.change("prod", all);
+    assert_eq!(cluster.raw(), json!({ "a": 2, "b": 2 }));
+
+    cluster.change("prod", json!([{ "action": "promote", "keys": ["debug"] }]));
+    assert_eq!(cluster.raw()["debug"], 2);
+}
+
+#[test]
+fn a_renamed_key_keeps_its_labels() {
+    let mut cluster = Cluster::new(json!({ "a": 1 }));
+    let labels = |key: &str| {
+        json!({
+            format!("note.{key}"): "text",
+            format!("only.{key}"): "prod",
+            format!("expires.{key}"): "2030-12-31",
+            "expires": "2031-12-31",
+        })
+    };
+    cluster.0.send(&format!("POST v2/metadata/p/prod/app {}", json!({ "custom_metadata": labels("a") })));
+    cluster.change("prod", json!([{ "action": "rename", "key": "a", "to": "b" }]));
+    assert_eq!(cluster.0.send("GET v2/metadata/p/prod/app").data["custom_metadata"], labels("b"));
 }
 
 #[test]
