@@ -1,14 +1,17 @@
 //! Writes or proposes a change of keys. The server merges it into the current versions, so concurrent changes lose nothing.
 
 use clap::Args;
-use conclave_api::teams::{ChangeRequest, EditRequest};
+use conclave_api::teams::{ChangeRequest, EditRequest, ProjectSummary};
 use conclave_client::ErrorCode;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::project_file::SECRET_ITSELF;
 use serde_json::Value;
 
 use super::scope::Scope;
+use crate::command::project::api::summary_request;
 use crate::command::project::proposal;
+use crate::command::project::run::ask;
+use crate::command::project::setup::has_name;
 use crate::output::Report;
 use crate::{input, terminal};
 
@@ -82,7 +85,7 @@ impl Change {
         }
 
         if preview.needs_approval && flags.reason.is_none() {
-            flags.reason = Some(ask_for_reason(scope, &diff)?);
+            flags.reason = Some(ask_for_reason(&why_not_written(scope).await, &diff)?);
         }
 
         // For check-and-set, each edit names the version that the dry run has seen.
@@ -113,13 +116,28 @@ fn is_about_versions(failure: &Failure) -> bool {
     matches!(failure.refusal(), Some(ErrorCode::CasRequired | ErrorCode::CasMismatch))
 }
 
-fn ask_for_reason(scope: &Scope, diff: &str) -> Result<String, Failure> {
-    let problem = format!("This change of {} needs approval", scope.shown());
+/// Says why a change can only be proposed: the caller's role cannot write there, or the change needs approval.
+async fn why_not_written(scope: &Scope) -> String {
+    let Scope { client, project } = scope;
+    if let Some(summary) = ask::<ProjectSummary>(client, summary_request(&project.name)).await
+        && let Some(environment) = summary
+            .environments
+            .iter()
+            .find(|one| has_name(&one.name, &one.former_names, &project.environment))
+        && let Some(role) = summary.role.as_deref()
+        && (role == "viewer" || (role == "developer" && environment.production))
+    {
+        return format!("A {role} cannot write to {}", scope.shown());
+    }
+    format!("This change of {} needs approval", scope.shown())
+}
+
+fn ask_for_reason(problem: &str, diff: &str) -> Result<String, Failure> {
     if !terminal::asks(false) {
         return Err(Failure::refused(format!(
-            "{problem}, so nothing was written. To propose it, repeat the command with -propose -reason=TEXT"
+            "{problem}, so nothing was written. To propose the change, repeat the command with -propose -reason=TEXT"
         )));
     }
-    eprint!("{diff}\n{problem}. To propose it, give a reason (none cancels): ");
+    eprint!("{diff}\n{problem}. To propose the change, give a reason (none cancels): ");
     input::line(std::io::stdin().lock()).map_err(|_| Failure::local("Cancelled: nothing was changed"))
 }

@@ -210,20 +210,13 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
     }
 
     if code == ErrorCode::NotFound {
-        let summary = ask::<ProjectSummary>(client, summary_request(name)).await;
-        let environments = summary.map(|summary| summary.environments).unwrap_or_default();
-        let all: Vec<_> = environments.iter().map(|one| one.name.as_str()).collect();
-        return failure.with_hint(&if all.is_empty() || all.contains(&environment) {
+        let hint = unknown_environment(client, project).await.unwrap_or_else(|| {
             format!(
                 "To fill it: conclave import -project={name} -env={environment} -secret={} .env",
                 quoted(&project.secrets[0])
             )
-        } else {
-            printable(&format!(
-                "{name} has no environment {environment}. Choose one with -env: {}",
-                all.join(", ")
-            ))
         });
+        return failure.with_hint(&hint);
     }
 
     if code == ErrorCode::AccessRequired {
@@ -241,16 +234,33 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
             ))
             .with_hint(&format!("To see who can give it: conclave access show {}", printable(id)));
         }
-    } else if code.kind() == ErrorKind::Denied
-        && let Some(own) = ask(client, Request::get(OWN_ENVIRONMENT)).await
-        && let Some(advice) = wrong_environment(&own, environment)
-    {
-        return failure.with_hint(&advice);
+    } else if code.kind() == ErrorKind::Denied {
+        if let Some(own) = ask(client, Request::get(OWN_ENVIRONMENT)).await {
+            if let Some(advice) = wrong_environment(&own, environment) {
+                return failure.with_hint(&advice);
+            }
+        } else if let Some(problem) = unknown_environment(client, project).await {
+            // No policy has a rule for a mistyped environment, but the permission is not what is wrong.
+            return Failure::refused(format!("Error: {problem}")).with_outcome(failure.outcome());
+        }
     }
     failure
 }
 
-async fn ask<T: Response>(client: &Client, request: Request) -> Option<T> {
+/// Returns a message if the caller can see that the project lacks the chosen environment.
+async fn unknown_environment(client: &Client, project: &Project) -> Option<String> {
+    let Project { name, environment, .. } = project;
+    let environments = ask::<ProjectSummary>(client, summary_request(name)).await?.environments;
+    if environments.iter().any(|one| has_name(&one.name, &one.former_names, environment)) {
+        return None;
+    }
+
+    let all = Vec::from_iter(environments.iter().map(|one| one.name.as_str())).join(", ");
+    Some(printable(&format!("{name} has no environment {environment}. Choose one with -env: {all}")))
+}
+
+/// Sends a request whose answer only improves a message. Returns `None` if it fails or takes long.
+pub async fn ask<T: Response>(client: &Client, request: Request) -> Option<T> {
     let answer = tokio::time::timeout(HINT_TIMEOUT, client.send(request)).await;
     T::from_json(answer.ok()?.ok()?.data()).ok()
 }
