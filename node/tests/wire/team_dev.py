@@ -84,6 +84,12 @@ def after_a_clone(lead: Person, dana: Person) -> None:
     dana.sh(f"git clone -q ../lead/code; echo {TOKEN} > .vault-token", folder="")
     equal(dana.log_in(("Is it yours?", "n")), 1, "a login that was not agreed to")
     dana.sh("conclave run -- true", "Nothing was sent", code=1)
+    link = api("sys/invitations", names="clone", projects="till")["data"]["invitations"][0]["link"]
+    accept = f"conclave invitation accept '{NODES[0]['api_addr']}{link}'"
+    dana.sh(f"conclave invitation accept -trust 'https://elsewhere.example{link}'", "another address", code=1)
+    dana.sh(accept, "Nothing was sent", "repeat the command with -trust", code=1)
+    dana.sh(f"{accept} -trust", "to scan a QR code", code=1)
+    dana.sh("rm -r ~/.config")
     dana.sh("conclave login -trust", "username=", code=1)
     dana.sh("conclave run -- true", "conclave login", code=2)  # The root token in ~/.vault-token is not for this cluster.
     dana.sh("rm -r ~/.config")
@@ -94,6 +100,11 @@ def after_a_clone(lead: Person, dana: Person) -> None:
     dana.sh("conclave access request till/prod -reason=a; conclave run -env=prod -- true", "still waits", "access show till-", code=2)
     for person in (lead, dana):
         person.sh("conclave run -env=production -- true", "dev, staging, prod", code=2)
+    for line in ("get KEY", "set KEY=a", "env -for=json"):
+        dana.sh(f"conclave {line} -env=stagin", "Error: till has no environment stagin", code=2)
+    api("sys/projects/mailer/members/dana", role="viewer")
+    dana.sh("cd m; conclave set KEY=a", "A viewer cannot write to mailer/dev", "-propose", code=2)
+    api("sys/projects/mailer/members/dana", role="developer")
     dana.sh("conclave run -- 'echo $KEY'", "sh -c", code=1)
 
     dana.sh("echo KEY=mine > .conclave.dev.local; git check-ignore .conclave.dev.local")

@@ -113,6 +113,15 @@ def teams_and_invitations_follow_a_rename() -> None:
     check(reads(ANN, "desk/dev") and reads(join(code), "desk/dev"), "access by the new name")
 
 
+def an_invitation_names_teams() -> None:
+    check("a member of the team backend" in run("team invite backend neo"), "what the link gives")
+    check("neo is invited" in run("team add backend neo", code=2), "the advice for an invited person")
+    check("team backend" in run("invitation list"), "the list")
+    run("project invite -team=backend cart eve", MIA, 2)
+    neo = join(run("team invite -field=code backend neo").split()[0])
+    equal([reads(neo, "desk/dev"), reads(neo, "desk/prod")], [True, False], "a team's role, and no administrator's")
+
+
 run("auth enable userpass")
 for project_name in ("cart", "till"):
     run(f"project create {project_name}")
@@ -126,3 +135,4 @@ the_rules_for_members_hold()
 with tempfile.TemporaryDirectory() as directory:
     removals_outlast_a_restore(f"{directory}/backup")
 teams_and_invitations_follow_a_rename()
+an_invitation_names_teams()

@@ -23,3 +23,5 @@ pub const PROJECT_INDEX: u32 = 9;
 pub const KEYS: u32 = 9;
 /// Introduced the identities of shares, the authors of copied values, and narrower rights in previews.
 pub const IDENTITIES: u32 = 10;
+/// Introduced invitations to teams. An earlier release would take one without projects for an administrator's.
+pub const TEAM_INVITATIONS: u32 = 10;

@@ -48,6 +48,9 @@ pub struct Invitation {
     /// The IDs of the projects, by their names. An administrator is invited to none.
     pub projects: BTreeMap<String, String>,
     pub role: String,
+    /// The group IDs of the teams, by the teams' names. Since format 10.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub teams: BTreeMap<String, String>,
     /// The entities to whom the person will owe their account. Empty if an administrator has invited them.
     pub sponsors: BTreeSet<String>,
     pub maker: Maker,
@@ -101,6 +104,10 @@ impl Invitation {
         end_rolled_back(ctx.view, txn, &key)?;
         txn.delete(key);
         Ok(())
+    }
+
+    pub fn is_for_administrator(&self) -> bool {
+        self.projects.is_empty() && self.teams.is_empty() && self.reset.is_none()
     }
 
     pub fn is_pending(&self, now_ms: u64) -> bool {

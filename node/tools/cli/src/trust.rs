@@ -52,8 +52,14 @@ pub fn require(file: &Path, cluster: &Cluster) -> Result<(), Failure> {
 /// `agreed` is the flag `-trust`, which agrees without a question.
 pub fn ask(file: &Path, cluster: &Cluster, agreed: bool) -> Result<(), Failure> {
     if !agreed {
-        if !terminal::has_keyboard() || folder(cluster)?.is_dir() {
-            return require(file, cluster);
+        if folder(cluster)?.is_dir() {
+            return Ok(());
+        }
+        if !terminal::has_keyboard() {
+            return Err(Failure::usage(format!(
+                "{}\nNothing was sent to it. If it is yours, repeat the command with -trust, or set CONCLAVE_ADDR",
+                description(file, cluster)
+            )));
         }
         let question =
             format!("{}\nIt will get your password or token. Is it yours?", description(file, cluster));

@@ -17,6 +17,8 @@ pub struct InviteRequest {
     pub projects: Deferred<Vec<String>>,
     /// Their role in each project. Default: `developer`.
     pub role: Option<OneOf<Role>>,
+    /// The teams that they join. Only administrators can name teams.
+    pub teams: Vec<String>,
     /// Make them administrators of the cluster, in place of members of projects.
     pub administrator: bool,
     /// How long the links work, up to 30 days. Default: 7 days.
@@ -43,6 +45,8 @@ pub struct InvitationSummary {
     pub name: String,
     pub projects: Vec<String>,
     pub role: String,
+    #[api(omit_empty)]
+    pub teams: Vec<String>,
     pub invited_by: String,
     pub creation_time: String,
     pub expire_time: String,
@@ -57,7 +61,7 @@ pub enum InvitationState {
     Open,
     Accepted,
     Expired,
-    /// The maker has lost the right to invite, one of the projects is gone, or the account to reset has
+    /// The maker has lost the right to invite, one of the projects or teams is gone, or the account to reset has
     /// changed.
     Suspended,
 }

@@ -139,7 +139,7 @@ fn require_open(invitation: &Invitation, state: InvitationState) -> Result<(), E
             "the account was disabled or changed after this reset link was made, or its sender has lost the right to it: ask for a new one".to_owned()
         }
         InvitationState::Suspended => {
-            "the sender of this invitation can no longer invite you, or its project is gone: ask for a new one".to_owned()
+            "the sender of this invitation can no longer invite you, or its project or team is gone: ask for a new one".to_owned()
         }
     }))
 }

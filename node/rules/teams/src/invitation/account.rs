@@ -11,6 +11,7 @@ use conclave_system::invitation::Invitation;
 
 use super::standing::ADMINISTRATOR;
 use crate::Draft;
+use crate::project::team::Team;
 use crate::project::{Project, member, parse_role, sponsor};
 
 /// The rule of the `default` policy that uses a person's name. It is harmless, because it leads only to the
@@ -39,8 +40,7 @@ pub fn plan(
         Ok(entity.id)
     })?;
 
-    // An invitation without projects is for an administrator.
-    if invitation.projects.is_empty() {
+    if invitation.is_for_administrator() {
         let settings =
             EntitySettings { policies: Some(vec![ADMINISTRATOR.to_owned()]), ..EntitySettings::default() };
         draft.identity(ctx, &settings.to_body(), |ctx, _, payload| entity::update(ctx, &id, payload))?;
@@ -48,6 +48,9 @@ pub fn plan(
     for project in invitation.projects.keys() {
         let project = draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require(ctx, txn, project))?;
         member::set(ctx, draft, &project, &id, Some(parse_role(&invitation.role)?), sponsors)?;
+    }
+    for team in invitation.teams.keys() {
+        Team::named(ctx, team)?.add_invited(ctx, draft, &id)?;
     }
 
     // Only the invitations of administrators have no sponsors.

@@ -11,7 +11,7 @@ use conclave_api::teams::{
     InvitationFilter, InvitationLink, InvitationState, InvitationSummary, Invitations, InviteRequest, Role,
 };
 use conclave_kernel::restore::end_rolled_back;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, base62};
+use conclave_kernel::{Context, Error, Mount, Plan, Reply, base62, format};
 use conclave_proto::log::Txn;
 use conclave_schema::Choice as _;
 use conclave_schema::payload::Payload;
@@ -21,16 +21,19 @@ use zeroize::Zeroizing;
 
 use super::account;
 use super::standing::{self, ADMINISTRATOR};
+use crate::project::team::Team;
 use crate::project::{Project, checked_name, parse_role, sponsor};
 use crate::{Actor, Draft};
 
+/// The role in an invitation that names only teams.
+const TEAM_MEMBER: &str = "member";
 const CODE_CHARS: usize = 32;
 pub(super) const DAY_S: u64 = 86_400;
 const TTL_S_DEFAULT: u64 = 7 * DAY_S;
 const TTL_S_MAX: u64 = 30 * DAY_S;
-/// Maximum number of people, and of projects, in one request.
+/// Maximum number of people, of projects, and of teams in one request.
 const LISTED_MAX: usize = 50;
-/// Maximum number of people times projects in one request.
+/// Maximum number of people times projects and teams in one request.
 const MEMBERSHIPS_MAX: usize = 500;
 /// Maximum number of stored invitations, including used and expired ones: in total, and for one maintainer
 /// who is their sponsor.
@@ -56,7 +59,7 @@ pub fn create(
 
     let mut draft = Draft::of(actor);
     let (common, mount) = requested(ctx, actor, &mut draft, first, &request)?;
-    if names.len() * common.projects.len() > MEMBERSHIPS_MAX {
+    if names.len() * (common.projects.len() + common.teams.len()) > MEMBERSHIPS_MAX {
         return Err(Error::invalid(format!(
             "people times projects can be at most {MEMBERSHIPS_MAX}: invite fewer at a time"
         )));
@@ -142,6 +145,7 @@ fn requested(
 ) -> Result<(Invitation, Mount), Error> {
     let named = request.projects.get()?;
     check_count(&named, "projects")?;
+    let teams = requested_teams(ctx, actor, request)?;
     let role = match (request.administrator, named.is_empty()) {
         (true, true) if request.role.is_none() => {
             ensure_administrator_policy(ctx, actor, draft).map(|()| ADMINISTRATOR)?
@@ -149,6 +153,7 @@ fn requested(
         (true, _) => {
             return Err(Error::invalid("an administrator manages all projects: name no project and no role"));
         }
+        (false, true) if !teams.is_empty() && request.role.is_none() => TEAM_MEMBER,
         (false, true) => return Err(Error::invalid("name at least one project, or invite an administrator")),
         (false, false) => match &request.role {
             Some(role) => parse_role(role.as_str())?.name(),
@@ -174,7 +179,31 @@ fn requested(
 
     let mount = draft.ensure_mount(ctx, actor, "auth/userpass/", "userpass")?;
     let blank = blank(ctx, actor, &mount, name, request.ttl.get()?.unwrap_or(TTL_S_DEFAULT))?;
-    Ok((Invitation { projects, role: role.to_owned(), sponsors, ..blank }, mount))
+    Ok((Invitation { projects, role: role.to_owned(), teams, sponsors, ..blank }, mount))
+}
+
+/// Returns the group IDs of the teams that a request names, by the teams' names.
+fn requested_teams(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    request: &InviteRequest,
+) -> Result<BTreeMap<String, String>, Error> {
+    if request.teams.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    actor.require_administrator("invite to a team")?;
+    check_count(&request.teams, "teams")?;
+    if request.administrator {
+        return Err(Error::invalid("an administrator manages all projects: name no team"));
+    }
+    if ctx.view.format() < format::TEAM_INVITATIONS {
+        return Err(Error::invalid(format!(
+            "an invitation to a team needs storage format {}: finish the upgrade, or add people after they have joined",
+            format::TEAM_INVITATIONS
+        )));
+    }
+
+    request.teams.iter().map(|name| Ok((name.clone(), Team::named(ctx, name)?.group.id))).collect()
 }
 
 /// Returns the present name of a project that may have been renamed, or `typed` if there is no such project.
@@ -194,7 +223,7 @@ fn approval_warning(actor: &Actor<'_>, project: &Project) -> Option<String> {
     })
 }
 
-/// Builds an invitation that has no ID, projects or role yet.
+/// Builds an invitation that has no ID, projects, role or teams yet.
 pub(super) fn blank(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -211,6 +240,7 @@ pub(super) fn blank(
         mount_uuid: mount.uuid().to_owned(),
         projects: BTreeMap::new(),
         role: String::new(),
+        teams: BTreeMap::new(),
         sponsors: BTreeSet::new(),
         maker: actor.caller.maker(),
         token: (*actor.caller.entry).clone(),
@@ -272,7 +302,7 @@ pub(super) fn pending_within_limits(
 }
 
 /// Deletes a person's earlier invitation. Only one link can create the account, so the new invitation must
-/// cover all projects of an earlier one that is still open.
+/// cover all projects and teams of an earlier one that is still open.
 fn replace(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -281,12 +311,13 @@ fn replace(
     new: &Invitation,
 ) -> Result<(), Error> {
     let name = &old.name;
-    let is_wider = old.projects.keys().all(|project| new.projects.contains_key(project));
-    let is_covered = new.projects.is_empty() || (is_wider && !old.projects.is_empty());
+    let is_wider = old.projects.keys().all(|project| new.projects.contains_key(project))
+        && old.teams.keys().all(|team| new.teams.contains_key(team));
+    let is_covered = new.is_for_administrator() || (is_wider && !old.is_for_administrator());
     if !is_covered && standing::state(ctx, &mut Txn::default(), actor.mounts, old)? == InvitationState::Open {
         return Err(Error::invalid(format!(
-            "{name} has an open invitation to other projects: add them as a member once they have accepted it, invite \
-             them to all projects at once, or have it revoked ('conclave invitation revoke {name}')"
+            "{name} has an open invitation to other projects or teams: add them as a member once they have accepted it, \
+             invite them to all at once, or have it revoked ('conclave invitation revoke {name}')"
         )));
     }
 

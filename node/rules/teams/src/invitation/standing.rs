@@ -14,6 +14,7 @@ use conclave_proto::log::Txn;
 use conclave_system::invitation::{Invitation, Reset};
 
 use crate::project::Project;
+use crate::project::team::{self, Team};
 
 /// The name of the administrators' role in invitations, and of their policy.
 pub const ADMINISTRATOR: &str = "administrator";
@@ -45,6 +46,11 @@ pub fn state(
 
     for (name, id) in &invitation.projects {
         if Project::find(ctx, name)?.is_none_or(|found| found.value.id != *id) {
+            return Ok(InvitationState::Suspended);
+        }
+    }
+    for (name, id) in &invitation.teams {
+        if Team::by_id(ctx, id)?.is_none_or(|team| team.name() != name) {
             return Ok(InvitationState::Suspended);
         }
     }
@@ -158,10 +164,13 @@ pub fn rights(invitation: &Invitation) -> Vec<Right> {
             Right::new(Operation::Write, format!("identity/reset/{}", invitation.name)).with_sudo(true),
         ];
     }
-    if invitation.projects.is_empty() {
+    if invitation.is_for_administrator() {
         return vec![Right::new(Operation::Write, format!("sys/policies/acl/{ADMINISTRATOR}"))];
     }
-    invitation.projects.keys().map(|project| right_to_add(project, &invitation.name)).collect()
+
+    let for_projects = invitation.projects.keys().map(|project| right_to_add(project, &invitation.name));
+    let for_teams = invitation.teams.keys().map(|name| team::right_to_change(name));
+    for_projects.chain(for_teams).collect()
 }
 
 pub fn right_to_add(project: &str, name: &str) -> Right {
@@ -181,6 +190,7 @@ pub fn show(invitation: &Invitation, state: InvitationState) -> InvitationSummar
         name: invitation.name.clone(),
         projects: invitation.projects.keys().cloned().collect(),
         role: invitation.role.clone(),
+        teams: invitation.teams.keys().cloned().collect(),
         invited_by: login.map_or(&invitation.maker.name, |login| &login.alias).clone(),
         creation_time: time_text(invitation.created_ms),
         expire_time: time_text(invitation.expires_ms),

@@ -8,6 +8,7 @@ use conclave_schema::payload::Payload;
 use serde_json::{Value, json};
 
 use super::{accept, create, reset, revoke};
+use crate::project::team::api as team_api;
 use crate::record_types;
 use crate::testing::{ENGINES, Team};
 
@@ -117,6 +118,41 @@ fn a_maintainer_reaches_nothing_outside_the_project() {
         let revoked = team.act(&lea, |ctx, actor| revoke(ctx, actor, other["id"].as_str().unwrap()));
         assert_eq!(revoked, Err(Error::NotFound));
     }
+}
+
+fn write_team(team: &mut Team, body: &Value) -> Result<Value, Error> {
+    let root = team.root.clone();
+    team.act(&root, |ctx, actor| {
+        team_api::write(ctx, actor, "backend", Payload::new(body.as_object().unwrap()))
+    })
+}
+
+#[test]
+fn only_an_administrator_invites_to_a_team_and_only_to_that_very_team() {
+    let (mut team, lea) = team();
+    let root = team.root.clone();
+    write_team(&mut team, &json!({})).unwrap();
+    for (token, body, part) in [
+        (&lea, json!({ "names": "x", "projects": "orders", "teams": "backend" }), "only an administrator"),
+        (&root, json!({ "names": "x", "teams": "typo" }), "no team typo"),
+        (&root, json!({ "names": "x", "teams": "backend", "administrator": true }), "name no team"),
+        (&root, json!({ "names": "x", "teams": "backend", "role": "viewer" }), "at least one project"),
+    ] {
+        refused(ask(&mut team, token, &body), part);
+    }
+
+    let ann = ask(&mut team, &root, &json!({ "names": "ann", "teams": "backend" })).unwrap();
+    let bo =
+        ask(&mut team, &root, &json!({ "names": "bo", "projects": "orders", "teams": "backend" })).unwrap();
+    refused(invite(&mut team, &lea, "bo"), "open invitation");
+    refused(write_team(&mut team, &json!({ "add": "Ann" })), "ann is invited");
+    let accepted = acceptance(&mut team, &ann).unwrap();
+    team.world.state.apply(&accepted.txn).unwrap();
+    assert_eq!(write_team(&mut team, &json!({})).unwrap()["members"][0]["name"], "ann");
+
+    team.act(&root, |ctx, actor| team_api::delete(ctx, actor, "backend")).unwrap();
+    write_team(&mut team, &json!({})).unwrap();
+    refused(acceptance(&mut team, &bo), "team is gone");
 }
 
 #[test]

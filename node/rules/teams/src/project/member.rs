@@ -13,6 +13,7 @@ use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_proto::log::Txn;
 use conclave_schema::Choice as _;
 use conclave_schema::payload::Payload;
+use conclave_system::invitation::Invitation;
 
 use super::held::Grant;
 use super::precedence::RoleCheck;
@@ -245,14 +246,32 @@ pub(super) fn left_open(ctx: &Context<'_>, project: &Project) -> Result<Option<S
 
 /// Finds or creates the entity of a person who is to join a project or a team.
 pub(super) fn newcomer(ctx: &mut Context<'_>, draft: &mut Draft<'_>, name: &str) -> Result<Entity, Error> {
-    let entity =
-        draft.step(ctx, "identity", |ctx, mounts, txn| person::find_or_create(ctx, txn, mounts, name))?;
+    let entity = draft.step(ctx, "identity", |ctx, mounts, txn| {
+        if person::matches(ctx, mounts, name)?.is_empty() {
+            refuse_if_invited(ctx, name)?;
+        }
+        person::find_or_create(ctx, txn, mounts, name)
+    })?;
     if entity.disabled {
         return Err(Error::invalid(format!(
             "{name:?} is disabled or has left, and cannot log in: ask an administrator"
         )));
     }
     Ok(entity)
+}
+
+/// Fails if a name that nobody has is that of a pending invitation, because the usual advice is to invite.
+fn refuse_if_invited(ctx: &Context<'_>, typed: &str) -> Result<(), Error> {
+    Invitation::each(ctx, |invitation| {
+        let name = &invitation.name;
+        if name.eq_ignore_ascii_case(typed) && invitation.is_pending(ctx.now_ms) {
+            return Err(Error::invalid(format!(
+                "{name} is invited, and has no account yet: add them once they have accepted, or send a new link that \
+                 names all their projects and teams, as in 'conclave project invite -team=TEAM PROJECT {name}'"
+            )));
+        }
+        Ok(())
+    })
 }
 
 /// Requires an administrator if the entity logs in by a method that is meant for programs.

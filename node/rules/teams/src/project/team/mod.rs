@@ -8,11 +8,13 @@ pub mod role;
 
 use conclave_access::identity::{self, Group, GroupKind, ResolvedEntity, timed};
 use conclave_access::person::display_name;
+use conclave_access::policy::Right;
 use conclave_api::teams::Role;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, stored};
+use conclave_kernel::{Context, Error, Operation, stored};
 
 use super::held::{Grant, Grants};
+use super::member::MEMBERS_MAX;
 use super::record::{Project, checked_name};
 use crate::draft::Draft;
 
@@ -36,16 +38,21 @@ fn group_name(team: &str) -> Result<String, Error> {
     Ok([GROUP_PREFIX, checked_name("team", team)?].concat())
 }
 
+/// Returns the right that is needed to change a team's members.
+pub(crate) fn right_to_change(team: &str) -> Right {
+    Right::new(Operation::Write, format!("identity/group/name/{GROUP_PREFIX}{team}"))
+}
+
 impl Team {
     pub fn of(group: Group) -> Option<Self> {
         name_of(&group).is_some().then_some(Self { group })
     }
 
-    pub(super) fn by_id(ctx: &Context<'_>, id: &str) -> Result<Option<Self>, Error> {
+    pub(crate) fn by_id(ctx: &Context<'_>, id: &str) -> Result<Option<Self>, Error> {
         Ok(identity::group_by_id(ctx.view, ctx.barrier, id)?.and_then(|found| Self::of(found.value)))
     }
 
-    fn named(ctx: &Context<'_>, name: &str) -> Result<Self, Error> {
+    pub(crate) fn named(ctx: &Context<'_>, name: &str) -> Result<Self, Error> {
         let found = identity::group_by_name(ctx, &group_name(name)?)?.and_then(|found| Self::of(found.value));
         found.ok_or_else(|| {
             Error::invalid(format!("there is no team {name}: 'conclave team list' shows the teams"))
@@ -89,6 +96,22 @@ impl Team {
         let entity = identity::entity(ctx, entity_id)?;
         let name = entity.as_ref().map_or(entity_id.as_str(), |found| display_name(&found.value));
         Ok(format!("{name:?} in the team {}", self.name()))
+    }
+
+    /// Adds the new entity of an invited person.
+    pub(crate) fn add_invited(
+        &self,
+        ctx: &mut Context<'_>,
+        draft: &mut Draft<'_>,
+        entity_id: &str,
+    ) -> Result<(), Error> {
+        if identity::member_ids(ctx, &self.group.id, MEMBERS_MAX)?.len() >= MEMBERS_MAX {
+            return Err(Error::invalid(format!(
+                "the team {} has {MEMBERS_MAX} members, and is full",
+                self.name()
+            )));
+        }
+        draft.set_member(ctx, &self.group.id, entity_id, true)
     }
 
     pub fn remove(&self, ctx: &mut Context<'_>, draft: &mut Draft<'_>, entity_id: &str) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! `conclave invitation`, `project invite` and `auth reset`: links with which people set their own password and second factor.
+//! `conclave invitation`, `project invite`, `team invite` and `auth reset`: links with which people set their own password and second factor.
 
 use clap::{Args, Subcommand};
 use conclave_api::teams::{
@@ -16,7 +16,7 @@ use crate::command::common::pages::{cell, items, table_or, time_cell, with_query
 use crate::command::login::{OVERRIDDEN, mfa};
 use crate::output::{Report, table};
 use crate::session::Session;
-use crate::{input, terminal};
+use crate::{input, terminal, trust};
 
 const INVITATIONS: &str = "sys/invitations";
 const IN_SCRIPTS: &str = "give password=@FILE totp_secret=@FILE passcode=CODE";
@@ -66,6 +66,17 @@ pub struct Invite {
     /// viewer, developer or maintainer
     #[arg(long, default_value = "developer")]
     role: String,
+    /// Also put them into this team; can be repeated. Only for administrators
+    #[arg(long, value_name = "TEAM", value_delimiter = ',')]
+    team: Vec<String>,
+}
+
+#[derive(Args)]
+pub struct InviteToTeam {
+    /// The team, or several with commas between them
+    team: String,
+    #[command(flatten)]
+    people: People,
 }
 
 #[derive(Args)]
@@ -91,6 +102,9 @@ pub struct Accept {
     /// Set up the account, and do not log in
     #[arg(long)]
     no_login: bool,
+    /// Trust the cluster that the project file names, without a prompt
+    #[arg(long)]
+    trust: bool,
 }
 
 pub async fn run(command: Invitation, session: &Session) -> Result<Report, Failure> {
@@ -109,9 +123,15 @@ pub async fn invite(args: Invite, client: &Client) -> Result<Report, Failure> {
     let request = InviteRequest {
         projects: Deferred::Text(args.project),
         role: Some(OneOf::from_text(args.role)),
+        teams: args.team,
         ..args.people.request()
     };
     create(&request, client).await
+}
+
+pub async fn invite_to_team(args: InviteToTeam, client: &Client) -> Result<Report, Failure> {
+    let teams = args.team.split(',').map(str::to_owned).collect();
+    create(&InviteRequest { teams, ..args.people.request() }, client).await
 }
 
 impl People {
@@ -196,11 +216,18 @@ fn address(client: &Client) -> &str {
 }
 
 fn role(invitation: &InvitationSummary) -> String {
-    match invitation.projects[..] {
-        [] if invitation.reset => "with a new password and second factor".to_owned(),
-        [] => "an administrator".to_owned(),
-        _ => format!("a {} of {}", cell(&invitation.role), cell(&invitation.projects)),
+    if invitation.reset {
+        return "with a new password and second factor".to_owned();
     }
+
+    let mut roles = Vec::new();
+    if !invitation.projects.is_empty() {
+        roles.push(format!("a {} of {}", cell(&invitation.role), cell(&invitation.projects)));
+    }
+    for team in &invitation.teams {
+        roles.push(format!("a member of the team {}", cell(team)));
+    }
+    if roles.is_empty() { "an administrator".to_owned() } else { roles.join(" and ") }
 }
 
 async fn list(project: Option<String>, client: &Client) -> Result<Report, Failure> {
@@ -208,10 +235,12 @@ async fn list(project: Option<String>, client: &Client) -> Result<Report, Failur
     let answer = client.send(with_query(Request::get(INVITATIONS), &filter.to_body())).await?;
     let Invitations { invitations } = Invitations::from_json(answer.data())?;
     let row = |one: &InvitationSummary| {
+        let teams = one.teams.iter().map(|team| format!("team {team}"));
+        let places = Vec::from_iter(one.projects.iter().cloned().chain(teams));
         [
             cell(&one.name),
             cell(&one.role),
-            cell(&one.projects),
+            cell(&places),
             cell(&one.state),
             cell(&one.invited_by),
             time_cell(&one.expire_time),
@@ -261,15 +290,14 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
     let link = link.trim_matches(|sign: char| !sign.is_ascii_alphanumeric());
     let (origin, code) =
         link.split_once("/ui/invite#").unwrap_or(("", link.rsplit('#').next().unwrap_or(link)));
-    let client = session.client_with(None)?;
-    if !origin.is_empty() && !client.addresses().iter().any(|own| own.trim_end_matches('/') == origin) {
-        return Err(Failure::usage(format!(
-            "the link is for another address than {}: set CONCLAVE_ADDR={}. If both are one cluster, give only the part \
-             after the #",
-            address(&client),
-            terminal::quoted(origin)
-        )));
+
+    // In a fresh clone this is a person's first command, so it asks about the cluster as `login` does.
+    if let Some((file, cluster)) = session.project_cluster()? {
+        check_origin(origin, &cluster.addresses)?;
+        trust::ask(file, cluster, args.trust)?;
     }
+    let client = session.client_with(None)?;
+    check_origin(origin, &client.addresses())?;
 
     let mut given = input::data(&args.data)?;
     if !given.keys().all(|name| ["password", "totp_secret", "passcode"].contains(&name.as_str())) {
@@ -324,6 +352,20 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
         report.warn(OVERRIDDEN);
     }
     Ok(report)
+}
+
+/// Fails if a link begins with another address than those of the cluster. `origin` is empty for a bare code.
+fn check_origin(origin: &str, addresses: &[impl AsRef<str>]) -> Result<(), Failure> {
+    let addresses = Vec::from_iter(addresses.iter().map(|own| own.as_ref().trim_end_matches('/')));
+    if origin.is_empty() || addresses.contains(&origin) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "the link is for another address than {}: set CONCLAVE_ADDR={}. If both are one cluster, give only the part \
+         after the #",
+        addresses.first().copied().unwrap_or_default(),
+        terminal::quoted(origin)
+    )))
 }
 
 /// Prompts for the missing values, and sends them to accept the invitation. Returns the path to log in at,

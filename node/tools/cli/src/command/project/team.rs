@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::Role;
 use super::api::{self, API, report, send};
+use super::invitation::{self, InviteToTeam};
 use crate::command::common::change;
 use crate::command::common::deletion::Deletion;
 use crate::command::common::pages::{cell, table_or};
@@ -33,6 +34,8 @@ pub enum Team {
     List,
     /// Add people to a team, which gives them its roles at once
     Add(People),
+    /// Invite new people into a team, by links that work once
+    Invite(InviteToTeam),
     /// Remove people from a team
     Remove(People),
     /// Give a team a role in projects, or change it
@@ -95,6 +98,7 @@ pub async fn run(command: Team, client: &Client) -> Result<Report, Failure> {
         Team::Add(People { named, people }) => {
             write(&named.team, &TeamRequest { add: people, ..update }, "Updated", client).await
         }
+        Team::Invite(args) => invitation::invite_to_team(args, client).await,
         Team::Remove(People { named, people }) => {
             write(&named.team, &TeamRequest { remove: people, ..update }, "Updated", client).await
         }
