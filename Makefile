@@ -31,7 +31,7 @@ DEBIAN ?= bookworm trixie
 # Some tests need the faults, which do nothing until they are turned on: so one build serves all tests. Only `make test-all` adds jemalloc.
 TEST_FEATURES := --no-default-features --features conclave-node/planted-bugs,conclave-node/fail-points
 
-.PHONY: help setup build-tools release-tools image-tools try client build optimised package image dist dist-client release-client cross demo docs quick verify test test-external test-all test-setup test-fresh fix bench bench-record fuzz chaos chaos-mutants chaos-crashes soak sim model results upgrade record audit
+.PHONY: help setup build-tools release-tools image-tools try client build optimised package image dist dist-client release-client cross demo docs picture quick verify test test-external test-all test-setup test-fresh fix bench bench-record fuzz chaos chaos-mutants chaos-crashes soak sim model results upgrade record audit
 # Targets share the setup and the build folder. Cargo uses all processors by itself.
 .NOTPARALLEL:
 
@@ -127,6 +127,10 @@ test-setup: ## the setup of demo and test, and the console's bundling, in a bare
 
 test-fresh: ## demo and test of the committed code, in a bare Debian of each release in DEBIAN; needs root or sudo
 	@status=0; for release in $(DEBIAN); do deploy/build/bare-debian $$release 'CI=true make demo' 'CI=true make test' || status=1; done; exit $$status
+
+picture: $(if $(PROGRAM),,try) ## retake the README's picture of the console, in Chromium; PROGRAM names another build
+	deploy/build/console bundle
+	deploy/build/console journeys "$(or $(PROGRAM),$(TARGET_DIR)/try/conclave)" --proxy --nodes 1 --only '^picture' --write-picture
 
 fix: build-tools ## format and apply the lints' own suggestions
 	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged $(TEST_FEATURES)

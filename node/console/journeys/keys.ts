@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
-import CASES from "../../toolkit/src/interpolation.json" with { type: "json" };
+import CASES from "../../tools/toolkit/src/interpolation.json" with { type: "json" };
 import { convertVariables, withReferences } from "../app/lib/env-references.ts";
 import { fromEnv, fromFile } from "../app/lib/fields.ts";
 import { fromFlatYaml } from "../app/lib/yaml.ts";
@@ -14,9 +14,9 @@ import { member } from "./seed.ts";
 const ENVIRONMENTS = ["dev", "staging", "prod"];
 const MAC = "ENC[AES256_GCM,data:YQ==,iv:YQ==,tag:YQ==,type:str]";
 
-const cell = (page: Page, key: string, environment: string) =>
+export const cell = (page: Page, key: string, environment: string) =>
   page.locator("tr", { has: button(page, `More for ${key}`) }).locator(`[data-label="${environment}"]`);
-const closed = (page: Page) => page.getByRole("dialog").waitFor({ state: "hidden" });
+export const closed = (page: Page) => page.getByRole("dialog").waitFor({ state: "hidden" });
 const set = (environment: string, keys: object) =>
   api("POST", "sys/projects/basket/changes", { environment, changes: [{ set: keys, references: true }] });
 
@@ -130,15 +130,13 @@ async function rollingBack(page: Page): Promise<void> {
 
 async function previewing(page: Page): Promise<void> {
   await api("POST", "sys/previews", { project: "basket", name: "pr-12", from: "staging" });
-  await page.reload();
+  await turnTo(page, "/ui/projects/basket/previews?name=pr-12");
   await press(page, "Edit PW in pr-12");
   await submit(page, "Review", { "Value of PW": "own" });
   await submit(page, "Save");
   await see(cell(page, "PW", "pr-12"), "overrides staging");
   await set("staging", { LATER: "1" });
   await see(cell(page, "LATER", "pr-12"), "inherited");
-  await page.setViewportSize({ width: 1360, height: 900 });
-  assert(await page.locator(".scrolls").evaluate((grid) => grid.scrollWidth <= grid.clientWidth), "four environments fit");
   await inspect(page, "grid-marks");
   await press(page.getByRole("columnheader", { name: "pr-12" }), "Promote to staging");
   await see(page, "1 key differs");

@@ -5,6 +5,7 @@ import { endJourney, type Journey, startBrowser, stopBrowser } from "./browser.t
 import { startCluster } from "./cluster.ts";
 import { EDGES } from "./edges.ts";
 import { ENTRY } from "./entry.ts";
+import { GRID } from "./grid.ts";
 import { HISTORY } from "./history.ts";
 import { KEYS } from "./keys.ts";
 import { LEAD } from "./lead.ts";
@@ -12,6 +13,7 @@ import { MEASUREMENTS } from "./measure.ts";
 import { OPERATING } from "./operating.ts";
 import { options } from "./options.ts";
 import { PEOPLE } from "./people.ts";
+import { PICTURE } from "./picture.ts";
 import { PROJECTS } from "./projects.ts";
 import { REFERENCES } from "./references.ts";
 import { REQUESTS } from "./requests.ts";
@@ -38,6 +40,8 @@ const all: Journey[] = options.measure
       ...REQUESTS,
       ...PROJECTS,
       ...KEYS,
+      ...GRID,
+      ...PICTURE,
       ...SECOND_WEEK,
       ...LEAD,
       ...OPERATING,

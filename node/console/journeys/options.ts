@@ -14,6 +14,8 @@ const { values, positionals } = parseArgs({
     // Seconds that a step may take.
     patience: { type: "string", default: "30" },
     screenshots: { type: "string" },
+    // Rewrites the README's picture, in place of checking that it is current.
+    "write-picture": { type: "boolean", default: false },
     "base-port": { type: "string", default: "0" },
     valkey: { type: "string", default: "" },
   },

@@ -41,7 +41,7 @@ async function reading(): Promise<void> {
   await see(page, "db.production.example");
   assert(!(await page.content()).includes(CANARY));
   await inspect(page, "secret");
-  for (const [tab, text] of Object.entries({ Versions: "userpass-ann", Access: "developers", Activity: "userpass-ann" })) {
+  for (const [tab, text] of Object.entries({ Versions: /^ann$/, Access: "developers", Activity: "userpass-ann" })) {
     await follow(page.getByRole("main"), tab);
     await see(page, text);
     await inspect(page, `secret-${tab.toLowerCase()}`);

@@ -20,7 +20,7 @@ async function firstLogin(path: string, password: string, passcode: string): Pro
   await logIn(auth.client_token, true);
 }
 
-function Join({ code, invited: { name, role, projects, invited_by, totp, reset } }: { code: string; invited: OpenInvitation }) {
+function Join({ code, invited: { name, role, projects, teams = [], invited_by, totp, reset } }: { code: string; invited: OpenInvitation }) {
   const inputs = {
     password: { ...NEW_PASSWORD, label: "Password", hint: "At least 12 characters." },
     again: { ...NEW_PASSWORD, label: "Password again" },
@@ -38,7 +38,10 @@ function Join({ code, invited: { name, role, projects, invited_by, totp, reset }
     );
     go(link(""), true);
   };
-  const position = projects.length > 0 ? `a ${role} of ${new Intl.ListFormat("en").format(projects)}` : "an administrator";
+  const list = new Intl.ListFormat("en");
+  const positions = teams.map((team) => `a member of the team ${team}`);
+  if (projects.length > 0) positions.unshift(`a ${role} of ${list.format(projects)}`);
+  const position = list.format(positions) || "an administrator";
   const purpose = reset
     ? "has reset your login. Choose a new password, and set up your authenticator app again"
     : `invites you as ${position}`;

@@ -7,6 +7,7 @@ import type { JsonObject } from "../lib/json.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { refreshSession } from "../lib/session.ts";
+import { Author } from "../ui/author.tsx";
 import { Await, Badge, Button, Card, Empty, Notice, Time, Warnings } from "../ui/basics.tsx";
 import { DialogForm, Outcome, show } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
@@ -68,7 +69,7 @@ function Written({ by: { time, by } }: { by: ObjectAuthorship }) {
   if (!time) return <span class="muted">time and author unknown</span>;
   return (
     <>
-      <Time at={time} /> by {by}
+      <Time at={time} /> by <Author of={by ?? ""} />
     </>
   );
 }

@@ -15,6 +15,7 @@ export type AcceptedInvitation = {
   reset: boolean;
   role: string;
   state: string;
+  teams?: string[];
 };
 
 export type AclPolicy = {
@@ -672,6 +673,7 @@ export type InvitationSummary = {
   reset: boolean;
   role: string;
   state: string;
+  teams?: string[];
 };
 
 export type Keys = {
@@ -947,6 +949,7 @@ export type OpenInvitation = {
   reset: boolean;
   role: string;
   state: string;
+  teams?: string[];
   totp: TotpOffer;
 };
 

@@ -108,7 +108,7 @@ export function toEnv(fields: Fields): string {
 export function envWarnings(fields: Fields): string[] {
   const names = [...fields].filter(([name, value]) => !isPortable(name, plain(value, 0))).map(([name]) => name);
   return names.length > 0
-    ? [`Shells and .env loaders disagree on how to read ${names.join(", ")}. Check what yours gets, or copy as JSON.`]
+    ? [`Shells and .env loaders disagree on how to read ${names.join(", ")}. Check what yours gets, or use JSON.`]
     : [];
 }
 

@@ -1,14 +1,14 @@
 //! One key in one environment of the grid. Its value is fetched only when somebody asks for it.
 
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import { type Json, plain } from "../lib/json.ts";
 import { readSecret } from "../lib/kv.ts";
-import { changed } from "../lib/live.ts";
 import { Value } from "../secrets/changes.tsx";
 import { Badge, Button, CopyButton, Masked } from "../ui/basics.tsx";
 import { Icon } from "../ui/icon.tsx";
 import { editKey } from "./edit.tsx";
-import { labelOf, lacks, mayChange, namesCredential, overrides, parentName, type Spot } from "./keys.ts";
+import { isMissing, labelOf, lacks, mayChange, namesCredential, overrides, parentName, type Spot } from "./keys.ts";
+import type { Revealed } from "./revealed.ts";
 
 /** Where the value comes from, and who else has it. */
 function Marks(spot: Spot) {
@@ -43,27 +43,32 @@ function Content({ name, held, value }: Spot & { value: Json | undefined }) {
   return held.inherited.has(name) ? <small title={`From ${parentName(held)}`}>inherited</small> : <Masked />;
 }
 
-export function Cell(spot: Spot) {
+export function Cell({ revealed, ...spot }: Spot & { revealed: Revealed }) {
   const { project, secret, name, held } = spot;
-  const [value, setValue] = useState<Json | undefined>(undefined);
-  useLayoutEffect(() => setValue(undefined), [held.stamp]);
-  // A reference gets a new value without a new version.
-  useLayoutEffect(() => changed.subscribe((path) => (path === null || path === held.place.path) && setValue(undefined)), []);
+  const value = revealed.of(held).get(name);
   const isShown = value !== undefined;
   const element = useRef<HTMLDivElement>(null);
-  // A long value makes its row taller, perhaps beyond the edge of the grid.
+  // A long value makes its row taller, perhaps beyond the edge of the grid. Revealing a whole column does not scroll.
+  const isAskedFor = useRef(false);
   useLayoutEffect(() => {
-    if (isShown) element.current?.scrollIntoView({ block: "nearest" });
+    if (isShown && isAskedFor.current) element.current?.scrollIntoView({ block: "nearest" });
+    isAskedFor.current = false;
   }, [isShown]);
   const isEmpty = held.empty.has(name);
   const label = `${labelOf(secret.name, name)} in ${held.environment.name}`;
   const fetched = async (shows: boolean) => {
     const found = (await readSecret(held.place)).fields.get(name);
     if (found === undefined) throw new Error(`There is no ${label} any more.`);
-    if (shows) setValue(found);
+    if (shows) revealed.update(held, (shown) => new Map(shown).set(name, found));
     return found;
   };
+  const toggle = async () => {
+    isAskedFor.current = !isShown;
+    if (isShown) revealed.update(held, (shown) => new Map([...shown].filter(([other]) => other !== name)));
+    else await fetched(true);
+  };
   if (held.closed || held.keys === null) return <span class="muted">{held.closed ?? "no access"}</span>;
+  if (lacks(held, name) && !isMissing(spot, held)) return <span class="muted">not used</span>;
   if (lacks(held, name))
     return (
       <div class="gap">
@@ -83,12 +88,7 @@ export function Cell(spot: Spot) {
         <div class="actions">
           {held.mayRead && !isEmpty && (
             <>
-              <Button
-                kind="quiet"
-                icon={isShown ? "hide" : "show"}
-                label={`${isShown ? "Hide" : "Show"} ${label}`}
-                onClick={() => (isShown ? setValue(undefined) : fetched(true))}
-              />
+              <Button kind="quiet" icon={isShown ? "hide" : "show"} label={`${isShown ? "Hide" : "Show"} ${label}`} onClick={toggle} />
               <CopyButton label={`Copy ${label}`} text={async () => plain(await fetched(isShown))} />
             </>
           )}

@@ -4,6 +4,7 @@ import type { ServiceCredential, ServiceCredentials } from "../lib/api-types.ts"
 import { read } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { useLoad } from "../lib/load.ts";
+import { Author } from "../ui/author.tsx";
 import { Await, Badge, Button, Time, type Tone } from "../ui/basics.tsx";
 import { DialogForm, show } from "../ui/dialog.tsx";
 import { promptWithForce } from "../ui/force.tsx";
@@ -51,7 +52,11 @@ function CredentialList({ target }: { target: Target }) {
   const creation = ({ creation_time, created_by }: ServiceCredential) => (
     <>
       <Time at={creation_time} />
-      {created_by && <small>by {created_by}</small>}
+      {created_by && (
+        <small>
+          by <Author of={created_by} />
+        </small>
+      )}
     </>
   );
   const action = ({ id }: ServiceCredential) => (

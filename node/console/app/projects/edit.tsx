@@ -9,10 +9,10 @@ import type { Project } from "../lib/projects.ts";
 import { mayLeave, useUnsaved } from "../lib/router.ts";
 import { draftOf, fieldsOf } from "../secrets/draft.ts";
 import { DraftInput } from "../secrets/editor.tsx";
-import { Button, Card, Notice, PRIVATE } from "../ui/basics.tsx";
+import { Button, Card, Choice, complain, Notice, PRIVATE } from "../ui/basics.tsx";
 import { closeDialog, Dialog, dialog, show } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
-import { overrides, parentName, type Spot } from "./keys.ts";
+import { type Held, overrides, parentName, type Spot } from "./keys.ts";
 import { Named, PickEnvironments } from "./parts.tsx";
 import { type Batch, Review } from "./review.tsx";
 
@@ -143,6 +143,71 @@ function EditKey({ spot, start }: { spot: Spot; start: Fields }) {
 export async function editKey(spot: Spot): Promise<void> {
   showEditor(spot.name, <EditKey spot={spot} start={await present(spot)} />);
   requestAnimationFrame(() => document.querySelector<HTMLElement>("dialog textarea")?.focus());
+}
+
+/** The keys of a secret as they were written, without those that a preview inherits or hides. */
+async function ownKeys({ place, parent }: Held): Promise<Fields> {
+  const { fields } = await readNewest(place);
+  return parent ? new Map([...fields].filter(([name, value]) => name !== "*" && value !== null)) : fields;
+}
+
+function EditAll({ project, secret, held, start }: { project: Project; secret: string; held: Held; start: Fields }) {
+  const environment = held.environment.name;
+  const [first] = useState(() => draftOf(start, "Fields"));
+  const [draft, setDraft] = useState(first);
+  const [batch, setBatch] = useState<Batch | null>(null);
+  const [overtaken, setOvertaken] = useState<string[]>([]);
+  useUnsaved(draft !== first);
+
+  const switchTo = (form: "Keys" | ".env") => {
+    try {
+      setDraft(draftOf(fieldsOf(draft), form === "Keys" ? "Fields" : form));
+    } catch (error) {
+      complain(error);
+    }
+  };
+
+  // Only the keys that differ are sent, so that a colleague's changes of other keys stay.
+  const submit = async () => {
+    const mine = changes(start, fieldsOf(draft));
+    if (mine.length === 0) throw new Error("Nothing was changed.");
+    const theirs = changes(start, await ownKeys(held)).map(({ name }) => name);
+    setOvertaken(mine.map(({ name }) => name).filter((name) => theirs.includes(name)));
+
+    const set = Object.fromEntries(mine.flatMap(({ name, after }) => (after === undefined ? [] : [[name, after]])));
+    const remove = mine.flatMap(({ name, after }) => (after === undefined ? name : []));
+    // The editor shows stored references and escapes as they are written, so such a value keeps its meaning.
+    const isLiteral = !plain(mine.map(({ before }) => before ?? "")).includes("${");
+    setBatch({ environment, changes: [{ secret, set, remove, ...(isLiteral ? { references: false } : { replace_references: true }) }] });
+  };
+
+  if (batch)
+    return (
+      <div class="form">
+        {overtaken.length > 0 && (
+          <Notice tone="warn">Somebody else has changed {overtaken.join(", ")} while you typed. Saving replaces that.</Notice>
+        )}
+        <Review project={project} batches={[batch]} back={() => setBatch(null)} />
+      </div>
+    );
+  return (
+    <Form verb="Review" submit={submit} beside={<Button onClick={closeDialog}>Cancel</Button>}>
+      <div class="spread">
+        <h3>
+          <Named project={project} environment={environment} /> {secret}
+        </h3>
+        <Choice label="Edit as" options={["Keys", ".env"]} value={draft.mode === ".env" ? ".env" : "Keys"} onChange={switchTo} />
+      </div>
+      {held.parent && <Notice>These keys override those of {parentName(held)}. All others are inherited.</Notice>}
+      <Card>
+        <DraftInput draft={draft} change={setDraft} />
+      </Card>
+    </Form>
+  );
+}
+
+export async function editAll(project: Project, secret: string, held: Held): Promise<void> {
+  showEditor("Edit all keys", <EditAll project={project} secret={secret} held={held} start={await ownKeys(held)} />);
 }
 
 export function promote(project: Project, from: string, environment: string): void {

@@ -1,4 +1,4 @@
-//! The secrets of a project: keys by environments.
+//! The secrets of a project: keys by its permanent environments, or by one preview and its parent.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { ProjectEnvironment } from "../lib/api-types.ts";
@@ -6,7 +6,7 @@ import { counted } from "../lib/format.ts";
 import { placeOf } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
-import { environmentPath, type Project } from "../lib/projects.ts";
+import { environmentPath, permanentEnvironments, type Project } from "../lib/projects.ts";
 import { rightsOn } from "../lib/rights.ts";
 import { ChooseFiles } from "../secrets/drop.tsx";
 import { Access, isOnRequest } from "../secrets/environment.tsx";
@@ -14,11 +14,16 @@ import { Await, Button, Card, Check, Copyable, Empty, Facts, Filter, Time, Warni
 import { EnvironmentBadge } from "../ui/environment.tsx";
 import { Icon } from "../ui/icon.tsx";
 import type { Details } from "./api.ts";
+import { ColumnMenu } from "./column.tsx";
 import { addKeys, promote } from "./edit.tsx";
 import { importFiles } from "./import.tsx";
 import { hasHistory, showHistory } from "./key-history.tsx";
-import { type Cache, DEFAULT_SECRET, forget, type Keys, lacks, loadKeys, mayChange, noteOf, type Secret } from "./keys.ts";
+import { type Cache, DEFAULT_SECRET, forget, isMissing, type Keys, loadKeys, mayChange, noteOf, type Secret } from "./keys.ts";
+import { type Revealed, useRevealed } from "./revealed.ts";
 import { Rows } from "./rows.tsx";
+
+/** `project.environments` are the columns of the table, and `readable` says for each whether the caller may read it. */
+type TableProps = { project: Details; keys: Keys; readable: boolean[] };
 
 const SECRETS_STEP = 25;
 /** A grid with more cells draws only the rows near the screen. */
@@ -30,20 +35,22 @@ function nextOf({ environments }: Project, at: number): ProjectEnvironment | und
   return environments.find(({ name, preview }, other) => (parent ? name === parent : other > at && !preview));
 }
 
-function Heads({ project, keys: { secrets, names }, readable }: { project: Project; keys: Keys; readable: boolean[] }) {
-  const total = secrets.flatMap(({ keys }) => keys).length;
+function Heads({ project, keys: { secrets, names }, readable, revealed }: TableProps & { revealed: Revealed }) {
+  const rows = secrets.flatMap((secret) => secret.keys.map((name) => ({ secret, name })));
+  const isWhole = secrets.length === names.length;
   const heads = project.environments.map((environment, at) => {
     const next = nextOf(project, at);
     const column = secrets.flatMap(({ held }) => held[at] ?? []);
     const count = column.reduce((sum, { keys }) => sum + (keys?.size ?? 0), 0);
-    const missing = total - count;
-    const isKnown = secrets.length === names.length && column.every(({ keys }) => keys !== null);
+    const missing = rows.filter((row) => row.secret.held[at] && isMissing(row, row.secret.held[at])).length;
+    const isKnown = isWhole && column.every(({ keys }) => keys !== null);
     const facts = [isKnown && counted(count, "key"), isKnown && missing > 0 && `${missing} missing`];
     const mayPromote = next && readable[at] && count > 0 && (next.production || !environment.production);
     return (
       <th key={environment.name} scope="col" class={environment.production ? "production" : ""}>
         <div class="spread">
           <EnvironmentBadge of={environment} />
+          <ColumnMenu project={project} environment={environment.name} column={column} isWhole={isWhole} revealed={revealed} />
           <small>{facts.filter(Boolean).join(", ")}</small>
         </div>
         {mayChange(project) && mayPromote && (
@@ -71,26 +78,30 @@ function Heads({ project, keys: { secrets, names }, readable }: { project: Proje
   );
 }
 
-function KeyTable({ project, keys, readable }: { project: Details; keys: Keys; readable: boolean[] }) {
+function KeyTable({ project, keys, readable }: TableProps) {
   const [filter, setFilter] = useState("");
   const [hasOnlyGaps, setOnlyGaps] = useState(false);
   const [hasOnlyReused, setOnlyReused] = useState(false);
   const { names, secrets } = keys;
+  const revealed = useRevealed(secrets);
   const usual = names.includes("") && !names.includes(DEFAULT_SECRET) ? "" : DEFAULT_SECRET;
   const sought = filter.trim().toLowerCase();
   const hasReused = secrets.some(({ held }) => held.some(({ sameAs }) => sameAs.size > 0));
   const isWanted = (secret: Secret, name: string) =>
     `${secret.name} ${name} ${noteOf({ secret, name }) ?? ""}`.toLowerCase().includes(sought) &&
-    (!hasOnlyGaps || secret.held.some((one) => lacks(one, name))) &&
+    (!hasOnlyGaps || secret.held.some((one) => isMissing({ secret, name }, one))) &&
     (!hasOnlyReused || secret.held.some(({ sameAs }) => sameAs.has(name)));
   const shown = secrets
     .map((secret) => ({ ...secret, keys: secret.keys.filter((key) => isWanted(secret, key)) }))
     .filter((secret) => secret.keys.length > 0 || (!filter && !hasOnlyGaps && !hasOnlyReused));
   const isEager = shown.flatMap((secret) => secret.keys).length * project.environments.length <= EAGER_CELLS_MAX;
+  // Beside a preview, new keys and dropped files go to the preview, and not to its parent.
+  const previews = project.environments.filter(({ preview }) => preview);
+  const receiver = previews.length > 0 ? { ...project, environments: previews } : project;
   const actions = mayChange(project) && (
     <div class="actions">
-      <ChooseFiles take={(files) => importFiles(project, usual, files)}>Import files</ChooseFiles>
-      <Button kind="primary" icon="plus" onClick={() => addKeys(project, usual)}>
+      <ChooseFiles take={(files) => importFiles(receiver, usual, files)}>Import files</ChooseFiles>
+      <Button kind="primary" icon="plus" onClick={() => addKeys(receiver, usual)}>
         Add keys
       </Button>
     </div>
@@ -104,7 +115,7 @@ function KeyTable({ project, keys, readable }: { project: Details; keys: Keys; r
     return (
       <Empty icon="key" title={project.role ? "No secrets yet" : "No secrets that you may list"} action={actions}>
         {actions &&
-          `Drop ${project.environments
+          `Drop ${receiver.environments
             .slice(0, 3)
             .map(({ name }) => `.env.${name}`)
             .join(", ")} on this page, all at once. You see their keys before anything is saved.`}
@@ -126,9 +137,9 @@ function KeyTable({ project, keys, readable }: { project: Details; keys: Keys; r
       </div>
       <div class="scrolls">
         <table class={sought ? "keys filtered" : "keys"}>
-          <Heads project={project} keys={keys} readable={readable} />
+          <Heads project={project} keys={keys} readable={readable} revealed={revealed} />
           {shown.map((secret) => (
-            <Rows key={secret.name} project={project} secret={secret} isEager={isEager} />
+            <Rows key={secret.name} project={project} secret={secret} isEager={isEager} revealed={revealed} />
           ))}
         </table>
       </div>
@@ -137,17 +148,19 @@ function KeyTable({ project, keys, readable }: { project: Details; keys: Keys; r
   );
 }
 
-export function Grid({ project }: { project: Details }) {
+export function Grid({ project, preview }: { project: Details; preview?: ProjectEnvironment }) {
+  const parents = project.environments.filter(({ name }) => name === preview?.preview?.parent);
+  const environments = preview ? [...parents, preview] : permanentEnvironments(project);
   const limit = useRef(SECRETS_STEP);
   const [cache] = useState<Cache>(new Map());
   useLayoutEffect(() => changed.subscribe((path) => forget(cache, path)), []);
   const load = async () => {
-    const paths = project.environments.map(({ name }) => placeOf(`${environmentPath(project, name)}/*`).api("data"));
-    const [keys, may] = await Promise.all([loadKeys(project, limit.current, cache), rightsOn(paths)]);
+    const paths = environments.map(({ name }) => placeOf(`${environmentPath(project, name)}/*`).api("data"));
+    const [keys, may] = await Promise.all([loadKeys(project, environments, limit.current, cache), rightsOn(paths)]);
     return { keys, readable: paths.map((path) => may(path, "read")) };
   };
   // Polled too, since no event tells that access has begun or ended.
-  const loaded = useLoad([project.name, project.environments], load, { ...POLLED, watch: `${project.mount}${project.name}/` });
+  const loaded = useLoad([project.name, environments], load, { ...POLLED, watch: `${project.mount}${project.name}/` });
   const { names = [], secrets = [], warnings } = loaded.data?.keys ?? {};
   const more = () => {
     limit.current += SECRETS_STEP;
@@ -157,7 +170,7 @@ export function Grid({ project }: { project: Details }) {
     <div class="stack grid">
       <Warnings texts={warnings} />
       <Card>
-        <Await of={loaded}>{(found) => <KeyTable project={project} {...found} />}</Await>
+        <Await of={loaded}>{(found) => <KeyTable project={{ ...project, environments }} {...found} />}</Await>
         {names.length > secrets.length && (
           <div class="toolbar below">
             <span class="muted">
@@ -167,7 +180,7 @@ export function Grid({ project }: { project: Details }) {
           </div>
         )}
       </Card>
-      {names.length > 0 && (
+      {names.length > 0 && !preview && (
         <Card title="On your machine">
           <Facts
             of={[

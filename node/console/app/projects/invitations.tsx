@@ -18,6 +18,11 @@ import { managedProjects } from "./roles.tsx";
 type Made = Data<WriteSysInvitationsResponse>;
 
 const PATH = "sys/invitations";
+const NAMES = {
+  label: "User names",
+  placeholder: "ann, ben, cai",
+  hint: "Each person gets a link, and sets their own password and second factor.",
+};
 
 export const invitations = (project?: string): Promise<InvitationSummary[] | null> =>
   ifAllowed(PATH, "read", async () => (await read<Data<ReadSysInvitationsResponse>>(PATH, { project })).invitations);
@@ -45,14 +50,7 @@ function Links({ answer: { data, warnings } }: { answer: Answer<Made> }) {
 function Invite({ first }: { first: string[] }) {
   const [projects, choose] = useState(first);
   const roles: typeof ROLES = me().isAdministrator ? [...ROLES, ["administrator", "Administrator: all projects, and the cluster"]] : ROLES;
-  const inputs = {
-    names: {
-      label: "User names",
-      placeholder: "ann, ben, cai",
-      hint: "Each person gets a link, and sets their own password and second factor.",
-    },
-    role: { label: "Role", options: roles, value: "developer" },
-  };
+  const inputs = { names: NAMES, role: { label: "Role", options: roles, value: "developer" } };
   const submit = async ({ names, role }: Record<keyof typeof inputs, string>) => {
     if (role !== "administrator" && projects.length === 0) throw new Error("Choose at least one project.");
     const rights = role === "administrator" ? { administrator: true } : { projects, role };
@@ -66,6 +64,15 @@ function Invite({ first }: { first: string[] }) {
 }
 
 export const invite = (...projects: string[]): void => show("Invite people", <Invite first={projects} />);
+
+export function inviteToTeam(team: string): void {
+  prompt(`Invite people to ${team}`, {
+    text: "They get the team's roles when they accept.",
+    inputs: { names: NAMES },
+    verb: "Invite",
+    submit: async ({ names }) => <Links answer={await post<Made>(PATH, { names: namesIn(names), teams: [team] })} />,
+  });
+}
 
 /** An invitation to oneself, which is opened at once. */
 export function makeOwnAccount(): void {
@@ -91,6 +98,12 @@ function revoke({ id, name, reset }: InvitationSummary): void {
   );
 }
 
+function Places({ of: { projects, teams = [], reset } }: { of: InvitationSummary }) {
+  const listed = projects.length > 3 ? [`${projects.length} projects`] : projects;
+  const text = [...listed, ...teams.map((team) => `team ${team}`)].join(", ");
+  return <span title={projects.join(", ")}>{text || (reset ? "as before" : "all")}</span>;
+}
+
 export function Invitations({ project }: { project?: string }) {
   const loaded = useLoad([project], async () => (await invitations(project))?.filter(({ state }) => state !== "accepted") ?? [], POLLED);
   if (!loaded.error && !loaded.data?.length) return null;
@@ -104,14 +117,7 @@ export function Invitations({ project }: { project?: string }) {
             columns={[
               ["Name", ({ name }) => name],
               ["Role", ({ role }) => <Badge>{role}</Badge>],
-              [
-                "Projects",
-                ({ projects: all, reset }) => (
-                  <span title={all.join(", ")}>
-                    {all.length > 3 ? `${all.length} projects` : all.join(", ") || (reset ? "as before" : "all")}
-                  </span>
-                ),
-              ],
+              ["Projects", (row) => <Places of={row} />],
               ["Invited by", (row) => row.invited_by],
               ["Expires", (row) => (row.state === "open" ? <Time at={row.expire_time} /> : <Badge tone="warn">{row.state}</Badge>)],
               [

@@ -1,7 +1,6 @@
-//! The menu of a key's row: history, renaming, sharing, and the note.
+//! The menu of a key's row: history, renaming, sharing, the note, its environments, and removal.
 
 import { useState } from "preact/hooks";
-import { cutOff } from "../lib/api.ts";
 import { hasReason } from "../lib/errors.ts";
 import { manages, type Project } from "../lib/projects.ts";
 import { me } from "../lib/session.ts";
@@ -13,13 +12,13 @@ import { Form } from "../ui/form.tsx";
 import { Select } from "../ui/select.tsx";
 import { projectPath } from "./api.ts";
 import { hasHistory, showHistory } from "./key-history.tsx";
-import { type Held, type Key, labelOf, mayChange, noteLabel, noteOf } from "./keys.ts";
+import { type Held, type Key, labelOf, mayChange, noteLabel, noteOf, onlyIn, onlyLabel, showsPreview } from "./keys.ts";
 import { changeShare, PickSome } from "./parts.tsx";
 import { type Batch, Review } from "./review.tsx";
 
 const namesOf = (held: Held[]) => held.map(({ environment }) => environment.name);
 
-/** The environments that have the key, without the previews that follow one of them. */
+/** The environments that have the key, without those that inherit from one of them. */
 function holdersOf({ secret, name }: Key): Held[] {
   const holders = secret.held.filter(({ keys }) => keys?.has(name));
   return holders.filter(({ parent }) => !holders.some(({ place }) => place.path === parent));
@@ -46,6 +45,28 @@ function Rename(key: Key) {
       <p>Each environment keeps its value. The next step lists the references that are updated.</p>
       {unknown.length > 0 && (
         <Notice tone="warn">Nothing is renamed in {unknown.join(", ")}, because you cannot see the keys there.</Notice>
+      )}
+      <PickSome label="Environments" names={holders} chosen={chosen} choose={choose} />
+    </Form>
+  );
+}
+
+function Remove(key: Key) {
+  const { project, secret, name } = key;
+  const holders = namesOf(holdersOf(key));
+  const unknown = namesOf(secret.held.filter(({ keys }) => keys === null));
+  const [chosen, choose] = useState(holders);
+  const [batches, setBatches] = useState<Batch[] | null>(null);
+  const submit = () => {
+    if (chosen.length === 0) throw new Error("Choose at least one environment.");
+    setBatches(chosen.map((environment) => ({ environment, changes: [{ secret: secret.name, remove: [name] }] })));
+  };
+  if (batches) return <Review project={project} batches={batches} back={() => setBatches(null)} />;
+  return (
+    <Form verb="Review" submit={submit} beside={<Button onClick={closeDialog}>Cancel</Button>}>
+      <p>The key stays in the history, from which you can bring it back. A preview that overrides it keeps its own value.</p>
+      {unknown.length > 0 && (
+        <Notice tone="warn">Nothing is removed in {unknown.join(", ")}, because you cannot see the keys there.</Notice>
       )}
       <PickSome label="Environments" names={holders} chosen={chosen} choose={choose} />
     </Form>
@@ -94,34 +115,59 @@ function Share({ project, name, sources }: Key & { sources: Held[] }) {
   );
 }
 
-/** Each environment gets the note, so that removing the key from one does not lose it. */
+/**
+ * Sets a key's label in `wanted` and wherever it is already, so that removing the key from one environment does not lose the label.
+ * An empty `text` removes the label.
+ */
+async function saveLabel({ secret }: Key, label: string, text: string, wanted: Held[]): Promise<void> {
+  const labelsWith = (value: string | undefined) => new Map(value ? [[label, value]] : []);
+  for (const { place, labels } of secret.held.filter((held) => wanted.includes(held) || held.labels[label])) {
+    await saveLabels(place, labelsWith(labels[label]), labelsWith(text)).catch((error: unknown) => {
+      if (!hasReason(error, "invalid_metadata")) throw error;
+      const limits = "A secret holds 64 notes and labels, of up to 512 bytes each. Shorten this one, or remove another.";
+      throw new Error(`This does not fit into ${place.path}. ${limits}`, { cause: error });
+    });
+  }
+}
+
 function editNote(key: Key): void {
-  const label = noteLabel(key.name);
-  const labelsWith = (note: string | undefined) => new Map(note ? [[label, note]] : []);
-  const holders = holdersOf(key);
-  const noted = key.secret.held.filter((held) => holders.includes(held) || held.labels[label]);
   prompt(`Note on ${key.name}`, {
     inputs: {
       note: { label: "Note", value: noteOf(key), optional: true, hint: "All members and services can read notes. Put no secret here." },
     },
     verb: "Save",
     submit: async ({ note }) => {
-      for (const { place, labels } of noted) {
-        await saveLabels(place, labelsWith(labels[label]), labelsWith(note.trim())).catch((error: unknown) => {
-          if (!hasReason(error, "invalid_metadata")) throw error;
-          const limits = "A secret holds 64 notes and labels, of up to 512 bytes each. Shorten this note, or remove another.";
-          throw new Error(`The note does not fit into ${place.path}. ${limits}`, { cause: error });
-        });
-      }
+      await saveLabel(key, noteLabel(key.name), note.trim(), holdersOf(key));
       return "Saved the note";
     },
   });
 }
 
+function Environments(key: Key) {
+  const { secret, name } = key;
+  const [chosen, choose] = useState(namesOf(onlyIn(key) ?? secret.held.filter(({ keys }) => keys?.has(name))));
+  const submit = async () => {
+    if (chosen.length === 0) throw new Error("Choose at least one environment.");
+    const isEverywhere = chosen.length === secret.held.length;
+    // A promotion reads the label of its source, so each secret that may get the key needs the label too.
+    const wanted = secret.held.filter(({ keys, environment }) => keys?.has(name) || (keys?.size && chosen.includes(environment.name)));
+    await saveLabel(key, onlyLabel(name), isEverywhere ? "" : chosen.join(","), wanted);
+    return isEverywhere ? `${name} belongs to all environments` : `${name} belongs only to ${chosen.join(", ")}`;
+  };
+  return (
+    <DialogForm verb="Save" submit={submit}>
+      <p>In the other environments, the key does not count as missing, and promotions leave it out. No value is removed.</p>
+      <PickSome label="Environments" names={namesOf(secret.held)} chosen={chosen} choose={choose} />
+    </DialogForm>
+  );
+}
+
 export function KeyMenu(key: Key) {
   const { project, secret, name } = key;
-  const isManaged = manages(project) && !cutOff.value;
-  const sources = holdersOf(key).filter(({ environment }) => !environment.preview);
+  // Most items act on all permanent environments, of which the grid of a preview knows only one.
+  const isChangeable = mayChange(project) && !showsPreview(secret);
+  const isManaged = isChangeable && manages(project);
+  const sources = holdersOf(key);
   const rename = () => {
     show(`Rename ${name}`, <Rename {...key} />, "wide");
     requestAnimationFrame(() => document.querySelector<HTMLElement>("dialog input[name=to]")?.focus());
@@ -131,10 +177,11 @@ export function KeyMenu(key: Key) {
       label={`More for ${labelOf(secret.name, name)}`}
       items={[
         hasHistory(secret) && { name: "History…", run: () => showHistory(key) },
-        mayChange(project) && { name: "Rename…", run: rename },
-        isManaged &&
-          sources.length > 0 && { name: "Share with a project…", run: () => show(`Share ${name}`, <Share {...key} sources={sources} />) },
+        isChangeable && { name: "Rename…", run: rename },
+        isManaged && { name: "Share with a project…", run: () => show(`Share ${name}`, <Share {...key} sources={sources} />) },
         isManaged && { name: "Note…", run: () => editNote(key) },
+        isManaged && { name: "Only in some environments…", run: () => show(`Where ${name} belongs`, <Environments {...key} />) },
+        isChangeable && { name: "Remove…", isDanger: true, run: () => show(`Remove ${name}`, <Remove {...key} />, "wide") },
       ]}
     />
   );

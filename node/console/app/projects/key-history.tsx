@@ -7,6 +7,7 @@ import type { Json } from "../lib/json.ts";
 import { type Place, readRaw } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
 import { TONES, Value } from "../secrets/changes.tsx";
+import { Author } from "../ui/author.tsx";
 import { Await, Badge, Button, Card, Empty, Notice, Time } from "../ui/basics.tsx";
 import { show } from "../ui/dialog.tsx";
 import { Select } from "../ui/select.tsx";
@@ -63,7 +64,11 @@ function Versions({ place, name, rollBack }: { place: Place; name: string; rollB
                   ({ written_time: at, written_by: by }) => (
                     <>
                       <Time at={at} otherwise="in this version or earlier" />
-                      {by && <small>by {by}</small>}
+                      {by && (
+                        <small>
+                          by <Author of={by} />
+                        </small>
+                      )}
                     </>
                   ),
                 ],

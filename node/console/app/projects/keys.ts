@@ -4,10 +4,10 @@ import type { KvSubkeys, ProjectEnvironment, SecretDifference, SecretUsage } fro
 import { ask, cutOff, read } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
 import { isClientEncrypted } from "../lib/fields.ts";
-import { messageOf } from "../lib/format.ts";
+import { items, messageOf } from "../lib/format.ts";
 import { parentOf, type Place, placeOf } from "../lib/kv.ts";
 import { streaming } from "../lib/live.ts";
-import { environmentOf, environmentPath, manages, type Project } from "../lib/projects.ts";
+import { environmentOf, environmentPath, formerNames, manages, type Project } from "../lib/projects.ts";
 import { rightsOn } from "../lib/rights.ts";
 import type { Details } from "./api.ts";
 
@@ -43,6 +43,7 @@ export type Spot = Key & { held: Held };
 /** The answers of the last load, by the stamps of their secrets: the grid is polled, and seldom changes. */
 export type Cache = Map<string, Promise<unknown>>;
 
+type Row = Pick<Key, "secret" | "name">;
 type Remember = <T>(key: string, load: () => Promise<T>) => Promise<T>;
 
 export const DEFAULT_SECRET = "app";
@@ -60,8 +61,27 @@ export const namesCredential = (key: string): boolean =>
   /(key|secret|token|password|passwd|passphrase|salt|dsn|credentials?|(^|_)(pass|pwd?|pin))$/i.test(key);
 /** The name of a key's note in the custom metadata. */
 export const noteLabel = (key: string): string => `note.${key}`;
-export const noteOf = ({ secret, name }: Pick<Key, "secret" | "name">): string | undefined =>
-  secret.held.map(({ labels }) => labels[noteLabel(name)]).find(Boolean);
+/** The name of the label that lists, with commas, the only environments that a key belongs to. Promotions heed it too. */
+export const onlyLabel = (key: string): string => `only.${key}`;
+const findLabel = ({ held }: Secret, label: string) => held.map(({ labels }) => labels[label]).find(Boolean);
+export const noteOf = ({ secret, name }: Row): string | undefined => findLabel(secret, noteLabel(name));
+/** Whether the grid shows a preview beside its parent, in place of the permanent environments. */
+export const showsPreview = ({ held }: Secret): boolean => held.some(({ environment }) => environment.preview);
+
+/** The environments that a key is marked as belonging to, or `undefined` if it has no such mark. */
+export function onlyIn({ secret, name }: Row): Held[] | undefined {
+  const label = findLabel(secret, onlyLabel(name));
+  if (!label || showsPreview(secret)) return undefined;
+  const listed = items(label);
+  return secret.held.filter(({ environment }) => [environment.name, ...formerNames(environment)].some((one) => listed.includes(one)));
+}
+
+/** Whether an environment lacks a key that it should have. A parent need not have the keys of its preview. */
+export function isMissing(row: Row, held: Held): boolean {
+  if (!lacks(held, row.name)) return false;
+  if (showsPreview(row.secret)) return !!held.environment.preview;
+  return onlyIn(row)?.includes(held) ?? true;
+}
 
 /** Notes, inherited keys and the values of references change without a new version. Without a `path`, any secret may have. */
 export function forget(cache: Cache, path: string | null): void {
@@ -113,10 +133,10 @@ function reusedKeys({ unchanged = [], unchanged_long: long = [], unexpanded }: S
 }
 
 /** Returns warnings about what was not compared. */
-async function markReused(project: Project, secrets: Secret[], remember: Remember): Promise<string[]> {
+async function markReused(project: Project, environments: ProjectEnvironment[], secrets: Secret[], remember: Remember): Promise<string[]> {
   // A comparison reads all values, and temporary access should list only the reads that its holder asked for.
   if (!manages(project)) return [];
-  const columns = project.environments.flatMap(({ name, production, preview }, at) => {
+  const columns = environments.flatMap(({ name, production, preview }, at) => {
     const readable = secrets.flatMap(({ held: { [at]: one } }) => (one?.mayRead && one.keys?.size ? one : []));
     return readable.length > 0 && !preview ? { name, production, readable, path: environmentPath(project, name) } : [];
   });
@@ -145,7 +165,8 @@ async function markReused(project: Project, secrets: Secret[], remember: Remembe
   ];
 }
 
-export async function loadKeys(project: Project, limit: number, cache: Cache): Promise<Keys> {
+/** Loads the keys of `environments`, which are the columns of the grid. */
+export async function loadKeys(project: Project, environments: ProjectEnvironment[], limit: number, cache: Cache): Promise<Keys> {
   const unused = new Set(cache.keys());
   const period = streaming.value ? "" : Math.floor(Date.now() / CACHE_MS_WITHOUT_EVENTS);
   const remember: Remember = <T>(stamps: string, load: () => Promise<T>) => {
@@ -158,11 +179,13 @@ export async function loadKeys(project: Project, limit: number, cache: Cache): P
   };
   const { rows, total, warnings } = await ask<SecretUsage>("sys/secrets/report", "secrets", { path: `${project.mount}${project.name}/` });
   const reports = new Map(rows.map((row) => [row.path, row]));
-  const roots = project.environments.map(({ name }) => `${environmentPath(project, name)}/`);
-  const found = rows.flatMap(({ path }) => roots.flatMap((root) => (`${path}/`.startsWith(root) ? path.slice(root.length) : [])));
-  if (found.length < rows.length)
+  const namesIn = (some: ProjectEnvironment[]) => {
+    const roots = some.map(({ name }) => `${environmentPath(project, name)}/`);
+    return rows.flatMap(({ path }) => roots.flatMap((root) => (`${path}/`.startsWith(root) ? path.slice(root.length) : [])));
+  };
+  if (namesIn(project.environments).length < rows.length)
     warnings.push(`Some secrets in ${project.mount}${project.name}/ are in no environment, and are not shown here.`);
-  const names = [...new Set(found)].toSorted(
+  const names = [...new Set(namesIn(environments))].toSorted(
     (one, other) => Number(other === DEFAULT_SECRET) - Number(one === DEFAULT_SECRET) || one.localeCompare(other),
   );
   const secretOf = async (name: string): Promise<Secret> => {
@@ -170,11 +193,11 @@ export async function loadKeys(project: Project, limit: number, cache: Cache): P
       const path = environmentPath(project, environment.name) + (name && `/${name}`);
       return heldAt(environment, placeOf(path), reports.get(path), rows.length === total, remember);
     };
-    const held = await Promise.all(project.environments.map(inEnvironment));
+    const held = await Promise.all(environments.map(inEnvironment));
     return { name, held, keys: [...new Set(held.flatMap(({ keys }) => Array.from(keys ?? [])))].toSorted() };
   };
   const secrets = await Promise.all(names.slice(0, limit).map(secretOf));
-  const uncompared = await markReused(project, secrets, remember).catch((error: unknown) => [
+  const uncompared = await markReused(project, environments, secrets, remember).catch((error: unknown) => [
     `Production was not compared with the other environments: ${messageOf(error)}`,
   ]);
   for (const key of unused) cache.delete(key);

@@ -1,14 +1,18 @@
 //! Preview environments, which inherit the keys of another environment and expire.
 
-import { cutOff } from "../lib/api.ts";
+import { cutOff, queryText } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
-import { manages, permanentEnvironments, type Project } from "../lib/projects.ts";
+import { manages, permanentEnvironments, projectLink } from "../lib/projects.ts";
+import { route } from "../lib/router.ts";
 import { refreshSession } from "../lib/session.ts";
-import { Button, Card, Empty, Menu, Time } from "../ui/basics.tsx";
+import { useStore } from "../lib/store.ts";
+import { Author } from "../ui/author.tsx";
+import { Button, Card, Empty, Menu, Notice, Time } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { type Input, optionsOf } from "../ui/form.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { finished, loadProject, post } from "./api.ts";
+import { type Details, finished, loadProject, post } from "./api.ts";
+import { Grid } from "./grid.tsx";
 import { done, Named } from "./parts.tsx";
 
 const PATH = "sys/previews";
@@ -53,7 +57,7 @@ function PreviewMenu({ project, name }: { project: string; name: string }) {
   return <Menu label={`More for ${name}`} items={items} />;
 }
 
-export function Previews({ project }: { project: Project }) {
+function PreviewList({ project }: { project: Details }) {
   const mayChange = (manages(project) || project.role === "developer") && !cutOff.value;
   const parents = permanentEnvironments(project).flatMap(({ name, production }) => (production ? [] : name));
   const actions = mayChange && parents.length > 0 && (
@@ -72,13 +76,32 @@ export function Previews({ project }: { project: Project }) {
           </Empty>
         }
         columns={[
-          ["Name", ({ name }) => <Named project={project} environment={name} />],
+          ["Name", ({ name }) => <a href={projectLink(project.name, "previews") + queryText({ name })}>{name}</a>],
           ["Inherits from", ({ preview }) => <Named project={project} environment={preview.parent} />],
           ["Expires", ({ preview }) => <Time at={preview.expire_time} />],
-          ["Created by", ({ preview }) => preview.created_by],
+          ["Created by", ({ preview }) => <Author of={preview.created_by} />],
           mayChange && [ACTIONS, ({ name }) => <PreviewMenu project={project.name} name={name} />],
         ]}
       />
     </Card>
+  );
+}
+
+/** The list of previews, or the keys of the preview that the address names. */
+export function Previews({ project }: { project: Details }) {
+  const name = useStore(route).query.get("name");
+  const chosen = project.environments.find((one) => one.preview && one.name === name);
+  if (chosen)
+    return (
+      <>
+        <a href={projectLink(project.name, "previews")}>All previews</a>
+        <Grid key={name} project={project} preview={chosen} />
+      </>
+    );
+  return (
+    <>
+      {name !== null && <Notice>There is no such preview. It may have expired.</Notice>}
+      <PreviewList project={project} />
+    </>
   );
 }

@@ -4,11 +4,15 @@ import type { VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { secretLink } from "../lib/kv.ts";
 import { KeyName } from "../secrets/changes.tsx";
+import { Button } from "../ui/basics.tsx";
 import type { Details } from "./api.ts";
 import { Cell } from "./cell.tsx";
+import { editAll } from "./edit.tsx";
 import { KeyMenu } from "./key-actions.tsx";
-import { type Held, type Key, noteOf, type Secret } from "./keys.ts";
+import { type Held, type Key, labelOf, mayChange, noteOf, onlyIn, type Secret } from "./keys.ts";
+import type { Revealed } from "./revealed.ts";
 
+type RowsProps = { project: Details; secret: Secret; isEager: boolean; revealed: Revealed };
 type BlockProps = { names: string[]; environments: number; isEager: boolean; row: (name: string) => VNode };
 
 const ROWS_IN_BLOCK = 5;
@@ -17,8 +21,9 @@ const NEAR = { rootMargin: "200px", scrollMargin: "200px" };
 
 const columnOf = ({ environment }: Held) => ({ class: environment.production ? "production" : "", "data-label": environment.name });
 
-function KeyRow(key: Key) {
+function KeyRow({ revealed, ...key }: Key & { revealed: Revealed }) {
   const note = noteOf(key);
+  const only = onlyIn(key)?.map(({ environment }) => environment.name);
   return (
     <tr>
       <th scope="row">
@@ -26,13 +31,14 @@ function KeyRow(key: Key) {
           <div>
             <KeyName of={key.name} />
             {note && <small>{note}</small>}
+            {only && <small>only in {only.join(", ") || "environments that are gone"}</small>}
           </div>
           <KeyMenu {...key} />
         </div>
       </th>
       {key.secret.held.map((held) => (
         <td key={held.place.path} {...columnOf(held)}>
-          <Cell {...key} held={held} />
+          <Cell {...key} held={held} revealed={revealed} />
         </td>
       ))}
     </tr>
@@ -72,8 +78,27 @@ function Block({ names, environments, isEager, row }: BlockProps) {
   );
 }
 
-export function Rows({ project, secret, isEager }: { project: Details; secret: Secret; isEager: boolean }) {
-  const row = (name: string) => <KeyRow key={name} project={project} secret={secret} name={name} />;
+/** Heads the keys of a secret in one environment. */
+function SecretCell({ project, secret, held }: Omit<Key, "name"> & { held: Held }) {
+  if (!held.closed && !held.keys?.size) return null;
+  const label = `${labelOf(secret.name, "Edit all keys")} in ${held.environment.name}`;
+  return (
+    <div class="spread">
+      <a href={secretLink(held.place.path)} title="Versions, access and activity">
+        {held.place.name.slice(project.name.length + 1)}
+        {held.closed && ` (${held.closed})`}
+      </a>
+      {!held.closed && held.mayRead && mayChange(project) && (
+        <Button kind="quiet" label={label} onClick={() => editAll(project, secret.name, held)}>
+          Edit all
+        </Button>
+      )}
+    </div>
+  );
+}
+
+export function Rows({ project, secret, isEager, revealed }: RowsProps) {
+  const row = (name: string) => <KeyRow key={name} project={project} secret={secret} name={name} revealed={revealed} />;
   const blocks = [];
   for (let at = 0; at < secret.keys.length; at += ROWS_IN_BLOCK) {
     const names = secret.keys.slice(at, at + ROWS_IN_BLOCK);
@@ -86,12 +111,7 @@ export function Rows({ project, secret, isEager }: { project: Details; secret: S
           <th scope="row">{secret.name || project.name}</th>
           {secret.held.map((held) => (
             <td key={held.place.path} {...columnOf(held)}>
-              {(held.closed || !!held.keys?.size) && (
-                <a href={secretLink(held.place.path)} title="Versions, access and activity">
-                  {held.place.name.slice(project.name.length + 1)}
-                  {held.closed && ` (${held.closed})`}
-                </a>
-              )}
+              <SecretCell project={project} secret={secret} held={held} />
             </td>
           ))}
         </tr>

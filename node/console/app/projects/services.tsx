@@ -5,6 +5,7 @@ import { type Answer, call, remove } from "../lib/api.ts";
 import { messageOf } from "../lib/format.ts";
 import { useRights } from "../lib/load.ts";
 import { permanentEnvironments, type Project } from "../lib/projects.ts";
+import { Author } from "../ui/author.tsx";
 import { Badge, Button, Card, Check, Choice, Empty, Failure, Menu, Time } from "../ui/basics.tsx";
 import { confirmThen, DialogForm, Outcome, show } from "../ui/dialog.tsx";
 import type { Input } from "../ui/form.tsx";
@@ -181,7 +182,9 @@ export function Services({ project }: { project: Details }) {
             (row) => (
               <>
                 <Time at={row.creation_time} />
-                <small>by {row.created_by}</small>
+                <small>
+                  by <Author of={row.created_by} />
+                </small>
               </>
             ),
           ],

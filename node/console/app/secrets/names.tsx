@@ -7,6 +7,7 @@ import { unless } from "../lib/errors.ts";
 import type { Data } from "../lib/derived.ts";
 import { isDeleted, type Place, secretLink } from "../lib/kv.ts";
 import { useSettled } from "../lib/load.ts";
+import { Author } from "../ui/author.tsx";
 import { Badge, Badges, Time } from "../ui/basics.tsx";
 import { Icon } from "../ui/icon.tsx";
 
@@ -50,7 +51,7 @@ function Summary({ metadata }: { metadata: SecretMetadata }) {
           .slice(0, 2)
           .map(([name, value]) => `${name}: ${value}`)}
       />
-      <span class="by">{newest?.created_by?.actor}</span>
+      <span class="by">{newest?.created_by?.actor && <Author of={newest.created_by.actor} />}</span>
       <span class="version">{newest && `v${metadata.current_version}`}</span>
       <Time at={newest?.created_time ?? metadata.updated_time} />
     </>

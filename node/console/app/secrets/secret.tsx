@@ -14,6 +14,7 @@ import { type Rights, rightsOn } from "../lib/rights.ts";
 import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { proposalTarget } from "../requests/ask.ts";
+import { Author } from "../ui/author.tsx";
 import { Await, Badge, Badges, Button, Card, Copyable, CopyButton, Empty, Facts, Menu, Notice, Time } from "../ui/basics.tsx";
 import { Page } from "../ui/page.tsx";
 import { discard, discardNewest, editLabels, transfer } from "./actions.tsx";
@@ -101,7 +102,12 @@ function About({ place, known: { metadata, report, may }, version }: { place: Pl
             "Written",
             <span key="at">
               <Time at={at} />
-              {by && ` by ${by}`}
+              {by && (
+                <>
+                  {" "}
+                  by <Author of={by} />
+                </>
+              )}
             </span>,
           ],
           report && [

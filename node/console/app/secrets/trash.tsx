@@ -7,6 +7,7 @@ import { counted, duration } from "../lib/format.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { me, refreshSession } from "../lib/session.ts";
+import { Author } from "../ui/author.tsx";
 import { Await, Button, Card, Empty, Menu, Time, Warnings } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import type { Input } from "../ui/form.tsx";
@@ -116,7 +117,12 @@ export function Trash() {
                     "Deleted",
                     (entry) => (
                       <>
-                        <Time at={entry.deleted_time} /> {entry.deleted_by && `by ${entry.deleted_by}`}
+                        <Time at={entry.deleted_time} />{" "}
+                        {entry.deleted_by && (
+                          <>
+                            by <Author of={entry.deleted_by} />
+                          </>
+                        )}
                       </>
                     ),
                   ],

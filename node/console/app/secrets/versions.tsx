@@ -6,6 +6,7 @@ import { changes } from "../lib/fields.ts";
 import { isConflict, isDeleted, type Place, readNewest, readRaw, secretLink, writeSecret } from "../lib/kv.ts";
 import type { Rights } from "../lib/rights.ts";
 import { proposalTarget } from "../requests/ask.ts";
+import { Author } from "../ui/author.tsx";
 import { Badge, Badges, Button, Card, Menu, Time } from "../ui/basics.tsx";
 import { show, succeed } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
@@ -125,7 +126,7 @@ export function Versions({ place, metadata, may }: { place: Place; metadata: Sec
               </>
             ),
           ],
-          ["Author", (version) => version.created_by?.actor ?? <span class="muted">not noted</span>],
+          ["Author", ({ created_by: by }) => (by?.actor ? <Author of={by.actor} /> : <span class="muted">not noted</span>)],
           ["Written", (version) => <Time at={version.created_time} />],
           [ACTIONS, actions],
         ]}

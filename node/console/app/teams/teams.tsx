@@ -7,6 +7,7 @@ import { POLLED, useLoad } from "../lib/load.ts";
 import { projectLink } from "../lib/projects.ts";
 import { go, link } from "../lib/router.ts";
 import { post } from "../projects/api.ts";
+import { inviteToTeam } from "../projects/invitations.tsx";
 import { done, namesIn } from "../projects/parts.tsx";
 import { addToProjects, managedProjects, roleBadge, roleItems, teamGrantee } from "../projects/roles.tsx";
 import { Await, Badge, Badges, Button, Card, Empty, Menu } from "../ui/basics.tsx";
@@ -16,7 +17,11 @@ import { NotFound } from "../ui/section.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { addToTeam, loadTeams, removeFromTeam, teamLink, teamPath } from "./api.ts";
 
-const PEOPLE = { label: "User names", placeholder: "ann, ben, ldap/cai", hint: "People who have an account. Invite new people first." };
+const PEOPLE = {
+  label: "User names",
+  placeholder: "ann, ben, ldap/cai",
+  hint: "People who have an account. Invite new people on the team's page.",
+};
 
 function newTeam(): void {
   prompt("New team", {
@@ -81,9 +86,14 @@ function TeamPeople({ team, mayManage }: { team: TeamDetails; mayManage: boolean
       submit: ({ people }) => addToTeam(team.name, namesIn(people)),
     });
   const actions = mayManage && (
-    <Button icon="plus" onClick={add}>
-      Add people
-    </Button>
+    <>
+      <Button icon="people" onClick={() => inviteToTeam(team.name)}>
+        Invite people
+      </Button>
+      <Button icon="plus" onClick={add}>
+        Add people
+      </Button>
+    </>
   );
   return (
     <Card title="People" actions={actions}>
