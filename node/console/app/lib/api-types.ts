@@ -661,6 +661,7 @@ export type InvitationLink = {
   reset: boolean;
   role: string;
   state: string;
+  teams?: string[];
 };
 
 export type InvitationSummary = {
@@ -1244,6 +1245,7 @@ export type ResetLink = {
   role: string;
   state: string;
   still_valid: Record<string, number>;
+  teams?: string[];
 };
 
 export type RestoredPart = {
