@@ -18,7 +18,7 @@ from wire import CA_CERT, NODES, TOKEN, check, conclave, equal, eventually, requ
 
 ACCOUNT = "web@shop.iam.gserviceaccount.com"
 RESOURCE = "https://management.azure.com/"
-KEY_FILE = Path(__file__).parents[2] / "core/keys/src/jose/vectors/rsa.txt"
+KEY_FILE = Path(__file__).parents[2] / "rules/keys/src/jose/vectors/rsa.txt"
 INSTANCE = {"instance_id": "77", "instance_name": "web-1", "project_id": "shop", "project_number": 42, "zone": "europe-west3-a",
             "instance_creation_timestamp": 1_700_000_000}
 

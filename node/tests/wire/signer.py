@@ -10,7 +10,7 @@ import threading
 import time
 import urllib.parse
 
-_KEY_FILE = pathlib.Path(__file__).parents[2] / "core/keys/src/jose/vectors/rsa.txt"
+_KEY_FILE = pathlib.Path(__file__).parents[2] / "rules/keys/src/jose/vectors/rsa.txt"
 # The prefix of a SHA-256 digest in an RSA signature (RFC 8017, 9.2).
 _SHA256_INFO = bytes.fromhex("3031300d060960864801650304020105000420")
 CERTIFICATE = (_KEY_FILE.parent / "certificate.txt").read_text(encoding="utf-8")
