@@ -1,5 +1,6 @@
 //! Runs the journeys one after another, on one cluster of three nodes. A failure does not hide the later ones' results.
 
+import { ACTIVITY } from "./activity.ts";
 import { BAD_INPUT } from "./bad-input.ts";
 import { endJourney, type Journey, startBrowser, stopBrowser } from "./browser.ts";
 import { startCluster } from "./cluster.ts";
@@ -42,6 +43,7 @@ const all: Journey[] = options.measure
       ...KEYS,
       ...GRID,
       ...PICTURE,
+      ...ACTIVITY,
       ...SECOND_WEEK,
       ...LEAD,
       ...OPERATING,

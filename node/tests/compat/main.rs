@@ -407,6 +407,12 @@ fn key_shares_and_root_tokens_are_encrypted_to_keys_of_gpg() {
     Basic.run(&["pgp.py"]);
 }
 
+/// It kills the leader.
+#[test]
+fn changes_are_listed_and_reach_a_deploy_hook_once() {
+    Basic.run_with_faults(&["team_activity.py"]);
+}
+
 /// It kills nodes.
 #[test]
 fn chats_get_alerts_requests_and_findings_also_after_a_failover() {

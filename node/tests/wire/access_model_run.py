@@ -22,6 +22,7 @@ from access_model import (
     holder_of,
     project_of,
 )
+from access_model_activity import Activity
 from access_model_cluster import Cluster, Refused
 from access_model_names import canonical
 from access_model_reads import WAYS, Reader
@@ -47,6 +48,7 @@ class Trial:
         self.model, self.cluster = Model(), Cluster()
         self.reader = Reader(TOKEN, from_memory=False)
         self.reports = Reports(self.cluster)
+        self.activity = Activity(self.cluster)
         self.one_way = one_way
         self.steps: list[str] = []
         # After these, the model and the cluster still agree, so the run goes on.
@@ -92,6 +94,8 @@ class Trial:
         self.check_safeguards()
 
         for report, text in self.reports.compare(self.model, reads, since, len(self.steps)):
+            self.note(report, text)
+        for report, text in self.activity.compare(self.model, len(self.steps)):
             self.note(report, text)
         if self.model is after:
             self.check_report(step, before, said)
@@ -248,6 +252,8 @@ def main() -> None:
             trial.take(step)
         while not options.replay and len(trial.steps) < options.steps:
             trial.take(choose(random, trial.model, len(trial.steps) + 1, list(trial.cluster.requests), options.without))
+        for report, text in trial.activity.compare_messages(trial.model):
+            trial.note(report, text)
         check(not trial.wrong_reports, f"these reports are wrong: {', '.join(trial.wrong_reports)}")
     except BaseException:
         examples = [line for lines in trial.wrong_reports.values() for line in lines[:4]]

@@ -29,6 +29,21 @@ export type AclPolicy = {
   version: number;
 };
 
+export type ActivityEntry = {
+  action: string;
+  by: string | null;
+  environment: string | null;
+  keys?: ChangedFields;
+  kind: string;
+  name: string;
+  path?: string;
+  role?: string;
+  settings?: string[];
+  time: string;
+  version?: number;
+  via?: string;
+};
+
 export type AlertWebhookResponse = {
   ca_cert: string;
   console_url?: string;
@@ -300,6 +315,12 @@ export type ChangeRow = {
   version: number | null;
   warnings: string[];
   written_version: number | null;
+};
+
+export type ChangedFields = {
+  added: string[];
+  changed: string[];
+  removed: string[];
 };
 
 export type CitedRule = {
@@ -1072,6 +1093,11 @@ export type PrincipalReach = {
   paths: ReachedPath[];
   policies: string[];
   templates: CitedRule[];
+};
+
+export type ProjectActivity = {
+  entries: ActivityEntry[];
+  next: string | null;
 };
 
 export type ProjectDetails = {

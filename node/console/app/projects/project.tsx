@@ -10,6 +10,7 @@ import { Requests } from "../requests/inbox.tsx";
 import { Await, Badge, Button } from "../ui/basics.tsx";
 import { Page, Redirect } from "../ui/page.tsx";
 import { NotFound } from "../ui/section.tsx";
+import { Activity } from "./activity.tsx";
 import { loadProject, projectPath } from "./api.ts";
 import { Grid } from "./grid.tsx";
 import { invite } from "./invitations.tsx";
@@ -20,6 +21,7 @@ import { Drift, Settings } from "./settings.tsx";
 
 const TABS = [
   { name: "Secrets", slug: "", View: Grid },
+  { name: "Activity", slug: "activity", View: Activity },
   { name: "Previews", slug: "previews", View: Previews },
   { name: "Members", slug: "members", View: Members },
   { name: "Services", slug: "services", View: Services },

@@ -25,3 +25,5 @@ pub const KEYS: u32 = 9;
 pub const IDENTITIES: u32 = 10;
 /// Introduced invitations to teams. An earlier release would take one without projects for an administrator's.
 pub const TEAM_INVITATIONS: u32 = 10;
+/// Introduced the topic `changes` of receivers.
+pub const CHANGE_MESSAGES: u32 = 10;

@@ -1,4 +1,4 @@
-//! Formats times for responses.
+//! Formats times for responses, and parses those of requests.
 
 use crate::context::Context;
 
@@ -11,6 +11,12 @@ pub fn time_text(unix_ms: u64) -> String {
         .and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok())
         .unwrap_or(jiff::Timestamp::MAX)
         .to_string()
+}
+
+/// Parses a time in RFC 3339 into Unix milliseconds. A time before 1970 becomes 0.
+pub fn parse_time(text: &str) -> Option<u64> {
+    let time: jiff::Timestamp = text.parse().ok()?;
+    Some(u64::try_from(time.as_millisecond()).unwrap_or_default())
 }
 
 /// Converts a moment of the cluster's time to the wall-clock time that other systems go by, and formats it.

@@ -3,6 +3,7 @@
 //! This crate is not a second model of rights. It writes ordinary policies, groups and roles through their
 //! own planners, whose plans a [`Draft`] joins into one transaction.
 
+pub mod activity;
 mod actor;
 pub mod change;
 mod draft;

@@ -21,6 +21,7 @@ mod leader;
 pub(crate) mod leadership;
 mod mount_defaults;
 pub(crate) mod outbox;
+mod project_changes;
 mod service_registration;
 pub(crate) mod storage;
 mod tenure;
@@ -168,6 +169,7 @@ fn start_member_tasks(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
     tasks.spawn(leaders("recording the leader's tenure"), |job| tenure::run(job, cluster()));
     tasks.spawn(leaders("raising alerts"), |job| alerts::run(job, node(), cluster()));
     tasks.spawn(leaders("serving the receivers"), |job| outbox::run(job, cluster(), console));
+    tasks.spawn(leaders("announcing changes"), |job| project_changes::run(job, cluster()));
     tasks.spawn(leaders("announcing findings"), |job| doctor::task::run(job, service(), cluster()));
     tasks.spawn(leaders("reporting moved keys"), |job| certificates::report_moved_disk_keys(job, cluster()));
     tasks.spawn(leaders("autopilot"), |job| autopilot::run(job, cluster()));

@@ -45,6 +45,9 @@ pub struct ReceiverStatus {
     pub console_url: Option<String>,
     pub format: String,
     pub topics: Vec<String>,
+    /// The projects and environments of the topic `changes`. Absent: all.
+    #[api(omit_empty)]
+    pub projects: Vec<String>,
     /// The number of messages in its queue.
     pub waiting: usize,
     /// Why the last message was not accepted.

@@ -1,5 +1,6 @@
 //! Projects, invitations and requests.
 
+mod activity;
 mod approval;
 mod change;
 mod invitation;
@@ -7,6 +8,7 @@ mod project;
 mod service;
 mod team;
 
+pub use self::activity::{ActivityAction, ActivityEntry, ActivityKind, ActivityQuery, ProjectActivity};
 pub use self::approval::{
     AccessRequest, Approval, ApprovalDetails, ApprovalFilter, ApprovalKind, ApprovalList, ApprovalRow,
     ApprovalState, DecisionRequest, RecordedRead, RequestedShare,

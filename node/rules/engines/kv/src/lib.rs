@@ -1,6 +1,7 @@
 //! The key-value secrets engine, which stores secrets as maps without versions (`v1`) or with versions
 //! (`v2`). A mount's option `version` selects which.
 
+pub mod activity;
 pub mod approval;
 pub mod aws;
 pub mod azure;

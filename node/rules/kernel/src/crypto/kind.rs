@@ -257,8 +257,8 @@ kinds! {
     Alert = 0x99,
     /// The baseline of clients' behaviour: keyed hashes, in batches.
     AlertUsual = 0x9a,
-    /// A record of one receiver's outbox: a queued message, the receiver's last failure, or the findings that
-    /// were sent to it.
+    /// A record of one receiver's outbox: a queued message, the receiver's last failure, or the findings and
+    /// changes that were sent to it.
     Outbox = 0x9b,
     /// A project, under the name that it was created with.
     Project = 0xc0,

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::Client;
-use super::outbox::{ALERTS_WEBHOOK, Format, REQUESTS_WEBHOOK, Receiver, Topic};
+use super::outbox::{ALERTS_WEBHOOK, Format, REQUESTS_WEBHOOK, Receiver, Subscription, Topic};
 use super::rule::{Rule, Tuning};
 
 /// A link must leave room for the text in a chat's message.
@@ -206,6 +206,10 @@ impl Settings {
         Ok(view.stamp(&record_key())?.map_or(0, |stamp| stamp.revision) == self.revision)
     }
 
+    pub fn require_unchanged(&self, txn: &mut Txn) {
+        txn.require(record_key(), self.revision);
+    }
+
     pub(super) fn plan_save(&self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
         let names_new_rule = self.rules.contains_key(&Rule::NodeKey)
             || self.silences.values().any(|silence| silence.rule == Some(Rule::NodeKey));
@@ -234,7 +238,7 @@ impl Settings {
         };
 
         let mut txn = Txn::default();
-        txn.require(record_key(), self.revision);
+        self.require_unchanged(&mut txn);
         stored::put(ctx, &mut txn, &record_key(), "alerts", &record, 0)?;
         Ok(txn)
     }
@@ -246,13 +250,27 @@ impl Settings {
             (REQUESTS_WEBHOOK, &self.request_webhook, Topic::Requests),
         ];
         let webhooks = webhooks.into_iter().filter_map(|(name, webhook, topic)| {
-            Some((name, Receiver { webhook: webhook.clone()?, format: Format::Json, topics: vec![topic] }))
+            Some((
+                name,
+                Receiver {
+                    webhook: webhook.clone()?,
+                    format: Format::Json,
+                    topics: vec![topic],
+                    subscription: None,
+                },
+            ))
         });
         self.named_receivers.iter().map(|(name, receiver)| (name.as_str(), receiver.clone())).chain(webhooks)
     }
 
     pub fn receivers_of(&self, topic: Topic) -> impl Iterator<Item = (&str, Receiver)> {
         self.receivers().filter(move |(_, receiver)| receiver.topics.contains(&topic))
+    }
+
+    /// Returns the names of the receivers of changes, with what they have selected.
+    pub fn subscriptions(&self) -> impl Iterator<Item = (&str, &Subscription)> {
+        let receivers = self.named_receivers.iter();
+        receivers.filter_map(|(name, receiver)| Some((name.as_str(), receiver.subscription.as_ref()?)))
     }
 
     pub fn receiver(&self, name: &str) -> Option<Receiver> {

@@ -12,6 +12,7 @@ mod backup;
 mod entry;
 mod history;
 mod import;
+mod past;
 mod put_back;
 mod realm;
 #[cfg(test)]
@@ -26,6 +27,8 @@ use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, MountTable, Operation};
 
 pub use self::entry::last_deleted;
+pub use self::history::Version;
+pub use self::past::PastVersions;
 pub use self::put_back::Batch;
 pub use self::realm::{Realm, on_view};
 pub use self::track::{Tracker, VersionCause};

@@ -32,6 +32,9 @@ pub struct Entry {
     /// The share as it was at the last decision about it. Release 0.5 drops the field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     share: Option<Share>,
+    /// The name and the entity of the caller who withdrew the grant. Release 0.5 drops the field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withdrawn_by: Option<Maker>,
     pub changed_ms: u64,
 }
 
@@ -165,6 +168,10 @@ fn note(
                 Some(_) => held::share(ctx, &project, grant)?,
                 None => held::share(&on_view(ctx, &preview), &project, grant)?,
             };
+            let withdrawn_by = role.is_none().then(|| {
+                let Maker { entity_id, name, .. } = maker();
+                Maker { entity_id, name, ..Maker::default() }
+            });
             for grant in with_merged(ctx, grant)? {
                 let key = key(ctx, &project, &grant);
                 notes.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
@@ -175,6 +182,7 @@ fn note(
                     raises: raises.clone(),
                     service: service.clone(),
                     share: share.clone(),
+                    withdrawn_by: withdrawn_by.clone(),
                     changed_ms,
                 };
                 stored::put(ctx, &mut notes, &key, &project, &entry, 0)?;

@@ -143,7 +143,7 @@ pub(crate) fn origin<'a>(mounts: &'a MountTable, group: &'a Group) -> [&'a str; 
 }
 
 /// Returns the display name of an entity, even if the entity was deleted.
-fn name_of(ctx: &Context<'_>, id: &str) -> Result<Option<String>, Error> {
+pub(crate) fn name_of(ctx: &Context<'_>, id: &str) -> Result<Option<String>, Error> {
     let known =
         identity::entity(ctx, id)?.map(|found| found.value).or(former::load(ctx.view, ctx.barrier, id)?);
     Ok(known.map(|known| display_name(&known).to_owned()))
@@ -274,15 +274,18 @@ fn refuse_if_invited(ctx: &Context<'_>, typed: &str) -> Result<(), Error> {
     })
 }
 
+/// Whether a login mount's method is meant for programs.
+pub(crate) fn is_for_programs(mount: &Mount) -> bool {
+    matches!(
+        Method::of(mount),
+        Some(Method::AppRole | Method::Kubernetes | Method::Aws | Method::Gcp | Method::Azure)
+    )
+}
+
 /// Requires an administrator if the entity logs in by a method that is meant for programs.
 pub(super) fn check_program(actor: &Actor<'_>, entity: &Entity) -> Result<(), Error> {
-    let is_for_programs = |mount: &&Mount| {
-        matches!(
-            Method::of(mount),
-            Some(Method::AppRole | Method::Kubernetes | Method::Aws | Method::Gcp | Method::Azure)
-        )
-    };
-    if actor.mounts.iter().filter(is_for_programs).any(|mount| entity.alias_at(mount.accessor()).is_some()) {
+    let mut for_programs = actor.mounts.iter().filter(|mount| is_for_programs(mount));
+    if for_programs.any(|mount| entity.alias_at(mount.accessor()).is_some()) {
         actor.require_administrator("make a member of a program: add a service instead")?;
     }
     Ok(())

@@ -393,10 +393,17 @@ impl Decision<'_> {
         table: &Arc<MountTable>,
         path: &ResolvedPath<'_>,
     ) -> Result<Decided, Failure> {
-        // These two kinds of handlers need a token, but no policy.
+        // These kinds of handlers need a token, but no policy.
         if let Handler::AnyToken(function, handle) = self.route.handler {
             self.trace(Some((caller, true)), table, &Target::default());
             let reply = handle(function, table, self.caller(ctx, caller, table)?, self.captured())?;
+            return Ok(Decided::new(reply.into(), self.route.shape));
+        }
+        if let Handler::Filtered(function, handle) = self.route.handler {
+            self.trace(Some((caller, true)), table, &Target::default());
+            let actor = system::actor(caller, table);
+            let rights = self.caller(ctx, caller, table)?;
+            let reply = handle(function, ctx, &actor, rights, self.captured(), &self.call.query.fields())?;
             return Ok(Decided::new(reply.into(), self.route.shape));
         }
         if let Handler::Personal(function, handle) = self.route.handler {
@@ -569,6 +576,7 @@ impl Decision<'_> {
             // These handlers are called before this point. They get here only if a peer forwards a request that
             // it should have answered itself.
             Handler::AnyToken(..)
+            | Handler::Filtered(..)
             | Handler::Personal(..)
             | Handler::Anonymous(..)
             | Handler::WhenSealed(..)

@@ -143,6 +143,7 @@ impl Route {
             | Handler::Ceremony(..)
             | Handler::Permitted(..)
             | Handler::AnyToken(..)
+            | Handler::Filtered(..)
             | Handler::Personal(..)
             | Handler::Anonymous(..) => Scope::Replicated,
             Handler::WhenSealed(..) | Handler::Diagnostic(..) | Handler::Local(..) => Scope::Node,

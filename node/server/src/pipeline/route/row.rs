@@ -15,6 +15,7 @@
 //! | `on` | `ctx, &Permitted` | `Reply<T>`, `Plan<T>` or `PlanOutcome<T>` |
 //! | `personal` | `ctx, &Actor`, the query's fields | `Reply<T>` or `Plan<T>` |
 //! | `any_token` | `&MountTable, &Caller`, the path's variable part | `Reply<T>` |
+//! | `filtered` | `ctx, &Actor, &Caller`, the path's variable part, the query's fields | `Reply<T>` |
 //! | `anonymous` | `ctx, &Decision` | `Decided<T>` |
 //! | `when_sealed` | `&Arc<Service>, &Call` | a boxed future of `Answer<T>` |
 //! | `diagnostic` | `&Service, &Call` | `Answer<T>` |
@@ -116,6 +117,8 @@ pub(crate) enum Handler {
     /// A handler for the caller's own affairs, which need a token but no policy. It gets the request's
     /// fields.
     Personal(AnyFunction, CallPersonal),
+    /// A handler for a read that needs a token, and checks the caller's rights to each object itself.
+    Filtered(AnyFunction, CallFiltered),
     /// Nothing is checked: the answer is public, or the request has credentials of its own.
     Anonymous(AnyFunction, CallAnonymous),
     /// This node answers, even while it is sealed. So nothing is checked.
@@ -135,6 +138,8 @@ pub(crate) enum Handler {
 type CallPermitted = fn(AnyFunction, &mut Context<'_>, &Permitted<'_>) -> Result<PlanOutcome, Failure>;
 type CallAnyToken = fn(AnyFunction, &MountTable, &Caller, &str) -> Result<Reply, Failure>;
 type CallPersonal = fn(AnyFunction, &mut Context<'_>, &Actor<'_>, &Map<String, Value>) -> Result<Plan, Error>;
+type CallFiltered =
+    fn(AnyFunction, &Context<'_>, &Actor<'_>, &Caller, &str, &Map<String, Value>) -> Result<Reply, Error>;
 type CallAnonymous = fn(AnyFunction, &mut Context<'_>, &Decision<'_>) -> Result<Decided, Failure>;
 type CallWhenSealed = for<'a> fn(AnyFunction, &'a Arc<Service>, &'a Call) -> Answering<'a>;
 type CallDiagnostic = fn(AnyFunction, &Service, &Call) -> Result<Answer, Failure>;
@@ -285,6 +290,19 @@ impl Unhandled {
             typed::<F>(function)(ctx, actor, Payload::new(body)).map(Plan::erase_type)
         };
         self.declare(format, Handler::Personal(function, caller), Some(P::BODY), T::DECLARED)
+    }
+
+    pub const fn filtered<F, T>(self, function: &'static F) -> Route
+    where
+        F: Fn(&Context<'_>, &Actor<'_>, &Caller, &str, &Map<String, Value>) -> Result<Reply<T>, Error>
+            + Send
+            + Sync,
+        T: ReplyData,
+    {
+        let caller: CallFiltered = |function, ctx, actor, caller, path, query| {
+            typed::<F>(function)(ctx, actor, caller, path, query).map(Reply::erase_type)
+        };
+        self.declare(Format::Any, Handler::Filtered(function, caller), None, T::DECLARED)
     }
 
     pub const fn anonymous<F, T>(self, format: Format, function: &'static F) -> Route

@@ -1,14 +1,24 @@
-//! Changes of the secrets of a project.
+//! Changes of the secrets of a project, and the list of all its changes.
 
+use conclave_api::teams::ActivityQuery;
 use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::format::TEAMS;
-use conclave_teams::change;
+use conclave_teams::{activity, change};
 
 use crate::pipeline::route::Label::Sys;
 use crate::pipeline::route::row::Format::{Any, Since};
 use crate::pipeline::route::row::{Route, route};
 
 pub(super) const ROUTES: &[Route] = &[
+    route(
+        Sys,
+        &[Read],
+        "sys/projects/{project}/activity",
+        "List who has changed what in a project, the newest first.",
+    )
+    .filtered(&activity::read)
+    .parameters(&[ActivityQuery::FIELDS])
+    .without_recorded_data(),
     route(
         Sys,
         &[Write],

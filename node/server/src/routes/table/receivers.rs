@@ -1,8 +1,9 @@
-//! The receivers of alerts, requests and findings.
+//! The receivers of alerts, requests, findings and changes.
 
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::format::OUTBOX;
 use conclave_system::alert::outbox::api;
+use conclave_teams::activity::notice::PROJECT_NAMES;
 
 use crate::pipeline::route::Label::Sys;
 use crate::pipeline::route::row::Format::{Any, Since};
@@ -13,7 +14,7 @@ const PATH: &str = "sys/alerts/receivers/{name}";
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[List], "sys/alerts/receivers", "List the receivers of messages, with their failures.")
-        .on(Any, &|ctx, _| api::list(ctx))
+        .on(Any, &|ctx, _| api::list(ctx, PROJECT_NAMES))
         .sudo()
         .scanning(),
     route(
@@ -25,11 +26,11 @@ pub(super) const ROUTES: &[Route] = &[
     .local(&|_, cluster, _, name| Box::pin(test(cluster, name)))
     .sudo(),
     route(Sys, &[Read], PATH, "Read a receiver, without its URL and key.")
-        .on(Any, &|ctx, request| api::read(ctx, request.captured))
+        .on(Any, &|ctx, request| api::read(ctx, PROJECT_NAMES, request.captured))
         .sudo(),
-    route(Sys, &[Write], PATH, "Have alerts, requests and findings sent to a chat or a webhook.")
+    route(Sys, &[Write], PATH, "Have alerts, requests, findings and changes sent to a chat or a webhook.")
         .with_payload(Since(OUTBOX), &|ctx, request, payload| {
-            api::write(ctx, &request.caller.maker(), request.captured, payload)
+            api::write(ctx, PROJECT_NAMES, &request.caller.maker(), request.captured, payload)
         })
         .allow_unknown_fields()
         .sudo(),

@@ -108,11 +108,15 @@ fn only_these_routes_need_no_policy() {
         "sys/previews Write",
         "sys/previews/remove Write",
         "sys/projects Read List",
+        "sys/projects/{project}/activity Read",
         "sys/requests Read",
         "sys/teams Read List",
     ];
     assert_eq!(
-        selected(|route| matches!(route.handler, Handler::AnyToken(..) | Handler::Personal(..))),
+        selected(|route| matches!(
+            route.handler,
+            Handler::AnyToken(..) | Handler::Filtered(..) | Handler::Personal(..)
+        )),
         expected
     );
 }

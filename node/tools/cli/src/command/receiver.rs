@@ -1,4 +1,4 @@
-//! `conclave receiver`: the chats and webhooks that are told of alerts, requests and findings.
+//! `conclave receiver`: the chats and webhooks that are told of alerts, requests, findings and changes.
 
 use clap::Subcommand;
 use conclave_api::system::{ReceiverStatus, WebhookKey};
@@ -22,8 +22,8 @@ pub enum Receiver {
         /// A name of your choice, such as ops
         #[arg(value_parser = name)]
         name: String,
-        /// url=URL or url=@FILE; optionally topics=alerts,requests,findings, ca_cert=@FILE, console_url=URL for links, and
-        /// format=slack, teams, discord, google-chat or json
+        /// url=URL or url=@FILE; optionally topics=alerts,requests,findings,changes [default: all but changes],
+        /// projects=PROJECT[/ENV],... to filter changes, ca_cert=@FILE, console_url=URL for links, and format=slack, teams, discord, google-chat or json
         #[arg(required = true, value_name = "KEY=VALUE")]
         fields: Vec<String>,
     },
@@ -121,7 +121,10 @@ async fn test(client: &Client, name: &str) -> Result<(), Failure> {
 }
 
 fn row((name, receiver): (&String, &ReceiverStatus)) -> [String; 6] {
-    let topics = Vec::from_iter(receiver.topics.iter().map(cell)).join(",");
+    let mut topics = Vec::from_iter(receiver.topics.iter().map(cell)).join(",");
+    if !receiver.projects.is_empty() {
+        topics += &format!(" (changes of {})", cell(&receiver.projects));
+    }
     [
         name.clone(),
         cell(&receiver.host),

@@ -25,7 +25,7 @@ pub(crate) fn is_envelope(json: &[u8]) -> bool {
     MARKS.iter().all(|mark| names.contains_key(*mark))
 }
 
-fn has_marks(fields: &Value) -> bool {
+pub(crate) fn has_marks(fields: &Value) -> bool {
     MARKS.iter().all(|mark| fields.get(*mark).is_some())
 }
 

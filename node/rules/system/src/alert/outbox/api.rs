@@ -16,7 +16,10 @@ use serde::{Deserialize as _, Serialize};
 use serde_json::json;
 
 use super::format::is_retired_connector;
-use super::{ALERTS_WEBHOOK, Format, Message, Queue, REQUESTS_WEBHOOK, Receiver, Topic, quoted};
+use super::{
+    ALERTS_WEBHOOK, Format, Message, ProjectNames, Queue, REQUESTS_WEBHOOK, Receiver, Subscription, Topic,
+    quoted,
+};
 use crate::alert::{Settings, Webhook, WebhookRequest};
 
 const RECEIVERS_MAX: usize = 16;
@@ -27,36 +30,45 @@ const NAME_BYTES_MAX: usize = 64;
 pub struct ReceiverRequest {
     /// Default: that of the URL's host, or `json`.
     format: Option<OneOf<Format>>,
-    /// Some of `alerts`, `requests` and `findings`. Default: all.
+    /// Some of `alerts`, `requests`, `findings` and `changes`. Default: all but `changes`.
     topics: Option<Vec<String>>,
+    /// With `changes`: only these projects and environments, each as `PROJECT` or `PROJECT/ENV`. Default: all.
+    projects: Option<Vec<String>>,
 }
 
-pub fn list(ctx: &Context<'_>) -> Result<Reply<KeysWithInfo<ReceiverStatus>>, Error> {
+pub fn list(ctx: &Context<'_>, names: ProjectNames) -> Result<Reply<KeysWithInfo<ReceiverStatus>>, Error> {
     let mut all = BTreeMap::new();
     for (name, receiver) in Settings::load(ctx.view, ctx.barrier)?.receivers() {
-        all.insert(name.to_owned(), describe(ctx, name, &receiver)?);
+        all.insert(name.to_owned(), describe(ctx, names, name, &receiver)?);
     }
     Ok(Reply::of(&KeysWithInfo::from_iter(all)))
 }
 
-pub fn read(ctx: &Context<'_>, name: &str) -> Result<Reply<ReceiverStatus>, Error> {
+pub fn read(ctx: &Context<'_>, names: ProjectNames, name: &str) -> Result<Reply<ReceiverStatus>, Error> {
     let receiver = Settings::load(ctx.view, ctx.barrier)?.receiver(name).ok_or(Error::NotFound)?;
-    Ok(Reply::of(&describe(ctx, name, &receiver)?))
+    Ok(Reply::of(&describe(ctx, names, name, &receiver)?))
 }
 
 /// Describes a receiver. Only the host of its URL is shown, because a chat's URL is all that a client needs
 /// to post there.
-fn describe(ctx: &Context<'_>, name: &str, receiver: &Receiver) -> Result<ReceiverStatus, Error> {
+fn describe(
+    ctx: &Context<'_>,
+    names: ProjectNames,
+    name: &str,
+    receiver: &Receiver,
+) -> Result<ReceiverStatus, Error> {
     let (failing_since, failure) = Queue(name)
         .failure(ctx)?
         .map(|failure| (time_text(failure.since_ms), failure.rejection.reason))
         .unzip();
+    let selections = receiver.subscription.iter().flat_map(|subscription| &subscription.selections);
     Ok(ReceiverStatus {
         host: receiver.webhook.host(),
         ca_cert: receiver.webhook.authorities.clone(),
         console_url: receiver.webhook.console_url.clone(),
         format: receiver.format.to_string(),
         topics: receiver.topics.iter().map(variant_name).collect(),
+        projects: selections.map(|selection| (names.show)(ctx, selection)).collect::<Result<_, _>>()?,
         waiting: Queue(name).count(ctx)?,
         failure,
         failing_since,
@@ -71,6 +83,7 @@ fn variant_name(variant: &impl Serialize) -> String {
 /// Creates or changes a named receiver. Fields that the body omits keep their values.
 pub fn write(
     ctx: &mut Context<'_>,
+    names: ProjectNames,
     caller: &Maker,
     name: &str,
     payload: Payload<'_, (WebhookRequest, ReceiverRequest)>,
@@ -99,7 +112,7 @@ pub fn write(
         caller,
         before.as_ref().map(|before| before.webhook.clone()),
         webhook_fields,
-        &["format", "topics"],
+        &["format", "topics", "projects"],
     )?;
 
     let request = receiver_fields.parse()?;
@@ -116,8 +129,19 @@ pub fn write(
         Some(topics) => Vec::<Topic>::deserialize(json!(topics))
             .ok()
             .filter(|topics| !topics.is_empty())
-            .ok_or_else(|| Error::invalid("topics must be some of alerts, requests and findings"))?,
-        None => before.map_or(vec![Topic::Alerts, Topic::Requests, Topic::Findings], |before| before.topics),
+            .ok_or_else(|| Error::invalid("topics must be some of alerts, requests, findings and changes"))?,
+        None => match &before {
+            Some(before) => before.topics.clone(),
+            None => vec![Topic::Alerts, Topic::Requests, Topic::Findings],
+        },
+    };
+    let subscription = if topics.contains(&Topic::Changes) {
+        let before = before.and_then(|before| before.subscription);
+        Some(Subscription::configured(ctx, names, before, request.projects)?)
+    } else if request.projects.is_some_and(|projects| !projects.is_empty()) {
+        return Err(Error::invalid("projects applies only to the topic changes: add it to topics"));
+    } else {
+        None
     };
 
     // No chat checks signatures, so a generated key is returned only for the format `json`.
@@ -129,7 +153,7 @@ pub fn write(
         reply.show_warnings();
     }
 
-    settings.named_receivers.insert(name.to_owned(), Receiver { webhook, format, topics });
+    settings.named_receivers.insert(name.to_owned(), Receiver { webhook, format, topics, subscription });
     Ok(Plan { txn: settings.plan_save(ctx)?, reply })
 }
 

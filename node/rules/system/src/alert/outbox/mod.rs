@@ -1,9 +1,10 @@
-//! The one queue of messages to people: alerts, requests and findings.
+//! The one queue of messages to people: alerts, requests, findings and the changes of projects.
 //!
 //! ```text
 //! Outbox [receiver, "queue"] time, ID   a message that waits
 //!        [receiver, "failure"]          why the last one was not accepted
 //!        [receiver, "sent", scope]      the findings that it knows of
+//!        [receiver, "changes", project] the changes that it knows of
 //! ```
 //!
 //! A message is queued for each receiver by the transaction that it reports, and the leader deletes it once
@@ -15,6 +16,7 @@ pub mod credential;
 pub mod findings;
 mod format;
 mod rejection;
+mod subscription;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +26,7 @@ use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::external_call::ExternalRequest;
 use conclave_kernel::finding::{Finding, shown};
 use conclave_kernel::format::OUTBOX;
-use conclave_kernel::scan::scan;
+use conclave_kernel::scan::{delete_below, scan};
 use conclave_kernel::time::{DAY_MS, time_text};
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
@@ -33,11 +35,14 @@ use serde_json::{Value, json};
 
 pub use self::format::{Format, quoted};
 pub use self::rejection::{Blame, Rejection};
+pub use self::subscription::{ProjectNames, Selection, Subscription};
 use super::{Settings, Webhook};
 
 /// The receivers that `sys/alerts/webhook` and `sys/requests/webhook` configure.
 pub const ALERTS_WEBHOOK: &str = "alerts-webhook";
 pub const REQUESTS_WEBHOOK: &str = "requests-webhook";
+/// The `type` of the messages of [`Topic::Changes`].
+pub const CHANGES_TYPE: &str = "conclave/changes";
 /// How long a message waits for its receiver, and a failure is remembered: longer than a weekend.
 const RETENTION_MS: u64 = 3 * DAY_MS;
 /// No more alerts are queued for a receiver that has this many messages waiting, because strangers can raise
@@ -50,6 +55,8 @@ pub enum Topic {
     Alerts,
     Requests,
     Findings,
+    /// Stored since format 10.
+    Changes,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +64,9 @@ pub struct Receiver {
     pub webhook: Webhook,
     pub format: Format,
     pub topics: Vec<Topic>,
+    /// Set if and only if the topics include [`Topic::Changes`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subscription: Option<Subscription>,
 }
 
 #[derive(Clone)]
@@ -77,16 +87,19 @@ impl Message {
         }
     }
 
-    /// Links a message about a request to its page in the console. The address comes from an operator and never from
-    /// the requester, who could otherwise lead approvers to a false login.
+    /// Links a message about a request or about changes to its page in the console. The address comes from an
+    /// operator and never from the requester, who could otherwise lead approvers to a false login.
     #[must_use]
     pub fn with_link(mut self, receiver: &Receiver, own_console: Option<&str>) -> Self {
         let console = receiver.webhook.console_url.as_deref().or(own_console);
-        if self.body["type"] == "conclave/request"
-            && let Some(console) = console
-            && let Some(id) = self.body["data"]["id"].as_str()
-        {
-            self.body["link"] = format!("{}/ui/requests/{id}", console.trim_end_matches('/')).into();
+        let data = &self.body["data"];
+        let page = match self.body["type"].as_str() {
+            Some("conclave/request") => data["id"].as_str().map(|id| format!("requests/{id}")),
+            Some(CHANGES_TYPE) => data["project"].as_str().map(|name| format!("projects/{name}/activity")),
+            _ => None,
+        };
+        if let Some((console, page)) = console.zip(page) {
+            self.body["link"] = format!("{}/ui/{page}", console.trim_end_matches('/')).into();
         }
         self
     }
@@ -162,6 +175,24 @@ impl Queue<'_> {
         let key = [&self.prefix(ctx)[..], &ctx.now_ms.to_be_bytes(), &hashed_id].concat();
         let until_ms = ctx.now_ms + RETENTION_MS;
         stored::put(ctx, txn, &key, &message.id, &message.body, until_ms)
+    }
+
+    /// Queues a message, or fails if too many are waiting.
+    pub fn push_unless_full(
+        self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        message: &Message,
+    ) -> Result<(), Error> {
+        if self.count(ctx)? >= WAITING_MAX {
+            return Err(Error::invalid(format!("{WAITING_MAX} messages wait for the receiver {}", self.0)));
+        }
+        self.push(ctx, txn, message)
+    }
+
+    /// Returns the key of the record of what the receiver knows about the project with this fixed name.
+    pub fn progress_key(self, ctx: &Context<'_>, project: &str) -> Vec<u8> {
+        ctx.barrier.key(Kind::Outbox, [self.0, "changes", project])
     }
 
     /// Returns the keys of the oldest messages that follow the key `after`.
@@ -246,6 +277,10 @@ impl Queue<'_> {
         for key in self.keys(ctx, None, 2 * WAITING_MAX)? {
             txn.delete(key);
         }
+
+        // Progress that is left over does no harm, because it names the start of its subscription.
+        let writes_max = txn.writes.len() + WAITING_MAX;
+        delete_below(ctx.view, txn, [ctx.barrier.key(Kind::Outbox, [self.0, "changes"])], writes_max)?;
         Ok(())
     }
 }

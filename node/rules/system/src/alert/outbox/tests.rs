@@ -6,6 +6,8 @@ use super::*;
 use crate::testing::engines::Harness;
 
 const OPS: Queue<'_> = Queue("ops");
+const NO_PROJECTS: ProjectNames =
+    ProjectNames { parse: |_, _| Err(Error::NotFound), show: |_, _| Err(Error::NotFound) };
 
 fn commit(harness: &mut Harness, plan: impl FnOnce(&mut Context<'_>) -> Result<Option<Txn>, Error>) {
     if let Some(txn) = plan(&mut harness.context()).unwrap() {
@@ -15,7 +17,10 @@ fn commit(harness: &mut Harness, plan: impl FnOnce(&mut Context<'_>) -> Result<O
 
 fn add(harness: &mut Harness, name: &str, body: &Value) {
     commit(harness, |ctx| {
-        Ok(Some(api::write(ctx, &Maker::default(), name, Payload::new(body.as_object().unwrap()))?.txn))
+        Ok(Some(
+            api::write(ctx, NO_PROJECTS, &Maker::default(), name, Payload::new(body.as_object().unwrap()))?
+                .txn,
+        ))
     });
 }
 
@@ -84,7 +89,7 @@ fn neither_an_accessor_nor_a_chats_url_is_shown() {
             .with_command("conclave token renew -accessor canary")],
     );
     let ctx = harness.context();
-    let listed = String::from_utf8(api::list(&ctx).unwrap().data.unwrap().to_vec()).unwrap();
+    let listed = String::from_utf8(api::list(&ctx, NO_PROJECTS).unwrap().data.unwrap().to_vec()).unwrap();
     assert!(listed.contains(r#""format":"slack""#) && !listed.contains("canary"), "{listed}");
     assert!(!OPS.next(&ctx, None).unwrap().unwrap().message.body.to_string().contains("canary"));
 }
@@ -160,6 +165,7 @@ fn a_retired_connector_is_warned_of() {
     for (url, warnings) in [("https://a.webhook.office.com/x", 1), ("https://a.logic.azure.com/x", 0)] {
         let plan = api::write(
             &mut harness.context(),
+            NO_PROJECTS,
             &Maker::default(),
             "teams",
             Payload::new(json!({ "url": url }).as_object().unwrap()),

@@ -61,7 +61,7 @@ pub struct Query {
 }
 
 pub async fn run(query: Query, session: &Session, local: &Local) -> Result<Report, Failure> {
-    let since = query.since.as_deref().map(|text| since(text, Timestamp::now())).transpose()?;
+    let since = query.since.as_deref().map(|text| parse_since(text, Timestamp::now())).transpose()?;
     let by = if query.by.as_deref() == Some("-") { Some(input::hidden_value()?) } else { query.by.clone() };
     let request = AuditQueryRequest {
         paths: vec![query.path],
@@ -293,7 +293,7 @@ fn time(text: &str) -> String {
 }
 
 /// Parses the value of `-since`: a time, a date, or an age that is counted back from `now`.
-fn since(text: &str, now: Timestamp) -> Result<Timestamp, Failure> {
+pub fn parse_since(text: &str, now: Timestamp) -> Result<Timestamp, Failure> {
     let ago = || {
         let (number, unit) = text.split_at(text.len().checked_sub(1)?);
         let unit_s = match unit {
@@ -354,10 +354,10 @@ mod tests {
             ("24h", 86_400),
             ("7d", 604_800),
         ] {
-            assert_eq!(now.as_second() - since(text, now).unwrap().as_second(), expected, "{text}");
+            assert_eq!(now.as_second() - parse_since(text, now).unwrap().as_second(), expected, "{text}");
         }
         for bad in ["", "24", "h", "yesterday", "5é"] {
-            assert!(since(bad, now).is_err(), "{bad}");
+            assert!(parse_since(bad, now).is_err(), "{bad}");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! `conclave project`: projects, their members, and what is shared with them.
 
+mod activity;
 pub mod api;
 mod credential;
 pub mod invitation;
@@ -46,6 +47,8 @@ pub enum Project {
         #[arg(value_parser = api::name)]
         project: Option<String>,
     },
+    /// List who has changed which keys, members, services, shares and settings, the newest first
+    Activity(activity::Activity),
     /// Change a project's environments or settings
     Update {
         #[command(flatten)]
@@ -222,6 +225,7 @@ pub async fn run(command: Project, session: &Session) -> Result<Report, Failure>
         Project::Show { project } => {
             overview(&Named { project: session.project_name(project)? }.read(client).await?)
         }
+        Project::Activity(args) => activity::run(args, session, client).await,
         Project::Rename(args) => rename::rename(args, client).await,
         Project::ReleaseName(args) => rename::release(args, client).await,
         Project::Preview(command) => preview::run(command, client).await,

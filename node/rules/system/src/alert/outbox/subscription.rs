@@ -1,0 +1,76 @@
+//! The projects whose changes a receiver gets, with the topic `changes`.
+
+use conclave_kernel::{Context, Error, format};
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of projects and environments that one receiver names.
+const SELECTIONS_MAX: usize = 64;
+
+/// Stored since format 10.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Subscription {
+    /// An empty list selects all projects.
+    pub selections: Vec<Selection>,
+    /// When the selections were made. The receiver gets no earlier change.
+    pub since_ms: u64,
+}
+
+/// A project, or one of its environments. Both have their fixed names, which no rename changes.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Selection {
+    pub project: String,
+    pub environment: Option<String>,
+}
+
+/// Translates between selections and `PROJECT[/ENV]`. The caller supplies this, because this crate does not
+/// know projects.
+#[derive(Clone, Copy)]
+pub struct ProjectNames {
+    pub parse: fn(&Context<'_>, &str) -> Result<Selection, Error>,
+    pub show: fn(&Context<'_>, &Selection) -> Result<String, Error>,
+}
+
+impl Subscription {
+    /// Returns the subscription to the `typed` projects and environments. Without them, it stays as `before`.
+    pub(super) fn configured(
+        ctx: &Context<'_>,
+        names: ProjectNames,
+        before: Option<Self>,
+        typed: Option<Vec<String>>,
+    ) -> Result<Self, Error> {
+        if ctx.view.format() < format::CHANGE_MESSAGES {
+            return Err(Error::invalid(
+                "an earlier release does not know the topic changes: upgrade all nodes first",
+            ));
+        }
+        let Some(typed) = typed else {
+            return Ok(before.unwrap_or(Self { selections: Vec::new(), since_ms: ctx.now_ms }));
+        };
+        if typed.len() > SELECTIONS_MAX {
+            return Err(Error::invalid(format!(
+                "projects has at most {SELECTIONS_MAX} names: leave it empty to select all"
+            )));
+        }
+
+        let mut selections =
+            typed.iter().map(|name| (names.parse)(ctx, name)).collect::<Result<Vec<_>, _>>()?;
+        selections.sort();
+        selections.dedup();
+        let unchanged = before.filter(|before| before.selections == selections);
+        Ok(unchanged.unwrap_or(Self { selections, since_ms: ctx.now_ms }))
+    }
+
+    /// Whether an environment is selected, or with `None`, the project as a whole.
+    pub fn selects(&self, project: &str, environment: Option<&str>) -> bool {
+        let covers = |selection: &Selection| {
+            selection.project == project
+                && (selection.environment.is_none() || selection.environment.as_deref() == environment)
+        };
+        self.selections.is_empty() || self.selections.iter().any(covers)
+    }
+
+    /// Whether any part of a project is selected.
+    pub fn concerns(&self, project: &str) -> bool {
+        self.selections.is_empty() || self.selections.iter().any(|selection| selection.project == project)
+    }
+}
