@@ -47,7 +47,7 @@ pub fn handle(
     let mut effects = Effects::default();
     let (outcome, warnings) = if asked.dry_run {
         match proposal.check(ctx, rights) {
-            // The diff is still needed, to choose the keys that can be written.
+            // A dry run does not fail here, because the client needs the diff to choose the keys that can be written.
             Err(Error::Invalid(reason) | Error::Refused(reason)) => {
                 (ChangeOutcome::Preview, vec![format!("This would be refused: {reason}")])
             }
@@ -143,7 +143,7 @@ fn draft(
 }
 
 /// Adds the proposal's warnings about unshared references to a refusal. A member who may not use a reference
-/// usually lacks the same share as the services do, and those warnings say how to add it.
+/// usually lacks the same share as the services do, and those warnings say how to add the share.
 fn with_remedies(
     ctx: &Context<'_>,
     rights: &Rights<'_>,

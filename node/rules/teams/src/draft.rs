@@ -1,5 +1,5 @@
 //! Joins the plans of several requests into one transaction. Each step is planned on top of the earlier
-//! steps' writes. History, trash and deletion protection treat it as if it had been sent alone.
+//! steps' writes. History, trash and deletion protection treat each step as if it had been sent alone.
 
 use conclave_access::identity::{self, AuthMounts, Selector};
 use conclave_access::policy::{Right, authorize};
@@ -114,7 +114,7 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Adds a request below `identity/` as a step. `handler` is that of the request's route.
+    /// Adds a request below `identity/` as a step. `handler` is the handler of the request's route.
     pub fn identity<P, T>(
         &mut self,
         ctx: &mut Context<'_>,
@@ -245,7 +245,7 @@ pub fn append_planned(
     Ok(())
 }
 
-/// Plans to enable a secrets engine or a login method, if the caller has the right to.
+/// Plans to enable a secrets engine or a login method, if the caller's own policies allow that.
 fn enable(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,

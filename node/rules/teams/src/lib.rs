@@ -1,7 +1,7 @@
 //! Projects, with their members and services, invitations, and requests for approval.
 //!
-//! This crate is not a second model of rights. It writes ordinary policies, groups and roles through their
-//! own planners, whose plans a [`Draft`] joins into one transaction.
+//! This crate is not a second model of rights. It writes ordinary policies, groups and roles through the
+//! planners of those objects. A [`Draft`] joins their plans into one transaction.
 
 pub mod activity;
 mod actor;

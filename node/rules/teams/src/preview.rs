@@ -47,6 +47,7 @@ pub fn write(
     let from = asked.from.as_deref().filter(|from| !from.is_empty());
     let from = from.map(|from| project.environment(from).cloned()).transpose()?;
 
+    // Create the preview if it does not exist.
     let expires_ms = ctx.now_ms + ttl_s * 1_000;
     if project.environment(name).is_err() && !asked.extend_only {
         let preview = create(ctx, actor, &project, name, from.as_ref(), expires_ms)?;
@@ -61,6 +62,7 @@ pub fn write(
         }
     }
 
+    // The rest applies to new and existing previews alike.
     let folder = project.folder(name);
     let preview = find(actor, &project, name)?;
     let is_being_removed = is_due(ctx, actor.mounts, &project, preview)?;
@@ -128,8 +130,8 @@ fn find<'p>(actor: &Actor<'_>, project: &'p Project, name: &str) -> Result<&'p E
     may_manage(actor, project, project.parent(found).unwrap_or(found)).then_some(found).ok_or_else(refusal)
 }
 
-/// Builds a new preview. Without `from`, its parent is the first possible environment whose previews the
-/// caller may manage.
+/// Builds a new preview. Without `from`, its parent is the first environment that is neither production nor a
+/// preview, and whose previews the caller may manage.
 fn create(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -229,6 +231,7 @@ pub fn remove(
         }
         return Ok(Plan { txn, reply });
     }
+
     // The server continues with the next step by itself. The client gets this response only if the request
     // runs out of time.
     let warnings = vec!["The preview is not removed yet: repeat this request".to_owned()];
@@ -249,7 +252,8 @@ pub fn next_batch(ctx: &mut Context<'_>) -> Result<Option<Txn>, Error> {
     outcome
 }
 
-/// Plans a step for one of the project's expired previews. Returns `None` if all of them must wait.
+/// Plans a step for one of the project's expired previews. Returns `None` if services still need
+/// all of them.
 fn plan_expiry(ctx: &mut Context<'_>, fixed_name: &str) -> Result<Option<Txn>, Error> {
     let mut txn = Txn::default();
     let project = Project::require_fixed(ctx, &mut txn, fixed_name)?;

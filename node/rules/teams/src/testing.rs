@@ -1,4 +1,4 @@
-//! A cluster in memory with people in it. Handlers are called directly, so the policies of routes are not asked.
+//! A cluster in memory with people in it. Handlers are called directly, so the rights for routes are not checked.
 
 use conclave_access::policy::Right;
 use conclave_access::token::plan_root_token;
@@ -71,7 +71,7 @@ impl Team {
         })
     }
 
-    /// A person whom root has added. Returns their token.
+    /// Creates a person, gives them a role with the root token, and returns their token.
     pub fn member(&mut self, project: &str, name: &str, role: &str) -> String {
         let token = self.person(name);
         self.give_role(&self.root.clone(), project, name, role).unwrap();

@@ -6,7 +6,7 @@ use conclave_kernel::{Context, Error, MountTable};
 
 use crate::project::member::{display_name, is_for_programs};
 
-/// An author as a record has it. Each field is empty if it is not recorded.
+/// The author of a change, as stored with that change. A field is empty if it was not recorded.
 #[derive(Clone, Default)]
 pub(super) struct Author {
     /// The display name of the author's token, such as `userpass-ann`.
@@ -21,19 +21,21 @@ impl From<&Maker> for Author {
 }
 
 impl Author {
-    /// Returns a person's name as the list of members has it, and the token's name for any other author.
+    /// Returns the name to show: for a person the name in the list of members, and for any other author the
+    /// token's display name.
     pub fn shown(self, ctx: &Context<'_>, mounts: &MountTable) -> Result<Option<String>, Error> {
         let recorded = Some(self.name).filter(|name| !name.is_empty());
         if self.entity_id.is_empty() {
             return Ok(recorded);
         }
+
         let entity = match identity::entity(ctx, &self.entity_id)? {
             Some(found) => Some(found.value),
             None => former::load(ctx.view, ctx.barrier, &self.entity_id)?,
         };
         let Some(entity) = entity else { return Ok(recorded) };
 
-        // The alias of a program may be a part of its credential, such as a role ID.
+        // A program's alias is not shown, because it may be a part of its credential, such as a role ID.
         let is_person = entity.aliases.iter().all(|alias| {
             mounts.iter().any(|mount| mount.accessor() == alias.mount_accessor && !is_for_programs(mount))
         });

@@ -25,7 +25,8 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Returns the versions of one of the cluster's own objects that have a known time and author.
+    /// Returns the changes in the history of an object that belongs to no mount, such as a group. Versions without
+    /// a recorded time are left out.
     pub fn versions(&self, ctx: &Context<'_>, path: &str) -> Result<Vec<ObjectChange<'a>>, Error> {
         let realm = Realm { types: self.types, table: self.mounts, mount: None };
         let history = Rc::new(PastVersions::load(ctx, realm, path)?);
@@ -45,7 +46,7 @@ impl ObjectChange<'_> {
         &self.history.list()[self.index]
     }
 
-    /// Returns the version before, unless there was none or it is no longer kept.
+    /// Returns the previous version, unless there was none or it is no longer kept.
     pub fn previous(&self) -> Option<&Version> {
         self.history.list()[..self.index].last()
     }
@@ -71,7 +72,8 @@ pub(super) enum Event<'a> {
         event: SecretEvent,
     },
     Settings(ObjectChange<'a>),
-    /// The changes of the roles' groups at one moment. A change of role touches two of them.
+    /// The changes to the groups of the project's roles in one millisecond. They are one event, because a change
+    /// of a member's role writes two groups.
     Roles(Vec<(Role, ObjectChange<'a>)>),
     /// A change of a team or an internal group that has a role.
     Team {

@@ -1,4 +1,4 @@
-//! The activity of a project's members, from the histories of its roles' groups and of the teams in those.
+//! The activity of a project's members, read from the histories of its roles' groups and of the teams that have a role.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,7 +70,7 @@ impl<'a> Reader<'a> {
         at_ms: u64,
         changes: &[(Role, ObjectChange<'_>)],
     ) -> Result<Vec<ActivityEntry>, Error> {
-        // For each member and group: whether it has lost a role, and the role that it has got.
+        // For each member and group: whether it has lost a role, and which role it has gained.
         let mut outcomes = BTreeMap::<Grant, (bool, Option<Role>)>::new();
         for (role, change) in changes {
             for (grant, has_joined) in membership_changes(ctx, change)? {
@@ -140,7 +140,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Returns the members and groups that a version of a group has added (`true`) or removed (`false`). Returns
-/// none if the version before is no longer kept.
+/// an empty list if the previous version is no longer kept.
 fn membership_changes(ctx: &Context<'_>, change: &ObjectChange<'_>) -> Result<Vec<(Grant, bool)>, Error> {
     let old = match change.previous() {
         Some(previous) => members(&change.history.shown(ctx, previous)?),

@@ -1,4 +1,4 @@
-//! Who has changed what in a project. There is no log of that: it is read from the versions of the project's
+//! Who has changed what in a project. No log stores this activity. It is read from the versions of the project's
 //! secrets, from the histories of its record and its groups, and from its services.
 //!
 //! The work has two steps. The first finds *events*, which have only a time and an ID, in the lists of
@@ -38,6 +38,7 @@ pub fn read(
     query: &Map<String, Value>,
 ) -> Result<Reply<ProjectActivity>, Error> {
     let project = find_readable(ctx, actor, name)?;
+
     let query = ActivityQuery::parse(query)?;
     let only = query.environment.as_deref().map(|name| project.environment(name)).transpose()?;
     let limit = match query.limit.unwrap_or(LIMIT_DEFAULT) {
@@ -51,7 +52,8 @@ pub fn read(
     };
     let after = query.after.as_deref().map(Position::parse).transpose()?;
 
-    // Each event of a secret makes exactly one entry, so one more than the limit shows whether a page follows.
+    // Each event of a secret makes exactly one entry, so keeping one event more than the limit shows whether
+    // another page follows.
     let reader = Reader { project: &project, mounts: actor.mounts, types: actor.types, caller };
     let mut events = Events::new(since_ms, after);
     for environment in project.environments.iter().filter(|one| only.is_none_or(|only| only == *one)) {

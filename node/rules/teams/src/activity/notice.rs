@@ -1,7 +1,7 @@
-//! Messages about a project's changes, for the receivers of the topic `changes`. No message has a value.
+//! Messages about a project's changes, for the receivers of the topic `changes`. No message contains a secret's value.
 //!
-//! A write does nothing for these messages. Instead the leader compares the project with its [`Progress`]:
-//! what a receiver has been told. One transaction queues the message and saves the new progress, so each
+//! Writes do not queue these messages. Instead, the leader compares the project with a [`Progress`] record of
+//! what the receiver has been told. One transaction queues the message and saves the new progress, so each
 //! change is queued once, whichever node leads.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,11 +24,12 @@ use super::event::{Event, Events, Position, Reader, entry};
 use super::members::Groups;
 use crate::project::Project;
 
-/// An event has the time at which it was planned, so it can be committed after a comparison that is later than
-/// that. The next comparison looks back this far for such events.
+/// How far each comparison looks back before the previous comparison. An event carries the time at which it was
+/// planned, so it can be committed after a comparison that has a later time.
 const OVERLAP_MS: u64 = 60_000;
-/// Maximum number of entries in a message's data. `LINES_MAX` is the same for its text.
+/// Maximum number of entries in a message's data.
 const ENTRIES_MAX: usize = 50;
+/// Maximum number of entries that a message's text describes.
 const LINES_MAX: usize = 10;
 /// Maximum number of added, of changed and of removed keys that an entry of a message names.
 const KEYS_MAX: usize = 50;
@@ -84,12 +85,13 @@ type Versions = BTreeMap<String, BTreeMap<String, (u64, u64)>>;
 /// What a receiver has been told about a project.
 #[derive(Default, Serialize, Deserialize)]
 struct Progress {
-    /// When the subscription began, or the project if that is later. Earlier events are not sent.
+    /// When the subscription began or the project was created, whichever is later. Earlier events are not sent.
     start_ms: u64,
+    /// The time of the comparison that produced this record.
     compared_ms: u64,
-    /// The positions of the events within [`OVERLAP_MS`] before that comparison.
+    /// The positions of the events within [`OVERLAP_MS`] before `compared_ms`, so that they are not sent again.
     recent: BTreeSet<String>,
-    /// These show the changes that leave no event, such as a restore.
+    /// The secrets' versions at `compared_ms`. Comparing them reveals changes that leave no event, such as a restore.
     versions: Versions,
 }
 
@@ -98,13 +100,13 @@ struct Notice {
     project: String,
     /// All environments that have changed, also those whose entries are left out.
     environments: BTreeSet<String>,
-    /// The newest is first.
+    /// The changes, newest first.
     entries: Vec<ActivityEntry>,
     /// Whether entries or keys are left out.
     truncated: bool,
 }
 
-/// Queues a message for a receiver if the project with this fixed name has changed since the last one.
+/// Queues a message for a receiver if the project with this fixed name has changed since the last message.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the receiver's queue is full. A later message then includes these changes.
@@ -154,7 +156,7 @@ pub fn plan(
     Ok(Some(txn))
 }
 
-/// Returns the changes that the receiver has not been told, and its progress once it has.
+/// Returns the changes that the receiver has not been told of, and the progress to save with their message.
 fn compare(
     ctx: &Context<'_>,
     reader: &Reader<'_>,
@@ -177,7 +179,7 @@ fn compare(
         truncated: false,
     };
 
-    // An event that a restore has taken back stays known, because another restore can bring it again.
+    // An event that a restore has undone stays in `recent`, because another restore can bring the event back.
     let is_recent = |position: &Position| position.at_ms + OVERLAP_MS >= ctx.now_ms;
     let mut recent = before.recent.clone();
     recent.retain(|text| Position::parse(text).is_ok_and(|position| is_recent(&position)));
@@ -205,6 +207,7 @@ fn compare(
         }
     }
 
+    // Report the secrets whose current version has changed without an event.
     for (fixed_name, new) in &versions {
         let Some(old) = before.versions.get(fixed_name) else { continue };
         for name in BTreeSet::from_iter(old.keys().chain(new.keys())) {

@@ -1,4 +1,4 @@
-//! The activity of a project's services. The project's record has the present ones, and the ledger has those
+//! The activity of a project's services. The project's record lists the present services, and the ledger has those
 //! that were removed.
 
 use conclave_api::teams::ActivityAction;
@@ -12,7 +12,8 @@ use crate::project::{Service, ledger};
 impl<'a> Reader<'a> {
     pub fn add_service_events(&self, ctx: &Context<'_>, events: &mut Events<'a>) -> Result<(), Error> {
         let mut add = |login: &ServiceLogin, service: &Service, at_ms, action, author| {
-            // The login role has the environment's fixed name, and the service the name of its time.
+            // A removed service keeps the name that its environment had at the time. The login role contains the
+            // environment's fixed name, which leads to the present name.
             let fixed_name = login.role.rsplit('.').nth(1).unwrap_or_default();
             let environment =
                 self.project.fixed_environment(fixed_name).map_or(&service.environment, |one| &one.name);

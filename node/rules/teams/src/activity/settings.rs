@@ -37,6 +37,7 @@ impl<'a> Reader<'a> {
         if change.is_creation() {
             return Ok(vec![of_project(Added)]);
         }
+
         let mut settings = version.changed.clone();
         let Some(previous) = change.previous() else {
             return Ok(vec![ActivityEntry { settings, ..of_project(Changed) }]);
@@ -44,6 +45,8 @@ impl<'a> Reader<'a> {
 
         let old: Project = change.history.parse(ctx, previous)?;
         let new: Project = change.history.parse(ctx, version)?;
+
+        // Each environment gets its own entries below. The list itself counts as changed only if it was reordered.
         if common_environments(&old, &new).eq(common_environments(&new, &old)) {
             settings.retain(|name| name != ENVIRONMENTS);
         }

@@ -1,4 +1,4 @@
-//! Joins the sources of events.
+//! Dispatches to the sources of events: secrets, settings, members and services.
 
 use conclave_api::teams::{ActivityEntry, ActivityKind};
 use conclave_kernel::{Context, Error};

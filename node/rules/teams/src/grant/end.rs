@@ -101,6 +101,8 @@ fn lower_member(
         if is_in != (left == Some(role)) {
             draft.set_member(ctx, id, entity_id, !is_in)?;
         }
+
+        // Temporary access ends with the membership.
         if left.is_none() {
             draft.step(ctx, &project.path(), |ctx, _, txn| timed::plan_end(ctx, txn, &entity.value, id))?;
         }

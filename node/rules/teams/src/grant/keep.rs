@@ -24,6 +24,7 @@ use crate::project::policies::{self, has_rule};
 use crate::project::team::Team;
 use crate::project::{self, Project, ShareId, emergency_rank, lockout, moved};
 
+/// Adds the corrections that a restore, rollback or import needs to `txn`, and returns a message about each.
 pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
     // The restore of a whole backup has no transaction of its own, and is no new decision about grants: its
     // ledger is merged instead.
@@ -67,8 +68,8 @@ pub fn rule(ctx: &mut Context<'_>, txn: &mut Txn, replay: &Replay<'_>) -> Result
     Ok(kept)
 }
 
-/// Warns of services that are locked out by the loss of shares: those that the present or the replayed state
-/// has, and the result lacks.
+/// Warns of services that are locked out because a share is lost. A share is lost if the present or the replayed
+/// state has it, but the result does not.
 fn lockouts(ctx: &mut Context<'_>, draft: &Draft<'_>, replay: &Replay<'_>) -> Result<Vec<Kept>, Error> {
     let mut messages = Vec::new();
     for project in draft.read(ctx, |ctx| Project::all(ctx))? {
@@ -221,7 +222,7 @@ fn keep_safeguards(
     Ok(messages.into_iter().map(|message| Kept { message, withheld: None }).collect())
 }
 
-/// Whether the request names this very project. A backup may know the project only by an earlier name.
+/// Whether the request explicitly names this project. A backup may know the project only by an earlier name.
 fn is_named(replay: &Replay<'_>, project: &Project) -> bool {
     let named = replay.named.strip_prefix("sys/projects/");
     project.names().chain([project.fixed_name()]).any(|name| Some(name) == named)

@@ -40,7 +40,7 @@ const fn of_kind(name: &'static str, each: Each) -> CredentialType {
     }
 }
 
-/// Visits each grant of one kind as a credential. Its handle has the project or team, the grant, and the role
+/// Visits each grant of one kind as a credential. The credential's handle has the project or team, the grant, and the role
 /// that is left after a revocation.
 fn each(ctx: &Context<'_>, is_meant: fn(&Grant) -> bool, visit: Visit<'_>) -> Result<(), Error> {
     let projects = Project::all(ctx)?.into_iter().map(|project| project.fixed_name().to_owned());

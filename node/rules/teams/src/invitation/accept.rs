@@ -79,8 +79,8 @@ pub fn accept(
     };
 
     invitation.accepted_ms = Some(ctx.now_ms);
-    // This maker lets the response to a leak of the link, or of its maker's token, find the password.
     let name = &invitation.name;
+    // The password records its maker, so that it can be revoked if the link or the inviter's token has leaked.
     let maker = invitation.maker.through(&invitation.id);
     draft.step(ctx, &format!("{}users/{name}", mount.path()), |ctx, _, txn| {
         txn.append(invited::set_password(ctx, &mount, name, hash.clone(), maker)?);

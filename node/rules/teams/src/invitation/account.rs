@@ -18,8 +18,8 @@ use crate::project::{Project, member, parse_role, sponsor};
 /// caller's own entity.
 const OWN_ENTITY: &str = "identity/entity/name/{{identity.entity.name}}";
 
-/// Adds everything but the password and the second factor to `draft`. An account that is reset only loses its
-/// old second factors.
+/// Adds the new account to `draft`, except for its password and second factor. For a reset link, only removes
+/// the account's old second factors.
 pub fn plan(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
@@ -53,7 +53,8 @@ pub fn plan(
         Team::named(ctx, team)?.add_invited(ctx, draft, &id)?;
     }
 
-    // Only the invitations of administrators have no sponsors.
+    // Only an administrator may choose a name that gives rights. An invitation has no sponsors only if an
+    // administrator has made it.
     draft.read(ctx, |ctx| {
         if !sponsors.is_empty()
             && let Some(reason) = meaning_of_name(ctx, name, &id)?

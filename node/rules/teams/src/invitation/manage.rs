@@ -35,9 +35,9 @@ const TTL_S_MAX: u64 = 30 * DAY_S;
 const LISTED_MAX: usize = 50;
 /// Maximum number of people times projects and teams in one request.
 const MEMBERSHIPS_MAX: usize = 500;
-/// Maximum number of stored invitations, including used and expired ones: in total, and for one maintainer
-/// who is their sponsor.
+/// Maximum number of stored invitations, including used and expired ones.
 const STORED_MAX: usize = 5_000;
+/// Maximum number of stored invitations that have a sponsor in common with a new invitation.
 const STORED_BY_SPONSOR_MAX: usize = 200;
 
 const ADMINISTRATOR_POLICY: &str = r#"# Invited administrators have this policy.
@@ -74,6 +74,7 @@ pub fn create(
         for old in earlier.iter().filter(|old| old.name == *name && old.reset.is_none()) {
             replace(ctx, actor, &mut draft, old, &invitation)?;
         }
+
         // Rehearse the account in a draft that is thrown away, so that a link that would be refused is not
         // created.
         draft.step(ctx, "sys/invitations", |ctx, _, txn| {
@@ -97,8 +98,8 @@ pub(super) fn new_link(ctx: &mut Context<'_>, invitation: &mut Invitation) -> In
     InvitationLink { invitation: standing::show(invitation, InvitationState::Open), code, link }
 }
 
-/// Checks that the maker's rights can be verified again when the link is used. Warns if they end with the
-/// maker's token.
+/// Checks that the maker's rights can be verified again when the link is used. Warns if those rights end
+/// with the maker's token.
 pub(super) fn check_maker(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -134,8 +135,8 @@ fn user_name(typed: &str) -> Result<String, Error> {
     })
 }
 
-/// Builds the invitation for `name`, without an ID, as the template for all invited people. Adds what they
-/// all need to `draft`, and also returns the login mount.
+/// Builds the invitation for `name`, without an ID, as the template for all invited people. Adds the login
+/// mount and the administrators' policy to `draft` where needed, and also returns that mount.
 fn requested(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
@@ -191,6 +192,7 @@ fn requested_teams(
     if request.teams.is_empty() {
         return Ok(BTreeMap::new());
     }
+
     actor.require_administrator("invite to a team")?;
     check_count(&request.teams, "teams")?;
     if request.administrator {

@@ -44,6 +44,7 @@ pub fn reset(
             "your own token would be revoked before you have the link: ask another administrator, or use a root token",
         ));
     }
+
     let (mount, name) = user_of(ctx, actor.mounts, &entity, typed)?;
     let user_path = format!("{}users/{name}", mount.path());
     actor.acl().require(&Right::new(Operation::Write, format!("{user_path}/password")))?;
@@ -56,6 +57,7 @@ pub fn reset(
         let devices = mfa::fingerprints(ctx, &entity.id)?;
         invited::end_password(ctx, mount, &name, &devices).map(|ended| txn.append(ended))
     })?;
+
     let ttl_s = payload.parse()?.ttl.get()?.unwrap_or(TTL_S_DEFAULT);
     let mut link = Invitation {
         role: "reset".to_owned(),
@@ -70,11 +72,13 @@ pub fn reset(
     standing::rights(&link).iter().try_for_each(|right| actor.acl().require(right))?;
     manage::check_maker(ctx, actor, &mut draft, &link)?;
     let earlier = manage::pending_within_limits(ctx, &link, &[name.clone()].into())?;
+
     // The first pass commits only the lockout.
     if invited::has_password(ctx, mount, &name)? == Some(true) {
         return Ok(unfinished(draft));
     }
 
+    // Later passes revoke the person's tokens, one batch at a time.
     let all = Credentials {
         engines: actor.types.engines,
         methods: METHODS,
@@ -88,6 +92,7 @@ pub fn reset(
         return Ok(unfinished(draft));
     }
 
+    // The last pass stores the link, in place of any earlier link.
     for old in earlier.iter().filter(|old| old.mount_uuid == link.mount_uuid) {
         draft.step(ctx, "sys/invitations", |ctx, _, txn| Invitation::delete(ctx, txn, &old.id))?;
         draft.warnings.push(format!("The earlier link for {name} no longer works"));
@@ -121,6 +126,7 @@ fn user_of<'m>(
     };
     let is_named = |mount: &Mount| typed.starts_with(mount.path()) || typed.starts_with(mount.own_path());
     let names_mount = logins().any(|(mount, _)| is_named(mount));
+
     let mut users = Vec::new();
     for (mount, alias) in logins().filter(|(mount, _)| !names_mount || is_named(mount)) {
         let name = alias.name.to_ascii_lowercase();
@@ -155,6 +161,7 @@ fn user_of<'m>(
 fn left_open(mounts: &MountTable, own: &Mount, entity: &Entity, extent: &Extent) -> Vec<String> {
     let id = &entity.id;
     let mut warnings = Vec::new();
+
     let others = mounts.iter().filter(|mount| {
         entity.aliases_at(mount.accessor()).count() > usize::from(mount.uuid() == own.uuid())
     });

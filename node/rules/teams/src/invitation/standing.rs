@@ -106,6 +106,7 @@ pub fn outlasts_token(
     mounts: &MountTable,
     invitation: &Invitation,
 ) -> Result<bool, Error> {
+    // Model the token of a new login. It keeps only the policies that the login method would give again.
     let mut next = invitation.token.clone();
     let mut given = vec![policy::name::ROOT.to_owned()];
     if let Some(origin) = &next.login
@@ -151,6 +152,7 @@ fn could_make(
         && (!invitation.sponsors.is_empty() || administers()))
 }
 
+/// Makes `txn` require that the record at `key` stays unchanged, or stays absent.
 fn require(ctx: &Context<'_>, txn: &mut Txn, key: Vec<u8>) -> Result<(), Error> {
     let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
     txn.require(key, revision);

@@ -12,7 +12,7 @@ use crate::project::team::api as team_api;
 use crate::record_types;
 use crate::testing::{ENGINES, Team};
 
-/// With the token of a maintainer of `orders`.
+/// Returns a cluster with the project `orders`, and the token of its maintainer Lea.
 fn team() -> (Team, String) {
     let mut team = Team::new();
     team.project("orders");

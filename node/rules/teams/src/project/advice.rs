@@ -81,7 +81,7 @@ pub fn refused(ctx: &Context<'_>, actor: &Actor<'_>, operation: Operation, api_p
     let role = project.role_of(actor.policies()).filter(|role| *role != Role::Maintainer)?;
     let folder = project.folder(environment);
     let change = match (operation, endpoint) {
-        // Clients also read in order to patch or edit.
+        // The advice covers changes too, because clients also read a secret in order to patch or edit it.
         (Operation::Read, "data") if is_production => {
             return Some(format!(
                 "{folder} is production. Ask to read it with 'conclave access request {folder} -for=1h \

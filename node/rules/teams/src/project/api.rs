@@ -150,6 +150,7 @@ pub fn write(
         .mode
         .known_or(if before.is_some() { ProjectMode::Update } else { ProjectMode::Create })
         .ok_or_else(|| Error::invalid("mode must be create, adopt or update"))?;
+
     let mut project = match (mode, &before) {
         (ProjectMode::Update, _) => Project::require(ctx, &mut Txn::default(), name)?,
         (ProjectMode::Create | ProjectMode::Adopt, None) => fresh(ctx, name),
@@ -208,12 +209,14 @@ pub fn write(
         draft.warnings.extend(warnings);
     }
 
+    // Warn of the effects on shares and previews.
     draft.warnings.extend(share::earlier_warning(ctx, before.as_ref(), &project)?);
     if let Some(before) = before.as_ref().filter(|before| before.mount != project.mount) {
         draft.warnings.extend(share::mount_warnings(ctx, before, &project.mount)?);
     }
     draft.warnings.extend(orphan_warnings(&project));
 
+    // Respond with the project as it will be after the commit.
     let reply = draft.read(ctx, |ctx| {
         let mounts = MountTable::load(ctx.view, ctx.barrier)?;
         read(ctx, &Actor { mounts: &mounts, ..*actor }, name)
@@ -231,6 +234,7 @@ fn check_present_name(ctx: &Context<'_>, name: &str) -> Result<(), Error> {
     }
 }
 
+/// Returns a warning for each preview that has lost its parent.
 fn orphan_warnings(project: &Project) -> impl Iterator<Item = String> {
     let orphans =
         project.environments.iter().filter(|one| one.preview.is_some() && project.parent(one).is_none());
@@ -252,6 +256,7 @@ fn fresh(ctx: &mut Context<'_>, name: &str) -> Project {
     }
 }
 
+/// Returns the project's KV v2 mount. A missing mount is enabled only with `may_enable`.
 fn mount_of(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,

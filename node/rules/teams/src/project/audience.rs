@@ -1,5 +1,5 @@
-//! Warns of copies that make production values readable for more people, as far as projects define who reads
-//! what.
+//! Warns of copies that make production values readable for more people. Only the roles, services and shares of
+//! projects are considered, not other policies.
 
 use conclave_api::kv::ProposedEdit;
 use conclave_kernel::mount::is_at_or_below;
@@ -13,9 +13,10 @@ use super::record::{Environment, Project};
 /// Maximum number of warnings for one copy, which may cover a whole mount.
 const WARNINGS_MAX: usize = 5;
 
+/// All projects, from which the readers of each environment follow.
 pub struct Audiences(Vec<Project>);
 
-/// What the requests that copy, move or restore secrets have in common. Their own types describe it.
+/// The fields that all requests to copy, move or restore secrets have. The types of those requests document them.
 #[derive(Request)]
 pub struct Destination {
     pub to: String,

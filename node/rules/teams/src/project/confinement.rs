@@ -1,4 +1,5 @@
-//! The previews of release 0.5, whose own services read all of their parent. Those services keep that right,
+//! A *confined* preview lets its own services read only the secrets that it inherits. Previews that release 0.5
+//! created are not confined: their services read the whole parent environment. Those services keep that right,
 //! because they may rely on it.
 
 use conclave_access::policy::{Acl, Right};
@@ -10,7 +11,7 @@ use super::record::{Environment, Project};
 /// Maximum number of services that the finding names.
 const NAMED_MAX: usize = 10;
 
-/// Returns the parent of a preview whose services read all of it.
+/// Returns the parent of a preview that is not confined, or `None` for any other environment.
 fn open_parent<'p>(project: &'p Project, environment: &Environment) -> Option<&'p Environment> {
     if environment.preview.as_ref()?.is_confined {
         return None;

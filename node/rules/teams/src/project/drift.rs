@@ -18,10 +18,11 @@ use super::{has_login_role, policies};
 /// Maximum number of differences that one finding names.
 const NAMED_MAX: usize = 5;
 
+/// The commands that repair one difference.
 pub(super) struct Remedy {
     command: String,
-    /// The API path of an object that is gone. Only the trash brings it back with its members or its ID, so a
-    /// restore is preferred to `command`.
+    /// The API path of an object that is gone. If the trash has the object, a restore is preferred to `command`,
+    /// because only a restore brings back a group's members or a role's ID.
     missing: Option<String>,
     /// The command that recreates what the trash does not bring back.
     after_restore: Option<String>,

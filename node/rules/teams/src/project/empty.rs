@@ -17,8 +17,8 @@ const NAMED_MAX: usize = 5;
 /// Maximum number of moved secrets that the finding names for each environment.
 const MOVED_MAX: usize = 20;
 
-/// Returns `doctor`'s finding about empty environments. Those in projects that the caller may not read are
-/// only counted.
+/// Returns `doctor`'s finding about empty environments. Environments of projects that the caller may not read
+/// are only counted.
 pub fn finding(
     ctx: &Context<'_>,
     acl: &Acl,

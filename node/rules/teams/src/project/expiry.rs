@@ -1,4 +1,5 @@
-//! Decides whether an expired preview is removed or waits for services, and reports those that wait.
+//! Decides whether an expired preview is removed, or kept because services still need its secrets. Reports the
+//! previews that are kept.
 
 use conclave_access::policy::{Acl, Right};
 use conclave_kernel::finding::Finding;
@@ -21,8 +22,8 @@ pub(crate) fn is_due(
     Ok(has_expired(ctx, project, one) && waits_for(ctx, table, project, one)?.is_empty())
 }
 
-/// Returns the environments for which the expiry of a preview waits. A preview that has lost its parent never
-/// waits, because it could pass on the values of production.
+/// Returns the environments whose services hold up the removal of an expired preview. A preview that has lost its
+/// parent never waits, because the parent may have become production, whose values the preview would expose.
 fn waits_for(
     ctx: &Context<'_>,
     table: &MountTable,

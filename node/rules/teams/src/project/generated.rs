@@ -29,7 +29,7 @@ pub fn begin<'a>(
     Ok((draft, project))
 }
 
-/// Writes a project. If its new rules override a `deny`, that takes an administrator.
+/// Writes a project. If the new rules of its policies override a `deny`, the caller must be an administrator.
 pub fn put(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> Result<(), Error> {
     put_or_repair(ctx, draft, project, false)
 }
@@ -63,7 +63,8 @@ pub fn put_narrower(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Proj
         put_record(ctx, txn, Some(&before), project)?;
 
         let mut earlier = policies::of(&before);
-        // A preview is removed by a developer or by its expiry, and neither may undo an administrator's edit.
+        // The removal of a preview keeps all edits of the policies. A developer or an expiry causes that removal,
+        // and neither may undo an administrator's edit.
         let ends_preview = project.environments.len() < before.environments.len();
         for (name, new) in policies::of(project) {
             let Some(old) = earlier.remove(&name).filter(|old| *old != new) else { continue };
@@ -95,8 +96,8 @@ fn delete_policies<'n>(
 }
 
 /// Returns the policy text `edited` without the rules that `old` has and `new` lacks. Returns `None` if
-/// nothing was edited. Unless `keeps_all_edits` is set, also returns `None` if one of those very rules was
-/// edited.
+/// nothing was edited. Unless `keeps_all_edits` is set, also returns `None` if one of the rules to
+/// remove was itself edited.
 fn with_edits(old: &str, new: &str, edited: &str, keeps_all_edits: bool) -> Option<String> {
     let removed: Vec<_> = old.lines().filter(|rule| !has_rule(new, rule)).collect();
     let kept = edited.lines().filter(|line| !removed.contains(line)).flat_map(|line| [line, "\n"]);
@@ -210,6 +211,7 @@ fn check_removals(mounts: &MountTable, before: &Project, after: Option<&Project>
     Ok(())
 }
 
+/// Returns the error for a policy or group that the project would generate, but that somebody else has created.
 fn taken(noun: &str, name: &str) -> Error {
     Error::invalid(format!(
         "the {noun} {name} exists, and is not the project's: delete it, or choose another name"

@@ -1,6 +1,6 @@
-//! Gives a role to a group of another system. The external group becomes a member of the role's group, and is
-//! not changed otherwise. So it can serve several projects, and none of its policies reaches the project's
-//! other members.
+//! Gives a role to an external group, such as an OIDC or LDAP group. The external group becomes a member of the
+//! role's group, and is not changed otherwise. So it can serve several projects, and none of its policies reaches
+//! the project's other members.
 
 use conclave_access::identity::{self, Entity, Group, ResolvedEntity, Selector};
 use conclave_access::token::Method;
@@ -125,6 +125,7 @@ fn mount_of<'a>(mounts: &'a MountTable, typed: &str) -> Result<&'a Mount, Error>
     })
 }
 
+/// Returns the external group that stands for `name` at a login mount, and creates it with its alias if necessary.
 fn find_or_create(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::project::team::Team;
 use crate::project::{Environment, Project, Service, Share, ShareId, has_login_role, member};
 
-/// Maximum number of members that are read from a role's group, which may have been filled outside the
-/// project.
+/// Maximum number of members that are read from a role's group. It exceeds the limit of the project's own routes,
+/// because the group can also be filled through `identity/`.
 const MEMBERS_MAX: usize = 100_000;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -47,6 +47,7 @@ pub struct ServiceLogin {
 /// Grants with their roles. Services and shares count as viewers.
 pub type Grants = BTreeMap<Grant, Role>;
 
+/// Returns the present grants of a project or a team. The result is empty if that project or team does not exist.
 pub fn of(ctx: &Context<'_>, project: &str) -> Result<Grants, Error> {
     if let Some(team) = Team::of_scope(ctx, project)? {
         return team.grants(ctx);

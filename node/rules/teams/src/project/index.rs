@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! ProjectIndex ["name", name or former name]  the project's fixed name
-//! ProjectIndex ["expiry", fixed name]         the same, and when its first preview expires
+//! ProjectIndex ["expiry", fixed name]         the project's fixed name, and when its first preview expires
 //! ```
 
 use std::collections::BTreeMap;
@@ -40,8 +40,8 @@ pub fn owner(ctx: &Context<'_>, name: &str) -> Result<Option<Project>, Error> {
     Ok(Project::find_fixed(ctx, fixed_name.as_deref().unwrap_or(name))?.map(|found| found.value))
 }
 
-/// Checks that only the project with this ID, if any, occupies the name, and makes `txn` require that this
-/// stays so.
+/// Checks that no project other than the one with this ID occupies the name. Makes `txn` conflict if another
+/// project takes the name in the meantime.
 pub fn require_free(ctx: &Context<'_>, txn: &mut Txn, name: &str, id: &str) -> Result<(), Error> {
     for key in [key(ctx, NAME, name), Project::key(ctx.barrier, name)] {
         let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
@@ -79,7 +79,7 @@ pub fn with_expired_previews(ctx: &Context<'_>) -> Result<Vec<String>, Error> {
     Ok(names)
 }
 
-/// Updates the index. Every transaction that writes or deletes a project must include this.
+/// Updates the index. Every transaction that writes or deletes a project must call this function.
 pub(super) fn plan(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

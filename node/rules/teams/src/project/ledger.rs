@@ -21,6 +21,7 @@ use crate::project::{Service, Share};
 
 #[derive(Serialize, Deserialize)]
 pub struct Entry {
+    /// The project's fixed name, or a team's scope.
     pub project: String,
     pub grant: Grant,
     /// The granted role, or `None` if the grant was withdrawn.
@@ -53,8 +54,8 @@ impl Entry {
         Some(self.share.clone().unwrap_or_else(|| id.clone().into()))
     }
 
-    /// Returns the role without the latest raises whose makers were revoked since. Such a revocation cannot
-    /// have found a grant that was in the trash or in a backup.
+    /// Returns the role that remains after undoing the latest raises whose makers were revoked since. The entry may
+    /// still list such raises, because a revocation cannot find a grant that is in the trash or in a backup.
     pub fn valid_role(&self, ctx: &Context<'_>) -> Result<Option<Role>, Error> {
         let mut role = self.role;
         for raise in self.raises.iter().rev() {
@@ -71,6 +72,7 @@ fn key(ctx: &Context<'_>, project: &str, grant: &Grant) -> Vec<u8> {
     ctx.barrier.key(Kind::Grant, [project, &serde_json::json!(grant).to_string()])
 }
 
+/// Loads the entry of a grant. For a member without an entry, falls back to the entities that were merged into it.
 pub fn load(ctx: &Context<'_>, project: &str, grant: &Grant) -> Result<Option<Entry>, Error> {
     for grant in with_merged(ctx, grant)? {
         if let Some(found) = stored::load(ctx.view, ctx.barrier, &key(ctx, project, &grant), 0)? {
@@ -124,6 +126,7 @@ pub fn track_replay(ctx: &mut Context<'_>, txn: &mut Txn, maker: impl Fn() -> Ma
     note(ctx, txn, &maker, true)
 }
 
+/// Compares the grants before and after `txn`, and appends a ledger entry for each decision to `txn`.
 fn note(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -158,7 +161,7 @@ fn note(
                 continue;
             }
 
-            // The time must grow with each change, because a merge keeps the later entry.
+            // The time must grow with each change, because a restore keeps the later of two entries.
             let changed_ms = known.as_ref().map_or(0, |known| known.changed_ms + 1).max(ctx.now_ms);
             let mut raises = known.map(|known| known.raises).unwrap_or_default();
             raises.retain(|raise| raise.from < from.min(role));

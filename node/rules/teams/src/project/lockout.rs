@@ -117,6 +117,7 @@ pub fn share_warnings(
             }
             Ok(())
         });
+
     // A damaged secret must not hold up a restore or a revocation.
     if !matches!(searched, Err(Error::Corrupt(_))) {
         searched?;

@@ -1,4 +1,4 @@
-//! A project's members: the entities in the groups of its roles, and in the groups within those.
+//! A project's members: the entities in the groups of its roles, and in the subgroups of those groups.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
@@ -42,8 +42,8 @@ pub(super) struct Roster {
     pub is_cut: bool,
 }
 
-/// Makes the rosters of projects on one view. A team may have a role in all projects, so each group is loaded
-/// only once.
+/// Builds the rosters of several projects on one view. Groups are cached, because a team may have a role in
+/// all projects.
 #[derive(Default)]
 pub(super) struct Rosters {
     groups: HashMap<String, Option<Rc<Group>>>,
@@ -54,7 +54,7 @@ impl Rosters {
     pub fn of(&mut self, ctx: &Context<'_>, project: &Project) -> Result<Roster, Error> {
         let mut roster = Roster::default();
         let mut seen = BTreeSet::new();
-        // The highest role comes first, because the first entry for a member stays.
+        // The highest role comes first, because a member's first entry is not overwritten.
         for &role in Role::ALL.iter().rev() {
             let Some(own) = identity::group_by_name(ctx, &project.role_name(role))? else { continue };
             let own = Rc::new(own.value);
@@ -185,6 +185,7 @@ impl Member {
     }
 }
 
+/// Loads the group of a role. If the group is gone, the error says how to repair the project.
 pub fn role_group(ctx: &Context<'_>, project: &Project, role: Role) -> Result<Group, Error> {
     let name = project.role_name(role);
     let found = identity::group_by_name(ctx, &name)?.map(|found| found.value);
@@ -260,7 +261,8 @@ pub(super) fn newcomer(ctx: &mut Context<'_>, draft: &mut Draft<'_>, name: &str)
     Ok(entity)
 }
 
-/// Fails if a name that nobody has is that of a pending invitation, because the usual advice is to invite.
+/// Fails if an unknown name belongs to a pending invitation. The usual error for an unknown name would advise the
+/// caller to invite a person who is already invited.
 fn refuse_if_invited(ctx: &Context<'_>, typed: &str) -> Result<(), Error> {
     Invitation::each(ctx, |invitation| {
         let name = &invitation.name;
@@ -291,6 +293,7 @@ pub(super) fn check_program(actor: &Actor<'_>, entity: &Entity) -> Result<(), Er
     Ok(())
 }
 
+/// Returns a warning if another maintainer has invited the entity, because its name then proves nothing.
 pub(super) fn invitation_warning(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -343,7 +346,8 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &st
     let left = draft.read(ctx, |ctx| by_id(ctx, &project, &id))?;
     draft.warnings.extend(left.and_then(|member| by_group(actor.mounts, &member)));
 
-    // Nothing is written if the member has their role only through a group. The warning then is the error.
+    // Nothing is written if the member has their role only through a group. The warning about that group then
+    // becomes the error message.
     let plan = draft.finish(Reply::no_content());
     if plan.txn.is_empty() { Err(Error::invalid(plan.reply.warnings.concat())) } else { Ok(plan) }
 }

@@ -60,7 +60,7 @@ pub(super) fn plan_folders(
     Ok(())
 }
 
-/// Releases the former names whose folders have secrets by now, and returns warnings about them. When a
+/// Releases the former names whose folders now have secrets of their own, and returns warnings about them. When a
 /// project comes back or changes its mount, a former name must not hide such secrets.
 pub(super) fn release_used_names(
     ctx: &Context<'_>,
@@ -129,9 +129,9 @@ pub fn follow_shares(mounts: &MountTable, project: &mut Project) -> bool {
     has_moved
 }
 
-/// Returns the writes that give the generated policies of the present state the paths that projects and
-/// shared keys have in `restored`. Rights are compared with the result, because a secret that only gets its
-/// earlier name back is no gain for its readers.
+/// Plans to rewrite the present generated policies with the names that projects, environments and shared keys
+/// have in `restored`. A restore compares rights with the result, so that a secret which only gets its earlier
+/// name back is not reported as new access.
 pub fn plan_restored_names(ctx: &mut Context<'_>, restored: &dyn View) -> Result<Txn, Error> {
     let mut txn = Txn::default();
     for present in Project::all(ctx)? {
@@ -169,7 +169,8 @@ fn with_names_of(mut project: Project, other: &Project) -> Project {
         }
     }
 
-    // An environment that `other` lacks may have taken a released name, and must not hide the first owner.
+    // An environment that `other` lacks may have taken a released name, and must not hide the environment
+    // that has this name in `other`.
     project.environments.retain(|one| {
         other.fixed_environment(one.fixed_name()).is_some() || other.environment(&one.name).is_err()
     });

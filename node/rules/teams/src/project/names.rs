@@ -10,8 +10,8 @@ pub const PROJECTS: &str = "sys/projects/";
 /// The routes below a project's API path that are followed by the name of an environment.
 pub(crate) const ENVIRONMENT_ROUTES: [&str; 2] = ["services", "shared"];
 
-/// Resolves the path of a request. Requests and all questions about them go through this function, so that
-/// their answers agree.
+/// Resolves the former names in an API path. Both requests and queries about their rights use this function, so
+/// that the two agree.
 pub fn resolve<'a>(
     ctx: &Context<'_>,
     table: &'a MountTable,
@@ -21,7 +21,7 @@ pub fn resolve<'a>(
     let Some(below) = api_path.strip_prefix(PROJECTS) else { return Ok(table.resolve_path(api_path)) };
     let (name, rest) = below.split_at(below.find('/').unwrap_or(below.len()));
 
-    // The handlers that create and delete a project refuse a former name, so they must get to see it.
+    // The handlers that create and delete a project refuse a former name, so their path is left as it is.
     let changes_project = operation.changes() && matches!(rest, "" | "/");
     let found = if changes_project { None } else { Project::find(ctx, name)? };
     let Some(project) = found.map(|found| found.value) else {
@@ -38,7 +38,7 @@ pub fn resolve<'a>(
 }
 
 /// Returns the part of an API path below a project once for each name of the environment in it, the present
-/// name first. Returns it as it is if it names no environment.
+/// name first. Returns only `rest` itself if it names no environment.
 fn with_environment_names(project: &Project, rest: &str) -> Vec<String> {
     let segments = Vec::from_iter(rest.split('/'));
     if let [_, route, name, ..] = segments[..]

@@ -1,6 +1,6 @@
 //! Projects in the history and the trash. Only a project's settings are kept there, so a service or preview
 //! that was removed stays removed. A rollback keeps the present names, because the secrets are stored under
-//! those.
+//! those names.
 
 use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::crypto::Kind;
@@ -44,7 +44,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
         project = with_present_names(project, present)?;
     }
 
-    // Drop the former names that another project has taken, or whose folders have secrets by now.
+    // Drop the former names that another project has taken, or whose folders now have secrets of their own.
     for name in project.aliases.former_names.clone() {
         if index::owner(ctx, &name)?.is_some_and(|owner| owner.id != project.id) {
             project.aliases.former_names.retain(|former| *former != name);
@@ -100,8 +100,8 @@ fn follow_shares(
     Ok(warnings)
 }
 
-/// Whether the shared key was renamed or removed after the share was granted. A rename does not reach a share
-/// in the trash or the history, which would then open a later key of the old name.
+/// Whether the shared key was renamed or removed after the share was granted. A rename does not update a share
+/// in the trash or the history, so restoring that share would expose any later key with the old name.
 fn has_lost_key(
     ctx: &Context<'_>,
     mounts: &MountTable,

@@ -54,10 +54,10 @@ pub fn warning(
     }
 }
 
-/// Lists the `keys` that the write lacks, for a message.
+/// Lists the stored `keys` that the write would drop, for a message.
 fn dropped(mut keys: Vec<String>, body: &Map<String, Value>) -> Option<String> {
     let write = WriteSecretRequest::parse(body).ok()?;
-    // The write comes from an editor or a rollback, whose user has seen the keys.
+    // A write with `from_version` comes from an editor or a rollback. Its user has seen the keys, and needs no warning.
     if write.options.from_version.get().ok()?.is_some() {
         return None;
     }

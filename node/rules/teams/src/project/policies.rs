@@ -88,6 +88,7 @@ fn of_role(project: &Project, role: Role) -> String {
     rules.text()
 }
 
+/// Returns the policy that reads an environment and its previews. Services and temporary access use it.
 fn of_reader(project: &Project, environment: &Environment) -> String {
     let mut rules = Rules::new(project);
     for one in with_previews(project, environment) {
@@ -171,6 +172,7 @@ impl<'a> Rules<'a> {
         }
     }
 
+    /// Allows listing an environment's secrets, and reading their metadata and key names, but not their values.
     fn allow_names(&mut self, environment: &Environment) {
         self.allow_secrets(environment, "metadata subkeys", "read");
         self.allow_secrets(environment, "metadata detailed-metadata", "list scan");

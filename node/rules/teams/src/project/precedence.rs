@@ -27,7 +27,7 @@ pub(super) fn compile(ctx: &Context<'_>, policies: &[&str], subject: &Subject) -
     Acl::compile(&named, subject, ctx.now_ms)
 }
 
-/// Checks new roles on one view. What the checks of several people have in common is loaded only once.
+/// Checks new roles on one view. Caches the policies and login roles that the checks of several people share.
 #[derive(Default)]
 pub(super) struct RoleCheck {
     policies: PolicySet,
@@ -86,7 +86,7 @@ pub fn check_access(
 /// A generated policy that gets new rules.
 struct Widened {
     name: String,
-    /// The rules whose effect on denials is not judged again.
+    /// The policy's existing rules, or none. A denial that these rules already override is not reported again.
     accepted: Acl,
     added: Acl,
 }
@@ -98,7 +98,7 @@ impl Widened {
 }
 
 /// Checks whether the rules that `txn` adds to a project's policies override a `deny` of somebody who has such
-/// a policy. If so, returns a warning with `may_lift_denials`, and refuses without it.
+/// a policy. If so, returns a warning when `may_lift_denials` is set, and otherwise refuses the change.
 pub(super) fn check_new_rules(
     ctx: &mut Context<'_>,
     mounts: &MountTable,
@@ -114,7 +114,8 @@ pub(super) fn check_new_rules(
         return Ok(None);
     }
 
-    // A search of all tokens is too slow for previews, which jobs create at each push.
+    // Tokens are searched only if a whole secret is newly shared. That search is too slow for previews, which CI
+    // jobs create at each push.
     let kinds: &[_] = if shares_secret { PrincipalKind::ALL } else { PrincipalKind::NAMED };
     let after = Preview::new(ctx.view, &txn.writes, None);
     let Some(paths) = find_lifted_denial(&on_view(ctx, &after), mounts, kinds, &widened, &denying)? else {
@@ -142,7 +143,7 @@ fn shares_whole_secret(before: &Project, after: &Project) -> bool {
 }
 
 /// Returns the existing policies that get new rules. A denial that a policy overrides already, such as one of
-/// `secret/*`, does not hold up more rules for the project's own folder. A shared secret is judged in any case.
+/// `secret/*`, does not hold up more rules for the project's own folder. But a newly shared secret is checked against all denials.
 fn widened_policies(
     ctx: &Context<'_>,
     before: &Project,
@@ -225,7 +226,7 @@ fn find_lifted_denial(
         }
         found = judge(&principal)?;
 
-        // One of the two policies may come from a role that the entity logs in with.
+        // The denying or the widened policy may come from a role that the entity logs in with.
         if principal.kind == PrincipalKind::Entity
             && principal.policies().iter().any(matters)
             && let Some(identity) = &principal.identity

@@ -32,8 +32,8 @@ pub fn retarget(
     let below = &reference.path[owner.mount.len() + owner.folder(&old.name).len()..];
     let path = [&owner.mount, &owner.folder(&new.name), below].concat();
 
-    // Environments can share one value on purpose: then the target may read the old path but not the new one.
-    // But production never keeps the value of the stage that it is promoted from.
+    // If the target environment may read the old path but not the new one, the environments use one value on
+    // purpose, and the reference stays. But production never keeps the value of the stage that it is promoted from.
     let readers = Readers::load(ctx, table, project, to)?;
     let is_common =
         readers.may_use(reference.path, reference.field) && !readers.may_use(&path, reference.field);

@@ -61,7 +61,7 @@ pub struct Environment {
 /// The other names of a project or an environment. Stored since format 9.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Aliases {
-    /// The name that generated names use, if it was fixed apart from the present name.
+    /// The name that generated policies, groups and roles use. If it is `None`, they use the present name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fixed_name: Option<String>,
     /// Earlier names, which still lead here until they are released.

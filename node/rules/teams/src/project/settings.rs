@@ -65,7 +65,8 @@ pub fn set_environments(
     names: &[String],
 ) -> Result<(), Error> {
     let wrong_list = || Error::invalid(format!("name 1 to {ENVIRONMENTS_MAX} environments, each once"));
-    // The length comes first, because each new name costs a search for its secrets. The list may have previews too.
+    // The length is checked first, because each new name costs a search for its secrets. The list may also name
+    // previews, which do not count towards the limit.
     if names.len() > ENVIRONMENTS_MAX + project.environments.len() {
         return Err(wrong_list());
     }

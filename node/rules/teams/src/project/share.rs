@@ -23,8 +23,9 @@ use crate::draft::append_planned;
 /// The response to a change of shares: the paths that are shared afterwards, or the request that proposes it.
 pub type ShareResponse = Either<SharedPaths, ProposedShare>;
 
-/// Maximum number of shared paths, and of shared keys, in one environment.
+/// Maximum number of whole secrets and folders that are shared with one environment.
 const SHARED_MAX: usize = 32;
+/// Maximum number of single keys that are shared with one environment.
 const SHARED_KEYS_MAX: usize = 64;
 
 impl Shared {
@@ -65,10 +66,10 @@ pub struct ShareChange {
     #[serde(default)]
     pub is_forced: bool,
     is_by_administrator: bool,
-    /// Lets a pending request follow its secret. Release 0.5 drops the field.
+    /// Lets a pending request find the secret after a rename of its project or environment. Release 0.5 drops the field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     source: Option<Source>,
-    /// The share of a renamed key, which gets the path `shared` instead of a new share being granted.
+    /// The existing share of a renamed key. If set, that share moves to the path `shared`, and no new share is granted.
     #[serde(skip)]
     renames: Option<Shared>,
 }
@@ -139,6 +140,7 @@ impl ShareChange {
                     project.folder(&parent.name)
                 )));
             }
+
             let (secret, key) = self.shared.split();
             if key.is_some() && ctx.view.format() < format::KEYS {
                 return Err(Error::invalid("a single key cannot be shared until all nodes are upgraded"));
@@ -180,6 +182,7 @@ impl ShareChange {
                     project.folder(environment)
                 ));
             }
+
             let keys = changed.shared.iter().filter(|one| one.split().1.is_some()).count();
             if keys > SHARED_KEYS_MAX || changed.shared.len() - keys > SHARED_MAX {
                 return Err(Error::invalid(format!(
@@ -341,7 +344,7 @@ pub(super) fn mount_warnings(ctx: &Context<'_>, before: &Project, mount: &str) -
 }
 
 /// Returns a warning if an existing share covers an environment that is new, or has just become production.
-/// Shares go by path, so they can be older than either.
+/// A share names a path, so it may have been granted before the environment existed or was production.
 pub(super) fn earlier_warning(
     ctx: &Context<'_>,
     before: Option<&Project>,
@@ -365,6 +368,7 @@ pub(super) fn earlier_warning(
     }))
 }
 
+/// Validates the secret, folder or key that a new share names.
 fn shared_at(location: &Location<'_>, is_folder: bool, key: Option<&str>) -> Result<Shared, Error> {
     let path = location.path.as_ref().filter(|_| location.mount.is_versioned());
     let path =

@@ -30,7 +30,7 @@ pub struct ShareId {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Share {
     pub id: ShareId,
-    /// What is shared, by the names that it had when this was stored.
+    /// What is shared, under the names that it had when the share was stored.
     pub shared: Shared,
     source: Option<Source>,
     former_paths: Vec<String>,
@@ -45,7 +45,8 @@ pub struct Source {
     environment: Option<String>,
 }
 
-/// An environment's shares. They can be read as a set of paths, but a path is only added with its ID.
+/// An environment's shares. They can be read as a set of paths. Changes go through the methods, so that each path
+/// keeps its share's ID.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shares {
     shared: BTreeSet<Shared>,
@@ -152,8 +153,8 @@ impl From<Shared> for ShareId {
 }
 
 impl Share {
-    /// Builds the share that grants `shared` to an environment. What was shared there before gets its ID
-    /// again, so that the restore of an older backup does not take the share for a withdrawn one.
+    /// Builds the share that grants `shared` to an environment. A path that was shared there before gets its
+    /// earlier ID, so that the restore of an older backup does not mistake the share for a withdrawn one.
     pub fn grant(
         ctx: &Context<'_>,
         mounts: &MountTable,
@@ -247,8 +248,8 @@ impl Shared {
             return Ok(Some(by_former_names()));
         };
 
-        // An environment that was never renamed is the source only under the stored name. Otherwise it has
-        // merely taken the fixed name of a removed one.
+        // An environment that was never renamed counts as the source only if its name is the one in the stored
+        // path. Otherwise it is a later environment that has taken the fixed name of the removed source.
         let [project, environment, rest] = self.segments();
         let fixed = source.environment.as_deref().and_then(|name| owner.fixed_environment(name));
         let path = match fixed.filter(|one| one.aliases.fixed_name.is_some() || one.name == environment) {

@@ -18,11 +18,12 @@ use super::record::Project;
 use super::team::{Team, roles_among};
 use crate::actor::Actor;
 
-/// Entity IDs. Some entities may have been merged into others since, so compare these with all of
+/// The entity IDs of sponsors. Some entities may have been merged into others since, so compare these with all of
 /// `Entity::ids`.
 pub type Sponsors = BTreeSet<String>;
 
-/// The sponsors of an entity, or of a team or group that has a role. The record is stored under that ID.
+/// The sponsors of an entity, or of a team or group that has a role. The record is stored under the
+/// entity's or the group's ID.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Record {
     /// The sponsors of the account itself, who count in all projects.
@@ -79,6 +80,7 @@ struct InProject {
     cleared: Sponsors,
     /// Whether the record is a team's. Set only if `role` has sponsors.
     is_team: bool,
+    /// The team's role in the project. Set only with `is_team`.
     team_role: Option<Role>,
 }
 

@@ -1,9 +1,9 @@
-//! Answers "can every service that reads this still start?" for a change. Changes of keys and approvals are
-//! refused by the answer unless they are forced, other requests get it as warnings, and an expiry waits for it.
+//! Answers "can every service that reads this still start?" for a change. If the answer is no, a change of keys
+//! or its approval is refused unless it is forced, other requests get warnings, and an expired preview is kept.
 //!
 //! A service starts from the main secret of its environment. Its project file may list further secrets, which
-//! the server cannot know. So a missing secret or an unfit key is a lockout in the main secret, and only a
-//! caution in the others.
+//! the server cannot know. So a missing secret or an *unfit* key (one that cannot be an environment variable) is a
+//! lockout in the main secret, and only a caution in the others.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ use super::unshared::{Home, NAMED_MAX, Readers};
 
 const SECRET_DEFAULT: &str = "app";
 
-/// What a change does to the services that read the secrets which it reaches.
+/// The effects of a change on the services that read the affected secrets.
 #[derive(Default)]
 pub struct Verdict {
     /// The secrets whose references break, as a list for a message.
@@ -135,8 +135,11 @@ struct Comparison<'a> {
     after: &'a Rights<'a>,
     /// The state after the change.
     preview: &'a dyn View,
+    /// Whether the change writes a policy.
     changes_rights: bool,
+    /// The secrets with references that the change itself writes.
     written_referrers: BTreeSet<String>,
+    /// The secrets whose references the change breaks.
     broken: BTreeSet<String>,
     /// The secrets that need keys which are not shared, if `lockouts` does not name the reference.
     unshared: BTreeSet<String>,
@@ -197,7 +200,7 @@ impl Comparison<'_> {
 
     /// Compares what readers get from one secret, which was at `former_path` before the change.
     fn compare(&mut self, ctx: &mut Context<'_>, former_path: &str, secret: &str) -> Result<(), Error> {
-        // Most changes only give keys other values, which needs neither the earlier state nor any policy.
+        // Most changes only give keys other values. They are accepted without reading the earlier state or any policy.
         let after = Reading::of(&on_view(ctx, self.preview), self.after.table, secret)?;
         if let Reading::Readable(read) = &after {
             let are_values_fine =
@@ -257,7 +260,7 @@ impl Comparison<'_> {
     }
 
     /// Notes the keys of other secrets that the environment's readers need after the change, and may not use. The
-    /// writer of the secret is also reminded of the keys that they lacked before.
+    /// writer of the secret is also reminded of the keys that the readers already lacked.
     fn compare_shares(
         &mut self,
         ctx: &mut Context<'_>,
@@ -293,7 +296,7 @@ impl Comparison<'_> {
     }
 
     /// Notes the keys that can no longer be environment variables or reach a Kubernetes Secret, and a version that
-    /// will be deleted by time.
+    /// `delete_version_after` will delete.
     fn compare_values(
         &mut self,
         ctx: &mut Context<'_>,
@@ -355,7 +358,7 @@ enum Obstacle {
 }
 
 impl Obstacle {
-    /// Judges one state, where there is no earlier reading to compare with. A damaged record is no obstacle here,
+    /// Finds the obstacle in one state, without comparing it with an earlier state. A damaged record is no obstacle here,
     /// because it must not hold up a change, and `doctor` reports it.
     fn find(
         ctx: &Context<'_>,
@@ -421,7 +424,7 @@ fn compare_with_restored(ctx: &mut Context<'_>, present: &dyn View) -> Result<Ve
         for environment in project.environments.iter().filter(|one| !own_services(&project, one).is_empty()) {
             let Some(obstacle) = Obstacle::find(ctx, &table, &project, environment)? else { continue };
 
-            // The obstacle is no news if the same services have it now.
+            // No warning is needed if the same services have the same obstacle before the restore.
             let ctx = &on_view(ctx, present);
             if let Some(found) = Project::find_fixed(ctx, project.fixed_name())?
                 && let Some(now) = found.value.fixed_environment(environment.fixed_name())

@@ -52,7 +52,7 @@ fn assert_refused(result: Result<Value, Error>, words: &str) {
 fn each_role_has_its_rights_and_none_outside() {
     let (mut team, _) = orders();
     let (root, ann) = (team.root.clone(), team.person("ann"));
-    // With the rank of the lowest role that has it.
+    // Each right comes with the rank of the lowest role that has it. No role has rank 3.
     let rights = [
         (0, Read, "secret/data/orders/dev"),
         (0, Read, "secret/data/orders/staging/a/b"),

@@ -1,5 +1,5 @@
 //! Finds what `conclave run` cannot give to services: keys that cannot be environment variables, and secrets
-//! that time will delete.
+//! that `delete_version_after` will delete.
 
 use conclave_access::policy::Caller;
 use conclave_kernel::finding::{Finding, shown};

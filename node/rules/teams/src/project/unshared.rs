@@ -1,4 +1,4 @@
-//! Finds references to secrets that an environment's readers may not read. One such reference locks them out
+//! Finds references to secrets that an environment's readers may not read. One such reference locks the readers out
 //! of the whole secret that contains it.
 //!
 //! Only the project's own grants are considered, not the rights that other policies add.
@@ -85,6 +85,7 @@ impl<'a> Readers<'a> {
         keys.iter().filter(|key| !self.may_use(target, key)).map(unshared).collect()
     }
 
+    /// Returns the references of `secret` to keys of `targets` that the readers may not use.
     pub fn lacking(&self, secret: &str, targets: &[TargetRead]) -> BTreeSet<Unshared> {
         targets.iter().flat_map(|target| self.lacking_keys(secret, &target.path, &target.keys)).collect()
     }
@@ -182,10 +183,12 @@ impl Tally {
     }
 }
 
+/// Returns an environment's folder with its mount, as `kv list` takes it.
 fn typed_folder((project, environment): Place<'_>) -> String {
     format!("{}{}", project.mount, project.folder(&environment.name))
 }
 
+/// Returns the command that shares `target` with the environment `folder`.
 pub(super) fn command(folder: &str, target: &str) -> String {
     format!("conclave project share {folder} {}", quoted(target))
 }

@@ -195,6 +195,7 @@ fn is_same_person(one: &Entity, other: &Entity) -> bool {
         || has_address_of(&others, &own)
 }
 
+/// Returns all names and e-mail addresses by which an entity is known, in lower case.
 fn login_names(entity: &Entity) -> BTreeSet<String> {
     let metadata = entity
         .aliases

@@ -1,4 +1,4 @@
-//! Requests for access to an environment, or for a change of its secrets, which somebody else decides once.
+//! Requests for access to an environment, or for a change of its secrets, which another person approves or refuses.
 //!
 //! ```text
 //! pending -> active -> ended      access        An emergency begins at the second step, and raises an alert.

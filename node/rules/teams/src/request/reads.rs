@@ -47,8 +47,8 @@ struct Read {
 }
 
 impl Read {
-    /// Records this read under an access request. Returns whether the read, one of its keys, or the place of
-    /// its copy is new.
+    /// Records this read under an access request. Returns whether the read, one of its keys, or the
+    /// destination of its copy is new.
     fn plan(
         &self,
         ctx: &mut Context<'_>,
@@ -93,8 +93,8 @@ impl Read {
     }
 }
 
-/// Returns the warning that says when the access ends. People read it, and the caches of release 0.4 parse
-/// it.
+/// Returns the warning that says when the access ends. The caches of release 0.4 parse this text, so it
+/// must not change.
 pub fn end_warning(ttl_ms: u64) -> String {
     format!(
         "{WARNING_ACCESS_ENDS}{}",
@@ -142,15 +142,15 @@ impl<'a> RecordingView<'a> {
         for record_key in self.loaded.take() {
             let Some(read) = describe(ctx, mounts, &record_key, via)? else { continue };
 
-            // A caller who needed shares has got only those keys, and any other caller the whole secret.
+            // A caller who read through shares has got only the shared keys. Any other caller has got the whole secret.
             let secret = mounts.resolve_secret(&read.path);
             let parts = match shared_keys.get(secret.present()) {
                 Some(keys) => keys.iter().map(|key| secret.clone().with_key(key)).collect(),
                 None => vec![secret],
             };
 
-            // Only an access whose policy allows a part records it. The part may be cached until the last such
-            // access ends.
+            // Each key or whole secret is recorded under the accesses whose policies allow it. It may be cached
+            // until the last of those accesses ends.
             let mut keys_by_access = BTreeMap::<usize, BTreeSet<String>>::new();
             for part in &parts {
                 let allowing = self.allowing(part);

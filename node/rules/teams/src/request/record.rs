@@ -32,7 +32,7 @@ pub struct Request {
     pub requester: String,
     /// The requester's entity ID. Empty for an emergency change by a token without an entity.
     pub requester_id: String,
-    /// The requester as a maker. An approval adds the approver.
+    /// The maker of whatever the request grants: the requester, and after an approval also the approver.
     #[serde(default)]
     pub maker: Maker,
     /// Whether the requester had a role in the project. If so, an approval requires that they still have one.
@@ -40,6 +40,7 @@ pub struct Request {
     pub created_ms: u64,
     /// The state that was last written. Time may have changed it since: see [`Request::state`].
     pub written_state: ApprovalState,
+    /// Who approved, refused or cancelled the request, and when.
     pub decided: Option<Step>,
     /// Who ended the access early, and when.
     pub ended: Option<Step>,

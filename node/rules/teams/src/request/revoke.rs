@@ -19,6 +19,7 @@ pub const REQUEST: CredentialType = CredentialType {
     tracking: Tracking::Stored { each, find: |_, _, _, _| Ok(()), end },
 };
 
+/// Visits each pending request and each active access as a credential, with the project's name as its handle.
 fn each(ctx: &Context<'_>, _: &Mount, _: &Selection, visit: Visit<'_>) -> Result<(), Error> {
     Project::each(ctx, |project| {
         Request::each(ctx, &project, |request| {
@@ -44,6 +45,7 @@ fn each(ctx: &Context<'_>, _: &Mount, _: &Selection, visit: Visit<'_>) -> Result
     })
 }
 
+/// Cancels the pending requests among `found`, and ends the access of the others.
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, found: &[Credential]) -> Result<(), Error> {
     for one in found {
         let project = Project::require(ctx, txn, &one.handle)?;

@@ -25,10 +25,12 @@ const TTL_S: u64 = 3_600;
 const TTL_S_MAX: u32 = 24 * 3_600;
 const TEXT_BYTES_MAX: usize = 500;
 const ID_CHARACTERS: usize = 8;
-/// Maximum number of one person's requests in one project: pending requests, and all that are stored.
+/// Maximum number of one person's pending requests in one project.
 const PENDING_MAX: usize = 20;
+/// Maximum number of one person's stored requests in one project, whatever their state.
 const KEPT_MAX: usize = 2_000;
 
+/// What a new request asks for.
 pub enum Asked<'a> {
     Access {
         ttl_s: u32,
@@ -147,6 +149,7 @@ pub fn open(
                 actor.caller.resolved.as_deref().ok_or(Error::Denied)?,
             )?,
         }
+
         let client = Client {
             entity_id: request.requester_id.clone(),
             accessor: actor.caller.entry.accessor.clone(),

@@ -14,7 +14,8 @@ use conclave_schema::payload::Payload;
 use super::{ServiceRequest, destroy_secret, end_tokens_if, is_login_of, role_path, unfinished};
 use crate::project;
 
-/// The valid tokens of one credential. A running service only renews its token, so its last login says little.
+/// A summary of one credential's valid tokens. They show whether the credential is in use. Its last login does not,
+/// because a running service only renews its token.
 #[derive(Default)]
 struct Tokens {
     count: usize,

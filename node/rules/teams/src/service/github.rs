@@ -11,7 +11,7 @@ use crate::project::Environment;
 
 pub const ISSUER: &str = "https://token.actions.githubusercontent.com";
 /// The events that a pull request from a fork can cause, and whose jobs have the default branch as their
-/// `ref`. The first of them can never be allowed.
+/// `ref`. A service can allow the last two events, but never `pull_request_target`.
 pub const FORK_EVENTS: [&str; 3] = ["pull_request_target", "workflow_run", "issue_comment"];
 
 pub fn check(bound: &Bound, environment: &Environment) -> Result<(), Error> {

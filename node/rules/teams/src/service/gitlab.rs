@@ -13,8 +13,8 @@ use crate::project::Environment;
 
 /// Pipelines of these sources run the code of the branch or tag that their tokens name.
 const OWN_SOURCES: [&str; 7] = ["push", "web", "schedule", "api", "trigger", "pipeline", "chat"];
-/// A merge request's pipeline can run a fork's code, and so can its child pipelines. Before GitLab 18.2.2, their tokens have the ID of
-/// the project and the name of the fork's branch.
+/// Pipelines of these sources can run a fork's code: a merge request's pipeline, and its child pipelines. Before
+/// GitLab 18.2.2, their tokens have the ID of the project and the name of the fork's branch.
 const FORK_SOURCES: [&str; 2] = ["merge_request_event", "parent_pipeline"];
 
 pub fn issuer(bound: &Bound) -> &str {

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::project::{Project, Service, check_literal};
 
-/// The folder for the files of secret IDs. It is outside any checkout, so that no commit takes a credential.
+/// The folder for the files of secret IDs. It is outside any checkout, so that no credential is committed.
 const CREDENTIALS_FOLDER: &str = "~/.config/conclave/services";
 /// The ways to give a pod its secrets: the tool, a title, and the manifest.
 const MANIFESTS: [(&str, &str, &str); 6] = [
@@ -92,7 +92,8 @@ impl Instructions<'_> {
         format!("{CREDENTIALS_FOLDER}/{}.secret-id", self.project.service_role(self.service))
     }
 
-    /// Returns the lines that save the secret ID. Git ignores the folder, since some homes are repositories too.
+    /// Returns the lines that save the secret ID. They make Git ignore the folder, because some home directories
+    /// are repositories.
     fn save_secret_id(&self) -> String {
         format!(
             "(umask 077; mkdir -p {CREDENTIALS_FOLDER}; echo '*' > {CREDENTIALS_FOLDER}/.gitignore\n \
@@ -119,6 +120,7 @@ impl Instructions<'_> {
         )
     }
 
+    /// Fills in the placeholders of a Kubernetes manifest.
     fn manifest(&self, template: &str) -> String {
         let bound = |field: &str| self.service.bound.get(field).map_or("", String::as_str);
         // The other values were checked when they were given, but the login mount may have been moved since.
@@ -163,7 +165,8 @@ impl Instructions<'_> {
         )
     }
 
-    // JSON's quotes keep the name a string in YAML.
+    /// Returns a CI job's `environment:` line, or an empty string if the service is bound to no environment. The
+    /// name is quoted as in JSON, so that YAML always reads it as a string.
     fn environment_line(&self, field: &str) -> String {
         self.service
             .bound

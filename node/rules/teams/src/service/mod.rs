@@ -105,6 +105,7 @@ impl ServiceRequest<'_> {
             created_ms: ctx.now_ms,
         };
 
+        // Create the login role.
         let path = role_path(&mount, &project, &service);
         if has_login_role(ctx, method, &mount, &project.service_role(&service))? {
             return Err(Error::invalid(format!(
@@ -215,6 +216,7 @@ impl ServiceRequest<'_> {
         })
     }
 
+    /// Returns the service's login mount. Fails if the mount or the service's login role is gone.
     fn working_mount(&self, ctx: &Context<'_>, project: &Project) -> Result<&Mount, Error> {
         let service = self.find(project)?;
         match service.mount(self.actor.mounts) {

@@ -85,6 +85,7 @@ pub fn write(
     if add.len() + remove.len() > LISTED_MAX {
         return Err(Error::invalid(format!("name at most {LISTED_MAX} people at a time")));
     }
+
     let exists = identity::group_by_name(ctx, &group)?.is_some();
     let roles = match mode.known_or(if exists { TeamMode::Update } else { TeamMode::Create }) {
         Some(TeamMode::Update) => roles_among(ctx, &Team::named(ctx, name)?.group.parent_group_ids)?,
@@ -126,6 +127,7 @@ pub fn write(
     Ok(draft.finish(Reply::of(&shown)))
 }
 
+/// Finds a person who is to leave a team. Fails if they are not a direct member of it.
 fn leaver(ctx: &Context<'_>, actor: &Actor<'_>, team: &str, typed: &str) -> Result<ResolvedEntity, Error> {
     let id = Team::named(ctx, team)?.group.id;
     find(ctx, actor, typed)?.filter(|person| person.direct_group_ids.contains(&id)).ok_or_else(|| {
