@@ -69,14 +69,14 @@ pub fn find<'a>(ctx: &Context<'_>, mounts: &'a MountTable, typed: &str) -> Resul
     let mut all = matches(ctx, mounts, typed)?;
     if all.len() > 1 {
         return Err(Error::invalid(format!(
-            "{typed:?} stands for several people: put the login method before it, as in userpass/NAME, or give one of {}",
+            "{typed:?} matches several people: put the login method before it, as in userpass/NAME, or give one of {}",
             Vec::from_iter(all.into_keys()).join(", ")
         )));
     }
     all.pop_first().map(|(_, found)| found).ok_or_else(|| {
         Error::invalid(format!(
-            "nobody is named {typed:?}: invite them, or, for somebody of LDAP or OIDC who has never logged in, put the \
-             login method before the name, as in ldap/NAME"
+            "nobody is named {typed:?}: invite them, or, for an LDAP or OIDC user who has never logged in, \
+             put the login method before the name, as in ldap/NAME"
         ))
     })
 }

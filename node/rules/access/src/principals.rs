@@ -108,12 +108,13 @@ pub fn follow(
     if regions_differ {
         warnings.push(
             "The ARNs of secrets change, so a resource policy that allows by a full ARN may no longer match: \
-             'conclave doctor' names each"
+             'conclave doctor' lists such policies"
                 .to_owned(),
         );
     }
     if view.format() < format::HISTORY {
-        let warning = "Until all nodes are upgraded, resource policies go by names alone: check those that have this name";
+        let warning = "Until all nodes are upgraded, resource policies match principals by name alone: check \
+            the resource policies that mention this name";
         if !released.is_empty() {
             warnings.push(warning.to_owned());
         }
@@ -182,8 +183,8 @@ fn put_generations<'n>(
             continue;
         }
         if generations.holders.last().is_none_or(|(last, _)| last != holder) {
-            let text = "This name has had another holder. Resource policies from that time allow the new one \
-                        nothing until they are written again: 'conclave doctor' names them";
+            let text = "This name has had another holder. Resource policies from that time grant nothing to \
+                the new holder until they are written again: 'conclave doctor' lists them";
             warning = Some(text.to_owned());
         }
         generations.since = generations.releases;

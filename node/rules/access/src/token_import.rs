@@ -233,7 +233,7 @@ impl ForeignToken {
             _ => true,
         };
         if !is_usable(&self.token) || !is_usable(&self.accessor) || !has_foreign_form {
-            return Err(Error::invalid("this is no service token of Vault or OpenBao with its accessor"));
+            return Err(Error::invalid("this is not a Vault or OpenBao service token with its accessor"));
         }
 
         foreign::check_times(&[self.expires_ms, self.ttl_ms, self.renewed_for_ms, self.period_ms])?;
@@ -277,7 +277,7 @@ impl ForeignToken {
         if fits_path {
             Ok(entry)
         } else {
-            Err(Error::invalid("no such token is issued at the path of its lease"))
+            Err(Error::invalid("the path of its lease is not a path that issues such tokens"))
         }
     }
 

@@ -54,7 +54,7 @@ pub fn other_name(name: &str) -> Option<String> {
 
 /// Reads the field `after` of a request that works in batches: the key at which the previous batch stopped.
 pub fn cursor(body: &Map<String, Value>) -> Result<Option<Vec<u8>>, Error> {
-    let refuse = |_| Error::invalid("after must be the value of next in the previous answer");
+    let refuse = |_| Error::invalid("after must be the value of next in the previous response");
     lenient::text(body, "after")?
         .filter(|text| !text.is_empty())
         .map(|text| hex::decode(text).map_err(refuse))

@@ -71,7 +71,7 @@ impl IgnoredCa {
     pub fn finding(&self, holder: &str) -> Finding {
         let Self { setting, remedy, .. } = self;
         let problem = format!(
-            "{setting} of {holder} has no effect, so any server on the way can pose as the right one"
+            "{setting} of {holder} has no effect, so an attacker on the network can impersonate the server"
         );
         Finding::new("unverified-tls", problem, format!("Check that the server has TLS, and {remedy}"))
     }

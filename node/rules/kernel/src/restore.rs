@@ -108,8 +108,8 @@ impl Difference<'_> {
         let aside = format!("{name:.200}-restored-{:.8}", ctx.barrier.token_hash(fingerprint));
         let mount = self.mount.map_or("", Mount::path);
         self.warnings.push(format!(
-            "{mount}{area}/{name} has named two keys. The newer one keeps the name. What the other has made needs \
-             {mount}{area}/{aside}"
+            "{mount}{area}/{name} has named two keys. The newer one keeps the name. For anything that depends \
+             on the older key, use {mount}{area}/{aside}"
         ));
         aside
     }

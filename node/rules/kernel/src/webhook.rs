@@ -66,7 +66,8 @@ pub fn checked_url(text: String) -> Result<String, Error> {
     })?;
     if !url.username().is_empty() || url.password().is_some() {
         return Err(Error::invalid(
-            "url must have no username or password: it is shown, and requests are signed",
+            "url must have no username or password: the URL is shown to readers, and requests are \
+             authenticated by their signature",
         ));
     }
     Ok(text)

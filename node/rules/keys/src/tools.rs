@@ -99,9 +99,9 @@ pub fn random(
 
     let length = match number {
         "" => given.bytes.get()?.unwrap_or(RANDOM_BYTES_DEFAULT),
-        number => {
-            number.parse().map_err(|_| Error::invalid("error parsing url-set byte count: it is no number"))?
-        }
+        number => number
+            .parse()
+            .map_err(|_| Error::invalid("error parsing url-set byte count: it is not a number"))?,
     };
     if length < 1 {
         return Err(Error::invalid("'bytes' cannot be less than 1"));
@@ -132,7 +132,7 @@ pub fn hash(captured: &str, given: &HashRequest) -> Result<Reply<HashResponse>, 
     };
     let hash = offered.map(HashAlgorithm::from).ok_or_else(|| {
         Error::invalid(
-            "unsupported algorithm: there are sha2-224, sha2-256, sha2-384, sha2-512 and the same of sha3",
+            "unsupported algorithm: use sha2-224, sha2-256, sha2-384, sha2-512, or sha3 with the same sizes",
         )
     })?;
     Ok(Reply::of(&HashResponse { sum: format.encode(&hash.digest(&input)) }))

@@ -118,7 +118,7 @@ impl Authority {
         let der = pem::certificates(certificate).into_iter().next().ok_or_else(malformed)?;
         let (_, parsed) = parse_x509_certificate(&der).map_err(|_| malformed())?;
         if !parsed.is_ca() {
-            return Err(Error::invalid("ca_cert is no certificate of an authority"));
+            return Err(Error::invalid("ca_cert is not a CA certificate"));
         }
 
         // Find the key's type by trying each one that signs, until the public key matches the certificate's.
@@ -290,7 +290,7 @@ mod tests {
         let (leaf, leaf_key) = authority(&rcgen::PKCS_ECDSA_P256_SHA256, false);
         for (certificate, key, message) in [
             ("x", key.as_str(), "ca_cert must be"),
-            (&leaf, &leaf_key, "no certificate of an authority"),
+            (&leaf, &leaf_key, "not a CA certificate"),
             (&certificate, "x", "ca_private_key must be"),
             (&certificate, &leaf_key, "not the key of ca_cert"),
         ] {

@@ -76,8 +76,8 @@ impl Cors {
             }
             if allow_credentials {
                 return Err(Error::invalid(
-                    "with allow_credentials, any page could log in with its visitor's client certificate: \
-                     name the origins",
+                    "with allow_credentials and the origin *, any page could log in with its visitor's client \
+                     certificate: name the origins",
                 ));
             }
         }

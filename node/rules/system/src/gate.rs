@@ -117,7 +117,7 @@ impl Gate<'_> {
                 fields.retain(|field| !is_token_term(field));
                 if !fields.is_empty() && may_name_by(self.review.acl, &path) {
                     logins.push(format!(
-                        "Access may be gained by other logins than now: {path} changes in {}",
+                        "Access may be gained by logins that are refused now: {path} changes in {}",
                         fields.join(", ")
                     ));
                 }

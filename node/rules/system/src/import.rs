@@ -235,7 +235,7 @@ impl<'a> Journal<'a> {
 
     fn fence_begun(self, ctx: &Context<'_>, given_run: Option<i64>) -> Result<Txn, Error> {
         match self.fence(ctx, given_run)? {
-            (_, 0) => Err(Error::invalid("no run has begun: write to the journal of this source first")),
+            (_, 0) => Err(Error::invalid("no import has begun: write to the journal of this source first")),
             (txn, _) => Ok(txn),
         }
     }

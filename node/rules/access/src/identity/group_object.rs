@@ -127,11 +127,12 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
             set_members(ctx, &mut plan, &after.id, &members, before.is_none())?;
         }
         None if after.kind == GroupKind::Internal => {
-            plan.warnings
-                .push(format!("The group had more than {MEMBERS_KEPT_MAX} members, so they were not kept"));
+            plan.warnings.push(format!(
+                "The group had more than {MEMBERS_KEPT_MAX} members, so its history does not record them"
+            ));
         }
         None if before.is_none() => {
-            plan.warnings.push("Its members join again at their next login".to_owned())
+            plan.warnings.push("The group's members join it again at their next login".to_owned())
         }
         None => {}
     }
@@ -156,12 +157,14 @@ fn keep_second_factors(
     if count > 0 && group.is_without_rights() {
         members.extend(later);
         plan.warnings.push(format!(
-            "Later members ({count}) stay, so that they still need their second factor. To take one out: conclave identity group remove {} NAME",
+            "Members who joined after this version ({count}) stay, so that they still need their second \
+             factor. To remove one: conclave identity group remove {} NAME",
             quoted(&group.name)
         ));
     } else if count > 0 {
         plan.warnings.push(format!(
-            "Later members ({count}) are taken out, since this version grants rights. The group no longer demands their second factor"
+            "Members who joined after this version ({count}) are removed, because this version grants rights. \
+             The group no longer demands their second factor"
         ));
     }
     Ok(())

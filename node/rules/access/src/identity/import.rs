@@ -103,8 +103,9 @@ pub(super) fn new_entity_alias(ctx: &mut Context<'_>, alias: Alias, owner_id: &s
         }
         if !(owner.value.disabled && is_made_by_login(&holder.value)) {
             return Err(Error::invalid(format!(
-                "another alias has this name at this mount, so {:?} logs in without the restrictions of this entity. If a \
-                 login here has made the other one, run 'conclave delete identity/entity/id/{}', and import again",
+                "another alias has this name at this mount, so {:?} logs in without the restrictions of this \
+                 entity. If a login to this cluster created that alias, run 'conclave delete \
+                 identity/entity/id/{}', and import again",
                 alias.name, holder.value.id
             )));
         }
@@ -213,7 +214,7 @@ fn given_policies(ctx: &Context<'_>, given: &[String]) -> Result<Vec<String>, Er
     let given = policies::checked(given)?;
     if given.iter().any(|name| name == HELD_BACK) && ctx.view.format() < format::IMPORTED_LOGINS {
         return Err(Error::invalid(
-            "it lacks a restriction, and cannot be held back until all nodes are upgraded",
+            "it lacks one of its restrictions, and its logins cannot be held back until all nodes are upgraded",
         ));
     }
     Ok(given)

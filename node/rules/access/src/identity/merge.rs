@@ -93,8 +93,8 @@ fn loss_warnings(
     let mut warnings = Vec::new();
     if is_locked_out(source) && !is_locked_out(target) {
         warnings.push(format!(
-            "Entity {from} was locked out, but its logins and tokens now work as those of the remaining entity. \
-             To lock that out: conclave write identity/entity/id/{to} disabled=true"
+            "Entity {from} was locked out, but its logins and tokens now work as those of the remaining \
+             entity. To disable the remaining entity: conclave write identity/entity/id/{to} disabled=true"
         ));
     }
 

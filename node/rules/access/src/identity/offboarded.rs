@@ -184,7 +184,7 @@ fn opened_logins(ctx: &Context<'_>, after: Entity) -> Result<Vec<Alias>, Error> 
 }
 
 fn refusal(name: &str) -> Error {
-    Error::invalid(format!("{name:?} was offboarded here, and no import lets them in again"))
+    Error::invalid(format!("{name:?} was offboarded here, and an import cannot restore their access"))
 }
 
 #[cfg(test)]

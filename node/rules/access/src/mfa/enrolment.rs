@@ -88,7 +88,7 @@ impl Enrolment {
         let text = request.totp_secret.unwrap_or_default();
         let bytes = otpauth::secret(&text).filter(|bytes| bytes.len() == key_bytes).ok_or_else(|| {
             Error::invalid(format!(
-                "totp_secret must be {key_bytes} bytes in base32, as the one that was offered"
+                "totp_secret must be {key_bytes} bytes in base32, like the secret that was offered"
             ))
         })?;
 

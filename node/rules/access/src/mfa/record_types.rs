@@ -165,7 +165,8 @@ fn lifted_requirement_warnings(ctx: &mut Context<'_>, present: &dyn View) -> Res
         return Ok(Vec::new());
     }
     Ok(vec![format!(
-        "The group {SECOND_FACTOR_GROUP} no longer demands a second factor of: {}. Those who still have a login after the restore must set theirs up again",
+        "The group {SECOND_FACTOR_GROUP} no longer demands a second factor of: {}. If they still have a login \
+         after the restore, they must set up their second factor again",
         listed(names)
     )])
 }

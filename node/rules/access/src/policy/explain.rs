@@ -115,7 +115,8 @@ impl Caller {
                     "a statement denies it, which takes precedence over all grants".to_owned()
                 }
                 (true, _) => {
-                    "a statement that denies depends on facts that are not known of this request".to_owned()
+                    "a statement that denies it depends on facts that are not known for this request"
+                        .to_owned()
                 }
                 (false, _) => self.reason(&verdict, question),
             },
@@ -142,7 +143,7 @@ impl Caller {
             (_, Truth::Yes, None) => "a statement allows it",
             (_, Truth::Yes | Truth::Maybe, Some(obstacle)) => return obstacle.to_owned(),
             (_, Truth::Maybe, None) => {
-                return "a statement that allows depends on facts that are not known of this request"
+                return "a statement that allows it depends on facts that are not known for this request"
                     .to_owned();
             }
             (Err(reason), Truth::No, _) => {

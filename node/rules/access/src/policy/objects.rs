@@ -63,7 +63,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     if conclave_kernel::stored::has_expired(expires_at_ms, ctx.now_ms) {
         let end = time_text(expires_at_ms);
         return Err(Error::invalid(format!(
-            "version {version} of the policy {name} expired at {end}: write its text anew"
+            "version {version} of the policy {name} expired at {end}: write the policy's text again"
         )));
     }
 

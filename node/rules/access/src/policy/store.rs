@@ -116,7 +116,7 @@ pub(crate) fn named_with_revision(
     };
 
     let policy = Policy::parse(&text)
-        .map_err(|_| Error::Corrupt(format!("the policy {name} was written by a newer program")))?;
+        .map_err(|_| Error::Corrupt(format!("the policy {name} was written by a newer release")))?;
     let expires_ms = (expires_at_ms > 0).then_some(expires_at_ms);
     Ok((Some(Named { name: name.into(), policy: Arc::new(policy), expires_ms }), revision))
 }

@@ -110,9 +110,9 @@ impl Baseline {
             let is_back = after.kind == PrincipalKind::Entity && before.is_none() && has_logins;
             let is_less_denied = after.used_roles().next().is_some() && lifts_denial;
             if gained.is_none() && is_back {
-                gained = Some("what its logins give".to_owned());
+                gained = Some("the rights of its logins".to_owned());
             } else if gained.is_none() && is_less_denied {
-                gained = Some("what its logins give, where that was denied".to_owned());
+                gained = Some("rights of its logins that were denied before".to_owned());
             }
 
             if let Some(rights) = gained {

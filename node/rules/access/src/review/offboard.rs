@@ -384,7 +384,7 @@ fn entity_by_any_id(ctx: &Context<'_>, id: &str) -> Result<Option<Stored<Entity>
 
 fn ambiguous_name(name: &str, candidates: Vec<String>) -> Error {
     Error::invalid(format!(
-        "{name:?} stands for several entities, which may be different people: offboard each by its ID: {}",
+        "{name:?} matches several entities, which may be different people: offboard each by its ID: {}",
         candidates.join(", ")
     ))
 }

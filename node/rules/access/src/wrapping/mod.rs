@@ -78,7 +78,9 @@ pub(crate) fn adopt(entry: &TokenEntry, contents: &mut CubbyholeContents) -> Res
     let field = |path: &str, name: &str| contents.entries.get(path).and_then(|fields| fields.get(name));
     let response = field(RESPONSE, RESPONSE).and_then(Value::as_str);
     if response.is_none_or(|text| serde_json::from_str::<Response>(text).is_err()) {
-        return Err(Error::invalid("its wrapped answer cannot be read: ask for the answer again"));
+        return Err(Error::invalid(
+            "its wrapped response cannot be read: repeat the request that was wrapped",
+        ));
     }
 
     let info = Info {

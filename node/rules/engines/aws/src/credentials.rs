@@ -222,7 +222,7 @@ fn session_form(root: &Root, role: &Role, given: &SessionRequest, name: &str) ->
 
     if root.key.id.is_empty() {
         return Err(Error::invalid(format!(
-            "{kind} needs an access_key at config/root: it would hand out the rights of the node itself"
+            "{kind} needs an access_key at config/root: without one, it would hand out the rights of the node itself"
         )));
     }
 
@@ -282,7 +282,8 @@ fn hand_out(
     let (id, secret) = match response.key() {
         Some(key) if is_complete => key,
         _ => {
-            let reason = changed.result.clone().err().unwrap_or_else(|| "the answer has no key".to_owned());
+            let reason =
+                changed.result.clone().err().unwrap_or_else(|| "the response has no access key".to_owned());
             // The first request creates the user, so any response means that there is a user to delete.
             let to_revoke = if is_user && !changed.answers.is_empty() { Some(json!(made)) } else { None };
             let message = format!("AWS did not create the credentials: {reason}");

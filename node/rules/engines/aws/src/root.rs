@@ -416,13 +416,13 @@ fn configure(
     let mut reply = Reply::no_content();
     if root.key.id != earlier_key_id || root.settings.iam_endpoint != earlier_endpoint {
         if root.rotation.take().is_some() {
-            let warning =
-                "a rotation was not finished, and is given up: delete the keys of its user that nobody has";
+            let warning = "a key rotation was not finished, and is given up: in IAM, delete the unused access keys of \
+                 the earlier user";
             reply.warnings.push(warning.to_owned());
         }
         if secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(USERS))? {
-            let warning = "IAM users with leases were made with the earlier settings: if the new ones are for another \
-                        account, these users will stay";
+            let warning = "IAM users with leases were made with the earlier settings: if the new ones are for \
+                another account, these users cannot be deleted when their leases end";
             reply.warnings.push(warning.to_owned());
         }
     }

@@ -168,7 +168,9 @@ fn check_room(root: &Root, listed: Option<&ChangeResult>) -> Result<(), Error> {
         return Err(Error::invalid("config/root has no access_key and secret_key that could be rotated"));
     }
     if root.rotation.is_some() {
-        return Err(Error::invalid("an earlier rotation is not finished yet: config/root says why"));
+        return Err(Error::invalid(
+            "an earlier rotation is not finished yet: read config/root for the reason",
+        ));
     }
 
     let Some(listed) = listed else { return Ok(()) };

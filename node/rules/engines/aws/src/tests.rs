@@ -265,7 +265,7 @@ fn what_cannot_work_is_refused_by_name() {
         (r#"config/root {"region": "a.example/"}"#, "region"),
         (r#"config/root {"sts_endpoint": "https://a:b@c"}"#, "sts_endpoint"),
         (r#"config/root {"rotation_period": "24h"}"#, "rotation_period"),
-        (r#"config/root {"username_template": "{{.PolicyName}}"}"#, "another name"),
+        (r#"config/root {"username_template": "{{.PolicyName}}"}"#, "a different name"),
         (r#"config/lease {"lease": "1h"}"#, "lease_max"),
         (r#"roles/app {"credential_type": "session_token"}"#, "policy_arns"),
         (r#"roles/app {"policy": "{}"}"#, "policy is not"),

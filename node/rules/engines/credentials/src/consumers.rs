@@ -73,10 +73,10 @@ pub struct Report {
 impl Report {
     pub fn parse(body: &Map<String, Value>) -> Result<Self, Error> {
         let ConsumerReport { consumer: name, version } = ConsumerReport::parse(body)?;
-        let version =
-            version.ok_or_else(|| Error::invalid("version is missing: the one that the consumer has"))?;
+        let version = version
+            .ok_or_else(|| Error::invalid("version is missing: give the version that the consumer uses"))?;
         if name.is_empty() {
-            return Err(Error::invalid("consumer is missing: a name for it"));
+            return Err(Error::invalid("consumer is missing: give a name for the consumer"));
         }
         Ok(Self { name, version })
     }

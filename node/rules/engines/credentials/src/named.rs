@@ -36,7 +36,8 @@ pub fn delete(ctx: &Context<'_>, mount: &Mount, record_type: &RecordType, name: 
 pub fn check_name(name: &str) -> Result<(), Error> {
     if name.len() > NAME_BYTES_MAX || !fields::is_name(name) {
         return Err(Error::invalid(format!(
-            "a name has 1 to {NAME_BYTES_MAX} letters, digits and signs of _-., and begins and ends with a letter or digit"
+            "a name has 1 to {NAME_BYTES_MAX} letters, digits and the characters _-., and begins and ends \
+             with a letter or digit"
         )));
     }
     Ok(())

@@ -82,6 +82,7 @@ pub fn hold_warnings(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<String>, Er
     }
 
     let warning = "This mount is on hold, but the credential was replaced in the real system. If the original \
-                   cluster still runs, the one that it has no longer works: rotate or configure it there again.";
+        cluster still runs, its copy of the credential no longer works: rotate or configure the credential \
+        there again.";
     Ok(vec![warning.to_owned()])
 }

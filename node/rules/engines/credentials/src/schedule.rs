@@ -88,7 +88,7 @@ impl Schedule {
         match schedule.next_ms(ctx, ctx.now_ms) {
             Ok(_) => Ok(schedule),
             Err(_) => {
-                Err(Error::invalid("The days and months of ScheduleExpression name no date that comes."))
+                Err(Error::invalid("The days and months of ScheduleExpression name no date in the future."))
             }
         }
     }
@@ -161,7 +161,7 @@ impl Schedule {
         let from = i64::try_from(last_ms.saturating_sub(ahead_ms)).ok();
         let from = from.and_then(|from| Timestamp::from_millisecond(from).ok()).unwrap_or(Timestamp::MAX);
         let next = cron.find_next_occurrence(&from.to_zoned_datetime(TimeZone::UTC), false);
-        let next = next.map_err(|_| Error::invalid("rotation_schedule names no time that comes"))?;
+        let next = next.map_err(|_| Error::invalid("rotation_schedule names no time in the future"))?;
         Ok(u64::try_from(next.timestamp().as_millisecond()).unwrap_or_default().saturating_add(ahead_ms))
     }
 

@@ -61,7 +61,7 @@ pub fn generate_from(
     let name = run_with(template, fields, inputs)?;
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(is_harmless) {
         return Err(Error::invalid(format!(
-            "username_template must make names of 1 to {NAME_BYTES_MAX} letters, digits and signs of -_.@+:"
+            "username_template must make names of 1 to {NAME_BYTES_MAX} letters, digits and the characters -_.@+:"
         )));
     }
     Ok(name)
@@ -100,7 +100,7 @@ pub fn check(ctx: &mut Context<'_>, template: &str) -> Result<(), Error> {
 pub fn check_from(ctx: &mut Context<'_>, template: &str, fields: &[(&str, &str)]) -> Result<(), Error> {
     if generate_from(ctx, template, fields)? == generate_from(ctx, template, fields)? {
         return Err(Error::invalid(
-            "username_template must make another name each time: use random or uuid in it",
+            "username_template must make a different name each time: use random or uuid in it",
         ));
     }
     Ok(())

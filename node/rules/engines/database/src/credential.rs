@@ -195,7 +195,7 @@ impl Credential {
                 )))
             }
             Self::RsaPrivateKey { .. } if !mentions("{{public_key}}") => {
-                Err(Error::invalid(format!("{name} must tell the database the {{{{public_key}}}}")))
+                Err(Error::invalid(format!("{name} must pass {{{{public_key}}}} to the database")))
             }
             _ => Ok(()),
         }

@@ -77,8 +77,8 @@ pub fn reconcile(
     let is_held = hold::is_held(ctx, mount.uuid())?;
     if should_revoke && is_held && request.changed().is_none() {
         return Err(Error::invalid(
-            "this mount is held, so users without a lease here may be those of another cluster: drop them only \
-             when that is gone, after 'conclave operator activate'",
+            "this mount is held, so users without a lease here may belong to another cluster: drop them only \
+             when that cluster is gone, after 'conclave operator activate'",
         ));
     }
 
@@ -89,7 +89,7 @@ pub fn reconcile(
     };
     if changed.memo.is_empty() {
         let message = changed.result.as_ref().err().map_or("it has not answered", String::as_str);
-        return Err(Error::Upstream(format!("the database does not tell its users: {message}")));
+        return Err(Error::Upstream(format!("the database's users cannot be listed: {message}")));
     }
 
     match memo::decode(changed)? {
@@ -189,8 +189,8 @@ fn finish(
     if let Err(message) = &changed.result {
         report.pending = std::mem::take(&mut report.revoked);
         warnings.push(format!(
-            "The database did not drop all users at once: each is tried again, and sys/leases?type=irrevocable will name \
-             those that stay: {message}"
+            "The database did not drop all users at once: each is tried again, and \
+             sys/leases?type=irrevocable will list the users that cannot be dropped: {message}"
         ));
     }
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&report) } }.into())

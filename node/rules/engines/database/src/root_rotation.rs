@@ -54,7 +54,7 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         } else if changed.is_login_refused {
             "the new password does not log in, so the old one is kept"
         } else {
-            "the new password is set but could not be tried, so the old one is kept beside it: rotate again"
+            "the new password is set but could not be verified, so the old one is kept too: rotate again"
         };
         return Err(Error::Upstream(format!("{what}: {message}")));
     }
@@ -64,7 +64,7 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     }
     if connection.next_password != *memo.password {
         return Err(Error::invalid(format!(
-            "the password at config/{name} was changed meanwhile: check that it holds"
+            "the password at config/{name} was changed meanwhile: check that it works"
         )));
     }
 

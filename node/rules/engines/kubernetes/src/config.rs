@@ -180,7 +180,7 @@ fn move_warnings(
         return Ok(Vec::new());
     }
     let warning = "service accounts with leases were made at the earlier kubernetes_host: if the new one is \
-                another cluster, they will stay";
+        another cluster, they cannot be deleted when their leases end";
     Ok(vec![warning.to_owned()])
 }
 

@@ -229,7 +229,8 @@ fn hand_out(
     let status = &last_response(changed)["status"];
     let ends_ms = fields::moment_ms_of(&status["expirationTimestamp"]);
     let (Ok(()), Some(token), Some(_)) = (&changed.result, status["token"].as_str(), ends_ms) else {
-        let reason = changed.result.clone().err().unwrap_or_else(|| "the answer has none".to_owned());
+        let reason =
+            changed.result.clone().err().unwrap_or_else(|| "the response contains no token".to_owned());
         // Each created object has one response. Only those objects must be deleted.
         new.made.paths.truncate(changed.answers.len());
         let to_revoke = if new.made.paths.is_empty() { None } else { Some(json!(new.made)) };

@@ -153,7 +153,7 @@ fn what_cannot_work_or_would_allow_too_much_is_refused_by_name() {
         (r#"roles/app {"allowed_kubernetes_namespaces": "team-*"}"#, "alone"),
         (r#"roles/app {"kubernetes_role_name": "view"}"#, "only one"),
         (r#"roles/app {"generated_role_rules": "", "service_account_name": "../a"}"#, "service_account_name"),
-        (r#"roles/app {"name_template": "a{{.RoleName}}"}"#, "name_template must make another"),
+        (r#"roles/app {"name_template": "a{{.RoleName}}"}"#, "name_template must make a different"),
         (r#"creds/app {"kubernetes_namespace": "other"}"#, "allowed_kubernetes_namespaces"),
         (r#"creds/app {"cluster_role_binding": true}"#, "cannot ref a Role"),
     ] {

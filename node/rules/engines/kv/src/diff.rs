@@ -191,7 +191,7 @@ fn compare_folders(
 
         if is_empty {
             return Err(Error::invalid(format!(
-                "{} is no folder with secrets that you may list",
+                "{} is not a folder with secrets that you may list",
                 location.shown()
             )));
         }

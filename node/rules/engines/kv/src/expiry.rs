@@ -46,7 +46,11 @@ pub(crate) fn findings(ctx: &Context<'_>, mount: &Mount) -> Result<Vec<Finding>,
         findings.extend(earliest.findings);
         if earliest.omitted > 0 {
             let problem = format!("{} has {} more of these", mount.path(), earliest.omitted);
-            findings.push(Finding::new(&code, problem, "They are named once the others are replaced"));
+            findings.push(Finding::new(
+                &code,
+                problem,
+                "They are listed once the other secrets are replaced",
+            ));
         }
     }
     Ok(findings)

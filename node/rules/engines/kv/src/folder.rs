@@ -222,9 +222,10 @@ impl<'a> Folder<'a> {
 /// path.
 fn check_movable(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<(), Error> {
     let reason = if v2::whole::is_rotated(ctx, secret.mount, &secret.path)? {
-        "its rotation knows it by its path. Delete the rotation, rename, and set the rotation up again"
+        "its rotation is tied to its path. Delete the rotation, rename, and set the rotation up again"
     } else if secret.is_client_encrypted(ctx)? {
-        "a client has encrypted it for its path. Read and save its value first. Then delete it, rename, and write it again"
+        "a client has encrypted it, and the encryption is tied to its path. Read and save its value first. \
+         Then delete it, rename, and write it again"
     } else if secret.meta.as_ref().is_some_and(|meta| meta.check_not_replicated().is_err()) {
         "it is replicated. End the replication, rename, and replicate it again"
     } else {

@@ -73,8 +73,9 @@ pub fn plan<'c>(
     let mut plan = data::write_from(ctx, slot, request, &write, Some(number))?;
     if let Some(other) = other {
         plan.reply.warnings.push(format!(
-            "Versions {other} and {number} have these fields, in different forms for clients of AWS, Google and \
-             Azure. The new version is as {number}; for the other, use 'conclave kv rollback -version={other} PATH'"
+            "Versions {other} and {number} have these fields, in different forms for clients of AWS, Google \
+             and Azure. The new version has the form of version {number}. For the other form, use 'conclave \
+             kv rollback -version={other} PATH'"
         ));
     }
     Ok(Some(plan.erase_type()))

@@ -233,7 +233,7 @@ impl<'a> Scope<'a> {
         let since = time_text(noted_since_ms / 1_000 * 1_000);
         if read_before_ms.is_some_and(|before_ms| before_ms < noted_since_ms) {
             warnings.push(format!(
-                "Reads are noted only since {since}, so no secret is known to be unread for that long"
+                "Reads are recorded only since {since}, so no secret is known to be unread for that long"
             ));
         }
         if written_before_ms.is_some() && ageless > 0 {

@@ -98,7 +98,7 @@ pub fn handle(
     }
     if overwrites && (moves || !target.mount.is_versioned()) {
         return Err(Error::invalid(
-            "only a copy into a mount with versions can overwrite, since that loses nothing",
+            "only a copy into a mount with versions can overwrite, because the overwritten value stays as an older version",
         ));
     }
 
@@ -269,7 +269,11 @@ impl<'a> Transfer<'a> {
 
         let after_s = target.kv_config().delete_version_after_s;
         (target.is_versioned() && after_s > 0).then(|| {
-            format!("{} deletes versions after {}: these as well", target.path(), duration::format_s(after_s))
+            format!(
+                "{} deletes versions after {}, including the versions that it gets now",
+                target.path(),
+                duration::format_s(after_s)
+            )
         })
     }
 
@@ -476,7 +480,7 @@ impl<'a> Transfer<'a> {
             |reason| Err(Error::invalid(format!("{} cannot be overwritten: {reason}", existing.shown())));
         let mut value = match (current(secret)?, current(existing)?) {
             (None, None) => return Ok(None),
-            (None, Some(_)) => return refusal("its source is deleted. Undelete that, or delete both"),
+            (None, Some(_)) => return refusal("its source is deleted. Undelete the source, or delete both"),
             // Only a caller who may read learns that the values are equal, because that confirms a guess.
             (Some(new), Some(old)) if rights::may_read(caller, place, "data") && new.is_same(&old) => {
                 return Ok(None);
@@ -489,7 +493,8 @@ impl<'a> Transfer<'a> {
         }
         if existing.path != secret.path && secret.is_client_encrypted(ctx)? {
             return refusal(
-                "its source is encrypted by a client, for that path. Use 'conclave kv put -encrypt'",
+                "its source is encrypted by a client, and the encryption is tied to the source's path. Use \
+                 'conclave kv put -encrypt'",
             );
         }
 
@@ -521,7 +526,7 @@ impl<'a> Transfer<'a> {
         let Some(meta) = &secret.meta else { return Ok(()) };
         if v2::whole::is_rotated(ctx, secret.mount, &secret.path)? {
             return Err(Error::invalid(format!(
-                "{} is rotated, and its rotation knows it by its path: delete the rotation first",
+                "{} is rotated, and its rotation is tied to its path: delete the rotation first",
                 secret.shown()
             )));
         }

@@ -398,7 +398,7 @@ fn a_diff_names_fields_and_no_value() {
     );
     let two_secrets = |all: bool| json!({ "with": "v1/p/a", "recursive": true, "all": all });
     assert_eq!(compare("v2/s/a", two_secrets(true)), Ok(json!([[[], [], []]])));
-    refused(compare("v2/s/a", two_secrets(false)), "is no folder");
+    refused(compare("v2/s/a", two_secrets(false)), "is not a folder");
     refused(compare("v2/s/a", json!({ "version": 9 })), "never existed");
     refused(compare("v1/p/a", json!({})), "no earlier version");
 }

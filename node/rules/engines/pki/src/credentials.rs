@@ -34,7 +34,8 @@ pub const TYPES: &[CredentialType] = &[
         name: "unstored-x509-certificate",
         issued_at: ISSUED_AT,
         tracking: Tracking::Untracked {
-            advice: "if the role has no_store, other verifiers accept the certificate until it is sent to the mount's revoke",
+            advice: "if the role has no_store, other verifiers accept the certificate until it is sent to the \
+                mount's revoke endpoint",
         },
     },
     CredentialType {

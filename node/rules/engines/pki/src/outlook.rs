@@ -88,7 +88,7 @@ pub fn failures<'a>(
             Ok(_) => {
                 let end_s = renewal::last_end_s(ctx, table, issuer)?;
                 from_s = refused_s(end_s).max(from_s);
-                format!("its renewals end with an issuer above it, at {}", time_text(end_s))
+                format!("its renewals end when an issuer above it expires, at {}", time_text(end_s))
             }
             Err(reason) => reason,
         };

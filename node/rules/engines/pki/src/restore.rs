@@ -71,7 +71,8 @@ pub fn merge_catalog(
             && present.counterpart(issuer).is_some_and(|counterpart| present.can_issue(counterpart))
         {
             difference.warnings.push(format!(
-                "{mount}issuer/{} is newer than the backup. It signs its CRL, and issues again once its usage has issuing-certificates.",
+                "{mount}issuer/{} is newer than the backup. It is kept to sign its CRL. To let it issue \
+                 again, add issuing-certificates to its usage.",
                 issuer.id
             ));
         }
@@ -80,7 +81,10 @@ pub fn merge_catalog(
     match difference.put(ctx, txn, &catalog) {
         Err(Error::TooLarge(_)) => {
             difference.take_present(txn);
-            difference.warnings.push(format!("{mount} keeps its present issuers, keys and settings: with those of the backup, they would be too many."));
+            difference.warnings.push(format!(
+                "{mount} keeps its present issuers, keys and settings: together \
+                with those of the backup, there would be too many."
+            ));
             Ok(())
         }
         other => other,

@@ -141,9 +141,10 @@ pub fn revoke(
             }
             *authority = authority.replace(ctx, txn, catalog)?;
             if !is_own {
-                withdrawal
-                    .warnings
-                    .push("It is an issuer in another mount, and issues no more there.".to_owned());
+                withdrawal.warnings.push(
+                    "The certificate is an issuer in another mount, where it no longer issues certificates."
+                        .to_owned(),
+                );
             }
         }
         withdrawal.is_listed |= revoke_at_parent(ctx, txn, authority, &family, publisher)?;

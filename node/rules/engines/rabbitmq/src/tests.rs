@@ -194,7 +194,7 @@ fn settings_are_read_as_openbao_reads_them_and_mistakes_are_named() {
     for (line, message) in [
         (connection("connection_uri", "amqp://canary"), "management API"),
         (connection("username_template", "{{"), "username_template"),
-        (connection("username_template", "v-{{ .RoleName }}"), "another name each time"),
+        (connection("username_template", "v-{{ .RoleName }}"), "a different name each time"),
         (r#"POST mq/config/lease {"ttl": -1}"#.to_owned(), "ttl must not be negative"),
         (r#"POST mq/roles/x {"vhosts": "canary"}"#.to_owned(), "it must be JSON such as"),
         (

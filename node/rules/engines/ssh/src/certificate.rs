@@ -155,7 +155,7 @@ impl Rules<'_> {
             let is_added = may_add && options.get(&name).is_none_or(|default| *default == value);
             if !is_listed && !is_added {
                 return Err(Error::invalid(
-                    "critical_options has one that is not on the role's allowed list",
+                    "critical_options has an option that is not on the role's allowed list",
                 ));
             }
             options.insert(name, value);
@@ -169,7 +169,7 @@ impl Rules<'_> {
         let given = check_options(&self.given.extensions, "extensions")?;
         let is_listed = |name: &String| items(&role.allowed_extensions).any(|item| item == name);
         if role.allowed_extensions != "*" && !given.keys().all(is_listed) {
-            return Err(Error::invalid("extensions has one that is not on the role's allowed list"));
+            return Err(Error::invalid("extensions has an extension that is not on the role's allowed list"));
         }
 
         if !given.is_empty() {
@@ -247,7 +247,7 @@ impl Rules<'_> {
             KeyData::SkEd25519(_) | KeyData::SkEcdsaSha2NistP256(_) => (&[], 0),
             _ => {
                 return Err(Error::invalid(
-                    "public_key must be RSA of at least 2048 bits, ECDSA or Ed25519, and no certificate",
+                    "public_key must be RSA of at least 2048 bits, ECDSA or Ed25519, and not a certificate",
                 ));
             }
         };

@@ -186,7 +186,7 @@ impl Issuers {
             return Ok(());
         }
         Err(Error::invalid(
-            "issuer_name is in use, or is 'default', or has more than letters, digits, '_', '-' and '.'",
+            "issuer_name is in use, or is 'default', or has characters other than letters, digits, '_', '-' and '.'",
         ))
     }
 }
@@ -259,7 +259,7 @@ pub fn create(
 
     let key = PrivateKey::parse(ctx, &given.private_key)?;
     if key.public()?.key_data() != key::parse_public(&given.public_key)?.key_data() {
-        return Err(Error::invalid("public_key is not that of private_key"));
+        return Err(Error::invalid("public_key does not match private_key"));
     }
     add(ctx, key).map(PlanOutcome::Ready)
 }
@@ -355,8 +355,7 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         }
 
         issuers.default.clear();
-        let warning =
-            "The default issuer is deleted: roles without another cannot sign until there is a new one.";
+        let warning = "The default issuer is deleted: roles that name no other issuer cannot sign until there is a new default.";
         Ok(Reply { warnings: vec![warning.to_owned()], ..Reply::empty(200) })
     })
 }

@@ -336,7 +336,7 @@ fn check_name(name: &str) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "a key's name must consist of letters, digits, '_', '-', '.' and '@', begin and end with one of the \
-         first three, and have at most {TEXT_BYTES_MAX} bytes"
+        "a key's name must consist of letters, digits, '_', '-', '.' and '@', begin and end with a letter, a \
+         digit or '_', and have at most {TEXT_BYTES_MAX} bytes"
     )))
 }

@@ -162,7 +162,7 @@ pub fn set_chain(
             return Err(Error::invalid("certificate in the first element is not a valid leaf certificate"));
         }
         if !is_leaf && !is_authority {
-            return Err(Error::invalid("all certificates behind the first must be of authorities"));
+            return Err(Error::invalid("all certificates after the first must be CA certificates"));
         }
         if is_leaf && certificate.public_key().raw != public {
             return Err(Error::invalid(

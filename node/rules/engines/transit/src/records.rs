@@ -108,7 +108,8 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
         let advice = match difference.trashed {
             Some(_) => "",
             None => {
-                ". If it had newer versions, restore a later backup before you rotate it: else their numbers are used again"
+                ". If it had newer versions, restore a later backup before you rotate it: otherwise their \
+                 version numbers are used again"
             }
         };
         difference.warnings.push(format!(

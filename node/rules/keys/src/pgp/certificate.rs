@@ -63,7 +63,7 @@ pub fn recipient(bytes: &[u8], now_s: u64) -> Result<Recipient, Refusal> {
         return Err("it is revoked");
     }
     if primary.signatures.is_empty() {
-        return Err("it has no valid signature by itself: export it again, with a user id");
+        return Err("it has no valid self-signature: export it again, with a user id");
     }
     if primary.has_expired(now_s) {
         return Err("it has expired: extend it with `gpg --quick-set-expire`, and export it again");

@@ -98,7 +98,9 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
 
     if present.is_none() && !role.bind_secret_id {
         let mount = difference.mount.map_or("", Mount::path);
-        difference.warnings.push(format!("{mount}role/{name} comes back, and its role ID alone logs in"));
+        difference
+            .warnings
+            .push(format!("{mount}role/{name} comes back, and its role ID is enough to log in"));
     }
 
     // If the role ID was replaced after the backup, keep the present ID, and map that to the role.
@@ -173,7 +175,7 @@ fn end(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, secret_ids: &[Creden
         let role = role::load_existing(ctx, mount, &credential.handle)?.value;
         match secret_id::by_accessor(ctx, mount, &role, &credential.id)? {
             Some(found) => secret_id::revoke(ctx, txn, mount, &role, &found),
-            None => return Err(Error::Corrupt("the accessor of a secret ID leads nowhere".to_owned())),
+            None => return Err(Error::Corrupt("the accessor of a secret ID points to no record".to_owned())),
         }
     }
     Ok(())

@@ -137,7 +137,9 @@ pub fn write(
         return Err(Error::invalid("tenant_id is required: the ID or the domain of one tenant"));
     }
     if config.resource.is_empty() {
-        return Err(Error::invalid("resource is required: what clients ask their tokens for"));
+        return Err(Error::invalid(
+            "resource is required: the resource for which clients request their tokens",
+        ));
     }
 
     let txn = named::put(ctx, mount, CONFIG, revision, &config)?;

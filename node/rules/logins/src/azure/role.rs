@@ -110,7 +110,7 @@ pub fn write(
     // have one with the same name.
     if ![&role.principals, &role.groups, &role.subscriptions].iter().any(|list| restricts(list)) {
         return Err(Error::invalid(format!(
-            "name {PRINCIPALS}, {GROUPS} or {SUBSCRIPTIONS}: else everybody in the tenant could log in"
+            "name {PRINCIPALS}, {GROUPS} or {SUBSCRIPTIONS}: otherwise everybody in the tenant could log in"
         )));
     }
 

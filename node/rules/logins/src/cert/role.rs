@@ -315,8 +315,8 @@ pub fn merge(ctx: &mut Context<'_>, _: &mut Txn, difference: &mut Difference<'_>
     if difference.is_present_newer && restored.certificates().unwrap_or_default().iter().any(is_dropped) {
         let path = format!("{}certs/{}", difference.mount.map_or("", Mount::path), restored.name);
         difference.warnings.push(format!(
-            "{path} trusts a certificate again that it has dropped since the backup. If that has leaked, change or \
-             delete the role again."
+            "{path} trusts a certificate again that was removed from it after the backup. If that \
+             certificate's key has leaked, change or delete the role again."
         ));
     }
     Ok(())

@@ -265,7 +265,7 @@ impl Role {
         } else if is_iam && !(self.zones.is_empty() && self.regions.is_empty()) {
             "bound_zones and bound_regions are for roles of the type gce"
         } else if !restricts(&self.projects) && !restricts(&self.accounts) {
-            "name bound_projects or bound_service_accounts: else every customer of Google could log in"
+            "name bound_projects or bound_service_accounts: otherwise every customer of Google could log in"
         } else if self.jwt_lifetime_s_max > JWT_LIFETIME_S_MAX {
             "max_jwt_exp cannot be more than 60 minutes"
         } else {

@@ -83,8 +83,10 @@ pub fn fetch_member(config: &Config, token: &str, responses: &ExternalResponses)
 
     let mut warnings = Vec::new();
     if !organization.login.eq_ignore_ascii_case(&config.organization) {
-        warnings
-            .push(format!("the organization is now called {:?}: write that to config", organization.login));
+        warnings.push(format!(
+            "the organization is now called {:?}: write the new name to config",
+            organization.login
+        ));
     }
 
     Ok(Member {

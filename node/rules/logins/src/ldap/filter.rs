@@ -4,7 +4,7 @@ use conclave_kernel::external_call::ldap::{OCTET_STRING, SEQUENCE, element};
 
 /// Maximum nesting depth of a filter.
 const DEPTH_MAX: usize = 32;
-const UNBALANCED: &str = "each condition must stand in parentheses of its own, as in (&(a=b)(c=d))";
+const UNBALANCED: &str = "each condition must be in parentheses of its own, as in (&(a=b)(c=d))";
 
 // The BER tags of the kinds of filters (RFC 4511, section 4.5.1).
 const AND: u8 = 0xa0;

@@ -75,8 +75,8 @@ pub fn set(
         let passcode = required_passcode(&given.current_passcode.get()?, "current_passcode")?;
         let (passcode_txn, is_right) = enrolment.check_present(ctx, &passcode)?;
         if !is_right {
-            let message = "the passcode of your present device is wrong or used: wait for its next code. If the device \
-                           is lost, ask an administrator for a reset link";
+            let message = "the passcode of your present device is wrong or was already used: wait for its \
+                next code. If the device is lost, ask an administrator for a reset link";
             return Ok(PlanOutcome::Denied(passcode_txn, Error::invalid(message)));
         }
         // The old secret is being replaced, so its code does not have to be marked as used.

@@ -298,7 +298,7 @@ fn parse_silence(
 
     if rule.is_none() && [&entity_id, &accessor, &path].into_iter().all(String::is_empty) {
         return Err(Error::invalid(
-            "a silence needs at least one of rule, entity_id, accessor and path: else it would silence everything",
+            "a silence needs at least one of rule, entity_id, accessor and path: otherwise it would silence everything",
         ));
     }
     if !(1..=DAYS_MAX * DAY_S).contains(&ttl_s) {

@@ -76,7 +76,9 @@ impl Enabled {
         }
         let texts = options.iter().flat_map(|(option, value)| [option, value]).chain([&description, &r#type]);
         if options.len() > OPTIONS_MAX || texts.into_iter().any(|text| text.len() > TEXT_BYTES_MAX) {
-            return Err(Error::invalid("the audit device has too many options, or too long ones"));
+            return Err(Error::invalid(
+                "the audit device has too many options, or options that are too long",
+            ));
         }
 
         let accessor = format!("audit_{type}_{:08x}", rng.next_u32());

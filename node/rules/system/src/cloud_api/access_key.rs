@@ -260,7 +260,9 @@ fn apply_role(
     txn.require(role::key(ctx.barrier, &found.value.name), found.revision);
     let role = found.value;
     if role.allowed_policies.is_empty() {
-        return Err(Error::invalid("the role has no allowed_policies, which would be those of the key"));
+        return Err(Error::invalid(
+            "the role has no allowed_policies, from which the key takes its policies",
+        ));
     }
 
     let default = (!role.no_default_policy).then(|| name::DEFAULT.to_owned());
@@ -286,7 +288,7 @@ fn find_owner(ctx: &Context<'_>, mounts: &MountTable, name: &str) -> Result<Reso
     if found.len() > 1 {
         let ids: Vec<_> = found.into_keys().collect();
         let ids = ids.join(", ");
-        return Err(Error::invalid(format!("{name:?} stands for several entities: name one of {ids}")));
+        return Err(Error::invalid(format!("{name:?} matches several entities: name one of {ids}")));
     }
     match found.into_values().next() {
         Some(resolved) if resolved.entity.disabled => Err(Error::invalid("the entity is disabled")),

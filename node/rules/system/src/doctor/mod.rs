@@ -91,7 +91,7 @@ impl Examiner<'_> {
 
         shown.extend(hidden.iter().map(|(code, count)| {
             let problem = format!("Findings about objects that this token may not list: {count}");
-            Finding::new(code, problem, "Ask again with a token that may")
+            Finding::new(code, problem, "Ask again with a token that may list them")
         }));
         Ok(shown)
     }
@@ -123,7 +123,8 @@ pub fn examine_work(
 
     if mounts.trash_retention_s == 0 {
         let problem = "There is no trash: one command deletes a mount or a secret for good";
-        let finding = Finding::new("trash", problem, "Keep what is deleted for some days");
+        let finding =
+            Finding::new("trash", problem, "Turn on the trash, which keeps deleted data for some days");
         findings.push(finding.with_command("conclave write sys/trash/config retention=168h"));
     }
 
@@ -184,7 +185,7 @@ fn backups(ctx: &Context<'_>, configured: Option<&Schedule>) -> Result<Vec<Findi
     let named = schedules.by_name.iter().map(|(name, schedule)| (name.as_str(), schedule));
     let all: Vec<_> = named.chain(configured.map(|schedule| (CONFIGURED, schedule))).collect();
     if all.is_empty() {
-        let remedy = "Schedule them, to a folder on shared storage or to a bucket";
+        let remedy = "Schedule backups, to a folder on shared storage or to a bucket";
         let command = "conclave write sys/storage/raft/snapshot-auto/config/daily interval=24h retain=7 \
                        storage_type=local path_prefix=FOLDER";
         return Ok(vec![Finding::new("backup", "No backups are scheduled", remedy).with_command(command)]);

@@ -62,8 +62,8 @@ impl Examiner<'_> {
         };
         let held_back = held_back.into_finding(
             "held-back",
-            "People cannot log in, because an import could not bring all that restricts them",
-            "Correct on the old server what the import has reported, and import again",
+            "People cannot log in, because some of their restrictions could not be imported",
+            "On the old server, correct the problems that the import reported, and import again",
         );
         Ok(by_noun.into_iter().filter_map(finding).chain(held_back).collect())
     }
@@ -184,7 +184,7 @@ fn noun(target: &Reference) -> &'static str {
 
 fn remedy(noun: &str) -> &'static str {
     match noun {
-        "entity" => "A deleted entity does not come back. Change or delete what names it",
+        "entity" => "A deleted entity cannot be restored. Change or delete the objects that refer to it",
         "principal" => {
             "Correct the statement. If a name in a resource policy is meant for its new holder, write that policy again"
         }
@@ -192,6 +192,6 @@ fn remedy(noun: &str) -> &'static str {
             "No mount has the region and the account in its ARN, so it neither allows nor denies anything. Correct \
              the statement, or sys/config/cloud-apis"
         }
-        _ => "Correct the name where it is used, or bring back or create what it names",
+        _ => "Correct the name where it is used, or restore or create the missing object",
     }
 }

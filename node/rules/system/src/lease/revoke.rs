@@ -175,7 +175,7 @@ pub struct Irrevocable {
 
 /// All leases that could not be revoked.
 pub fn irrevocable(view: &dyn View, barrier: &Barrier) -> Result<Vec<Irrevocable>, Error> {
-    let error = "what is stored of it cannot be read by this program";
+    let error = "its stored record cannot be read by this release";
     let unreadable = unreadable(view, barrier)?.into_iter();
     let mut leases: Vec<_> = unreadable.map(|id| Irrevocable { id, error: error.to_owned() }).collect();
     secret::each_irrevocable(view, barrier, |found| {

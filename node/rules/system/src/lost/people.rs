@@ -32,7 +32,7 @@ impl Comparison<'_, '_, '_> {
                 Category::Revocation,
                 "credential",
                 id.to_owned(),
-                "ended, with all that was made with it",
+                "ended, with all credentials that were created with it",
                 advice,
             );
             let replay = (with_made == Some(true)).then(|| Replay::EndLeaked(id.to_owned()));

@@ -42,7 +42,8 @@ const LOGIN_SECRETS: &[(Kind, &str, &str)] =
     &[(Kind::UserpassUser, "hash", "password"), (Kind::AppRole, "role_id", "role ID")];
 
 const FROM_AUDIT: &str = "repeat it here: 'conclave audit query' finds the request";
-const TWO_KEYS: &str = "use it in a spare cluster that has restored FILE: here, no key is overwritten";
+const TWO_KEYS: &str =
+    "restore FILE into a spare cluster, and use the key there: keys are never overwritten here";
 
 /// A record that the old site has written or deleted. At least one state has it.
 struct Pair<'a> {

@@ -108,7 +108,7 @@ impl Merger {
     ) -> Result<(), Error> {
         if self.is_approximate {
             self.report
-                .warn("Too much differs to say beforehand what is kept to leave an administrator".to_owned());
+                .warn("Too much differs to predict which records the restore will keep so that an administrator can still log in".to_owned());
             return Ok(());
         }
 

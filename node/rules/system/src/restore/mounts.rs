@@ -144,8 +144,8 @@ impl Merger {
             self.note_rolled_back(ctx, &note_key(ctx.barrier, mount.uuid()), None)?;
             if self.mode.is_known && self.fate(present, Some(&mount)) == Fate::Purged {
                 self.report.warn(format!(
-                    "{} was deleted for good after the backup, and comes back. What was revoked, \
-                     replaced or destroyed in it meanwhile may not be known any more: repeat that",
+                    "{} was deleted for good after the backup, and comes back. The restore may undo \
+                     revocations, replacements and destructions in it since the backup: repeat them",
                     mount.path()
                 ));
             }
@@ -303,7 +303,8 @@ fn keep_safeguards(table: &mut MountTable, present: &MountTable, report: &mut Re
     let mut unite = |top: &str, own: &mut Vec<String>, other: &[String]| {
         for path in other.iter().filter(|path| !path.is_empty() && !own.contains(path)) {
             report.warn(format!(
-                "{top}{path} stays protected, but goes back like all data: if it is newer, it is removed"
+                "{top}{path} stays protected, but is restored like all other data: if it is newer than the \
+                 backup, it is removed"
             ));
         }
         own.extend_from_slice(other);

@@ -61,7 +61,7 @@ impl Undo<'_> {
                 if differs {
                     let shown = self.realm.full_path(own_path);
                     batch.warnings.push(format!(
-                        "{shown} differs from the backup, and stays as it is unless you name it alone"
+                        "{shown} differs from the backup, and stays as it is unless you restore it by its own path"
                     ));
                 }
             }
@@ -113,7 +113,7 @@ impl Undo<'_> {
             let shown = self.realm.full_path(named);
             let noun = found.object.noun;
             return Err(Error::invalid(format!(
-                "{shown} is another {noun} than that of the backup, and no key is overwritten: delete it first"
+                "{shown} is not the same {noun} as in the backup, and no key is overwritten: delete it first"
             )));
         }
         if step.gains_keys || !step.changes.is_empty() {

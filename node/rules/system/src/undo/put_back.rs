@@ -118,7 +118,10 @@ impl Undo<'_> {
         // Read the object back, to learn what the write changes.
         let afterwards = Preview::new(ctx.view, &txn.writes, None);
         let after = realm.read_one(&on_view(ctx, &afterwards), home, path)?.ok_or_else(|| {
-            Error::invalid(format!("{} cannot come back: the same exists under another name", right.path))
+            Error::invalid(format!(
+                "{} cannot be restored: the same object exists under another name",
+                right.path
+            ))
         })?;
         if self.needs_sudo(path, &after.object.shown) {
             self.caller.acl().require(&right.with_sudo(true))?;

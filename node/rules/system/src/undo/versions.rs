@@ -39,8 +39,8 @@ impl Subject<'_> {
             let path = &self.path;
             let word = quoted(&self.path);
             Error::invalid(format!(
-                "{path} has no version {number}, or no longer. To see those that are kept: \
-                 conclave history list {word}"
+                "{path} has no version {number}, or it is no longer kept. To list the versions: conclave \
+                 history list {word}"
             ))
         })
     }

@@ -49,7 +49,7 @@ fn verdict(
 ) -> Result<Result<(), &'static str>, Error> {
     let loaded = Loaded::load(ctx)?;
     let Ok(token) = Compact::parse_unbounded(token) else {
-        return Ok(Err("error parsing token: it is no signed token"));
+        return Ok(Err("error parsing token: it is not a signed token"));
     };
     if !is_signed(ctx, &loaded.table, &token)? {
         return Ok(Err("unable to validate the token signature"));

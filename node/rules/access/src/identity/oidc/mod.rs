@@ -89,8 +89,8 @@ fn check_name(name: &str) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "a name must consist of letters, digits, '_', '-' and '.', begin and end with one of the first \
-         three, and have at most {} bytes",
+        "a name must consist of letters, digits, '_', '-' and '.', begin and end with a letter, a digit or \
+         '_', and have at most {} bytes",
         table::NAME_BYTES_MAX
     )))
 }

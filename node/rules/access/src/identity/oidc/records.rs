@@ -116,7 +116,7 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
             let key = wanted.with_pairs_from(table.keys.get(&name).unwrap_or(&wanted));
             if key.algorithm != wanted.algorithm {
                 warnings.push(format!(
-                    "{} keeps its key pairs, and so its algorithm: write that to change it",
+                    "{} keeps its key pairs, and therefore its algorithm: to change the algorithm, write the key again",
                     earlier.path
                 ));
             }

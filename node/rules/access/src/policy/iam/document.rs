@@ -71,7 +71,7 @@ impl Document {
             return Err(format!("a policy in IAM's language has at most {BYTES_MAX} bytes"));
         }
         let elements = strict_json::object(text.trim_start_matches('\u{feff}').as_bytes())
-            .ok_or("the policy must be one JSON object, in which no object has a name twice")?;
+            .ok_or("the policy must be one JSON object, in which no object has a duplicate key")?;
         refuse_unknown_elements(&elements, &["Version", "Id", "Statement"])?;
 
         let version = elements.get("Version").map_or(Some(OLD_VERSION), Value::as_str);
@@ -99,7 +99,7 @@ impl Document {
             }
         }
         if names_rotator && attachment == Attachment::Secret {
-            faults.push("AllowRotationLambdaArn belongs into the policy of the function's role".to_owned());
+            faults.push("AllowRotationLambdaArn belongs in the policy of the function's role".to_owned());
         }
 
         // All faults are reported together: policies from AWS are about many services, and their author
@@ -192,7 +192,7 @@ impl Statement {
             let example = other_action.map(quote_if_name).filter(|name| !name.is_empty());
             let example = example.map(|name| format!(", such as{name},")).unwrap_or_default();
             ignored.push(format!(
-                "statement {number}: what it says of other services{example} has no effect here"
+                "statement {number}: the part about other services{example} has no effect here"
             ));
             if actions == Actions::NONE || (resources.is_empty() && !excludes_resources) {
                 return Ok(None);

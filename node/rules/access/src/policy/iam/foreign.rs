@@ -13,9 +13,9 @@ const KEY_ACTIONS: [&str; 6] = [
     "kms:reencryptto",
 ];
 
-pub(super) const GUARDS_SECRETS: &str = "it denies the use of KMS keys, which in AWS keeps the caller from their \
-    secrets. Secrets have no such keys here: deny the actions of secretsmanager on those secrets instead. A \
-    NotAction must have kms:*";
+pub(super) const GUARDS_SECRETS: &str = "it denies the use of KMS keys, which in AWS stops the caller from \
+    reading the secrets that these keys encrypt. Secrets have no KMS keys here: deny the actions of \
+    secretsmanager on those secrets instead. A NotAction must have kms:*";
 
 /// The texts of an element, and whether it is `NotAction` or `NotResource`.
 pub(super) type Element<'a> = (Vec<&'a str>, bool);

@@ -58,8 +58,9 @@ impl Document {
                 let renamed = mounts.iter().find_map(|mount| missed_rename(resource, settings, mount));
                 if let Some((former, present)) = renamed {
                     warnings.push(format!(
-                        "statement {}: {former} was renamed to {present}, and the Resource {:?} does not match that \
-                         name. Only the present name counts, also for requests by the former one",
+                        "statement {}: {former} was renamed to {present}, and the Resource {:?} does not \
+                         match that name. Statements match only the current name, even if a request uses the \
+                         former name",
                         statement.number, resource.written
                     ));
                 }

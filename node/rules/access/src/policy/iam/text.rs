@@ -147,7 +147,7 @@ fn variable(inside: &str) -> Result<Token, String> {
         None => (inside, None),
         Some((name, default)) => {
             let default = default.trim().strip_prefix('\'').and_then(|default| default.strip_suffix('\''));
-            (name, Some(default.ok_or("the default of a variable must stand in single quotes")?.to_owned()))
+            (name, Some(default.ok_or("the default of a variable must be in single quotes")?.to_owned()))
         }
     };
     let key = Key::parse(name.trim()).filter(|key| !key.is_set());

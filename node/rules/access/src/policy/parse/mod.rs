@@ -72,8 +72,8 @@ impl Policy {
                 }
                 "PolicyVersion" | "PolicyDocument" => {
                     return Err(DocumentError::whole(
-                        "this is an answer of AWS's IAM, not a policy: give only the object that has Version and \
-                         Statement, as with --query PolicyVersion.Document",
+                        "this is a response from AWS IAM, not a policy: give only the object that has Version \
+                         and Statement, as with --query PolicyVersion.Document",
                     ));
                 }
                 _ => return Err(unknown_key(&entry, "path, name")),

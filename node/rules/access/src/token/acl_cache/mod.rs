@@ -323,8 +323,9 @@ pub fn check_rules(ctx: &Context<'_>, own: &[String], from_entity: &[String]) ->
 fn refuse_held_back(own: &[String], from_entity: &[String]) -> Result<(), Error> {
     if own.iter().chain(from_entity).any(|name| name == HELD_BACK) {
         return Err(Error::invalid(format!(
-            "this user, or one of their groups, was imported without a restriction, and so has the policy {HELD_BACK:?}: \
-             ask an operator to correct what the import has reported, and to import again"
+            "this user, or one of their groups, was imported without a restriction, and so has the policy \
+             {HELD_BACK:?}: ask an operator to correct the problems that the import reported, and to import \
+             again"
         )));
     }
     Ok(())

@@ -96,7 +96,8 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
 
 fn kept_login_warning(mount: &str, connection: &Connection) -> String {
     format!(
-        "{mount}{} keeps its present user and password, and a connection_url that contains them: write these to change them",
+        "{mount}{} keeps its present user and password, and a connection_url that contains them: to change \
+         them, write the connection again",
         connection.path()
     )
 }

@@ -266,7 +266,10 @@ pub fn write(
     } else if changes_account {
         // This is not an error, because the request that created the role may be sent again at any time.
         reply.status = 200;
-        reply.warnings.push("password is ignored: the cluster has replaced it since.".to_owned());
+        reply.warnings.push(
+            "password is ignored: the cluster has rotated the password since the role was created."
+                .to_owned(),
+        );
     }
 
     let due_ms = rotation::next_due_ms(&role);
@@ -352,7 +355,7 @@ fn configure(
         given.schedule.confirmed_by_consumers.unwrap_or(role.confirmed_by_consumers);
     if role.confirmed_by_consumers && role.alternate_username.is_empty() {
         return Err(Error::invalid(
-            "confirmed_by_consumers needs an alternate_username: one user has one password",
+            "confirmed_by_consumers needs an alternate_username: a single user cannot have two valid passwords",
         ));
     }
     role.verification.configure(given)?;

@@ -227,7 +227,7 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     if found.value.rotation.next.is_none() && !found.value.rotation.is_settled(ctx.now_ms) {
         let seconds = CHANGE_MS_MAX / 1_000;
         return Err(Error::invalid(format!(
-            "the last rotation may not be over: try again in {seconds} seconds"
+            "the last rotation may still be in progress: try again in {seconds} seconds"
         )));
     }
 
@@ -312,8 +312,8 @@ pub fn finish(
                 && is_undecided(changed)
             {
                 reply.warnings.push(format!(
-                    "the database has accepted the new password, and it is served. A login with it is tried again \
-                     soon, because that was not possible now: {message}"
+                    "the database has accepted the new password, and clients now get it. Verifying it by a \
+                     login was not possible now, and is tried again soon: {message}"
                 ));
             }
             Plan { txn, reply }.into()

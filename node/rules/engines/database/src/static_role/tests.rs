@@ -134,7 +134,7 @@ fn an_interrupted_rotation_is_completed_with_the_same_password() {
         let now = told(&mut harness);
         assert!(now != before && fake.lets_in(&now.0, &now.1));
         let refused = send(&mut harness, &mut fake, "POST db/rotate-role/app-s {}");
-        assert!(refused.error.contains("may not be over"), "{}", refused.error);
+        assert!(refused.error.contains("may still be in progress"), "{}", refused.error);
         harness.now_ms += CHANGE_MS_MAX;
     }
     fake.loses_answers = true;

@@ -515,7 +515,7 @@ fn users_that_no_lease_knows_are_found_and_dropped_and_no_others() {
 
     fake.refuses = true;
     let refused = ask(&mut harness, &mut fake, "{}");
-    assert!(refused.error.contains("does not tell its users: it is down"), "{}", refused.error);
+    assert!(refused.error.contains("users cannot be listed: it is down"), "{}", refused.error);
     fake.refuses = false;
     let records = harness.view.len();
     let told = ask(&mut harness, &mut fake, r#"{"revoke": true}"#).data;

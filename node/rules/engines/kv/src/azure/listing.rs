@@ -102,5 +102,5 @@ fn page_size(request: &Request<'_>) -> Result<usize, Error> {
 }
 
 fn bad_token() -> Error {
-    bad_parameter(format!("{SKIP_TOKEN} is not one of this listing."))
+    bad_parameter(format!("{SKIP_TOKEN} does not belong to this listing."))
 }

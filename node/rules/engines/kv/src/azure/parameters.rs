@@ -89,6 +89,6 @@ pub(super) fn check_name(text: &str) -> Result<(), Error> {
         return Ok(());
     }
     Err(bad_parameter(format!(
-        "The request URI contains an invalid name: one has 1 to {NAME_BYTES_MAX} letters, digits and hyphens."
+        "The request URI contains an invalid name: a name has 1 to {NAME_BYTES_MAX} letters, digits and hyphens."
     )))
 }

@@ -95,8 +95,9 @@ fn write(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
 
     // The parser's message is dropped, because it could quote a value.
     let given = body.get("secret").and_then(|given| ImportedSecret::deserialize(given).ok());
-    let mut given =
-        given.ok_or_else(|| Error::invalid("secret is not as 'conclave import' of this release sends it"))?;
+    let mut given = given.ok_or_else(|| {
+        Error::invalid("secret is not in the format that 'conclave import' of this release sends")
+    })?;
     // `unread` is sent beside the secret, because earlier releases refuse new fields inside it.
     let unread =
         body.get("unread").and_then(|list| BTreeSet::<usize>::deserialize(list).ok()).unwrap_or_default();

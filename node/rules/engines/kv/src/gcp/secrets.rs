@@ -326,5 +326,5 @@ pub(super) fn page_size(request: &Request<'_>) -> Result<usize, Error> {
 }
 
 pub(super) fn bad_token() -> Error {
-    invalid("The page token is not one of this listing.")
+    invalid("The page token does not belong to this listing.")
 }

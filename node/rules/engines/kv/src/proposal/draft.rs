@@ -436,7 +436,7 @@ impl Edit {
         }
         if envelope::is_envelope(&earlier.json) {
             return Err(Error::invalid(
-                "that version is encrypted by its client, as a whole: roll back all of it",
+                "that version is encrypted by its client as a whole: roll back all of it, without naming keys",
             ));
         }
 
@@ -614,7 +614,8 @@ fn require_keys<'k>(
 fn check_version(path: &str, expected: Option<u64>, current: u64) -> Result<(), Error> {
     let Some(expected) = expected.filter(|expected| *expected != current) else { return Ok(()) };
     Err(Error::invalid(format!(
-        "{path} has changed meanwhile, from version {expected} to {current}, so nothing is written: look at it again"
+        "{path} has changed meanwhile, from version {expected} to {current}, so nothing is written: review \
+         the current version, and try again"
     )))
 }
 
@@ -628,7 +629,8 @@ fn read(ctx: &Context<'_>, secret: &Secret<'_>, number: u64) -> Result<Value, Er
 fn read_plain(ctx: &Context<'_>, secret: &Secret<'_>, number: u64) -> Result<Value, Error> {
     if secret.is_client_encrypted(ctx)? {
         return Err(Error::invalid(format!(
-            "{} is encrypted by its client, as a whole and for its path, so its keys cannot be changed or promoted: leave it out",
+            "{} is encrypted by its client as a whole, and the encryption is tied to its path, so its keys \
+             cannot be changed or promoted: leave it out",
             secret.shown()
         )));
     }

@@ -21,8 +21,8 @@ use crate::v2::value::Value;
 use crate::v2::{Author, Slot, data};
 use crate::{reference_syntax, whole};
 
-const TOO_LARGE: &str = "too much refers to this key for one change: add the new key, change the referrers, and then \
-    remove the old key";
+const TOO_LARGE: &str = "this key has too many references to update in one change: add the new key, change \
+    the secrets that refer to it, and then remove the old key";
 
 #[derive(Clone)]
 pub struct RenamedKey {

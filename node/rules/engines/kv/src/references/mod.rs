@@ -393,7 +393,10 @@ pub(crate) fn copy_warning(secret: &Secret<'_>, source: &Location<'_>) -> Option
     let meta = secret.meta.as_ref()?;
     let folder = format!("{}/", source.shown().trim_end_matches('/'));
     let target = meta.targets(meta.current()).find(|target| format!("{target}/").starts_with(&folder))?;
-    Some(format!("The copy of {} still refers to {target}, and not to the copy of that", secret.shown()))
+    Some(format!(
+        "The copy of {} still refers to {target}, and not to the copy of that secret",
+        secret.shown()
+    ))
 }
 
 /// Reports the secrets of a mount that nobody can read, because one of their references is broken.

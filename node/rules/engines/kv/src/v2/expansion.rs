@@ -35,8 +35,8 @@ pub(crate) const BYTES_PER_STEP: usize = 256;
 /// Index, among the sources of an expansion, of the secret that is being read.
 const ORIGIN: usize = 0;
 
-pub(crate) const NOT_ROTATED: &str =
-    "a secret cannot both have references and be rotated: rotate a secret of its own, and refer to that";
+pub(crate) const NOT_ROTATED: &str = "a secret cannot both have references and be rotated: put the rotated value into a separate secret, and \
+     refer to that secret";
 
 impl Meta {
     /// Refuses to rotate a replica, or a secret whose current version has references. A rotator has no rights
@@ -587,7 +587,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
     fn load_parent(&mut self, reference: Reference<'_>, depth: usize) -> Result<usize, Error> {
         if depth == DEPTH_MAX {
             let problem =
-                format!("inherits in a circle, or more than {DEPTH_MAX} deep: choose another parent");
+                format!("inherits in a circle, or more than {DEPTH_MAX} levels deep: choose another parent");
             return Err(broken(reference, &problem));
         }
         self.load(reference)

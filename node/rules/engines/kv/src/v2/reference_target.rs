@@ -87,7 +87,8 @@ pub(crate) fn locate<'r>(
             is_inherited,
         }),
         _ => Err(Error::invalid(format!(
-            "the reference to {typed} names no secret of a key-value mount: begin its path with the mount, or restore that"
+            "the reference to {typed} names no secret of a key-value mount: begin its path with the mount, or \
+             restore the mount"
         ))),
     }
 }

@@ -41,7 +41,7 @@ pub(crate) fn keep_safeguards(
     if numbers.is_empty() {
         return Ok(None);
     }
-    let text = format!("the versions {numbers:?} were destroyed here, and stay so");
+    let text = format!("the versions {numbers:?} were destroyed here, and stay destroyed");
     Ok(Some(report_line(slot.mount, slot.path, &text)))
 }
 

@@ -103,7 +103,8 @@ impl WriteBack<'_, '_> {
 pub(crate) fn kept_warning(keys: &BTreeSet<String>) -> Option<String> {
     (!keys.is_empty()).then(|| {
         format!(
-            "Unchanged values keep their references, or stay inherited: {}. To store a value itself: conclave set -replace-references KEY",
+            "Unchanged values keep their references, or stay inherited: {}. To store a plain value instead: \
+             conclave set -replace-references KEY",
             key_name::list(keys)
         )
     })

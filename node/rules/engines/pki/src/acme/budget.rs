@@ -73,7 +73,9 @@ impl Payer {
             let wait_ms = full_ms.saturating_sub(ctx.now_ms + REFILL_MS);
             if wait_ms > 0 {
                 let who = budget.message_start;
-                let detail = format!("{who} begun too much that has led to no certificate: try again later");
+                let detail = format!(
+                    "{who} made too many requests that have not led to a certificate: try again later"
+                );
                 return Err(RATE_LIMITED
                     .because(&detail)
                     .with_header("retry-after", wait_ms.div_ceil(1_000).to_string()));

@@ -282,7 +282,7 @@ pub fn revoke(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     };
     if !is_allowed {
         return Err(UNAUTHORIZED.because(
-            "a certificate is revoked with its key, by its account, or by one that has proven all its names",
+            "a certificate can be revoked only with its key, by its account, or by an account that has proven all its names",
         ));
     }
 

@@ -48,7 +48,9 @@ impl<'m> Directory<'m> {
 
         let role_name = match request.param("role") {
             "" if settings.default_directory_policy == FORBID => {
-                return Err(UNAUTHORIZED.because("the default directory is forbidden: use that of a role"));
+                return Err(
+                    UNAUTHORIZED.because("the default directory is forbidden: use the directory of a role")
+                );
             }
             "" => settings.default_role(),
             name => Some(name),

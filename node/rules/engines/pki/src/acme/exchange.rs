@@ -84,7 +84,7 @@ impl Exchange<'_> {
 
         let jws = Jws::from_body(ctx, self.request.raw_body)?;
         if jws.url != self.directory.url_in_mount(self.request.path) {
-            return Err(UNAUTHORIZED.because("url is not the URL of this request, by path in config/cluster"));
+            return Err(UNAUTHORIZED.because("url is not the URL of this request: it must begin with the path that is set in config/cluster"));
         }
         // Check the nonce before the signature, because that is cheaper.
         nonce::redeem(ctx, &mut self.store, jws.nonce.as_deref().unwrap_or_default())?;

@@ -65,7 +65,7 @@ impl Jws {
         };
         let object = |part: &str| {
             strict_json::object(&decode(part)?)
-                .ok_or_else(|| MALFORMED.because("the header or the payload is no JSON object"))
+                .ok_or_else(|| MALFORMED.because("the header or the payload is not a JSON object"))
         };
 
         let header = object(protected)?;

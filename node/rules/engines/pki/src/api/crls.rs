@@ -339,7 +339,8 @@ fn parse_extensions(objects: &[&Object]) -> Result<Vec<Extension>, Error> {
             [extension::AUTHORITY_KEY_ID, extension::CRL_NUMBER, extension::DELTA_CRL].contains(&&oid[..]);
         if is_reserved || extension::find(&extensions, &oid).is_some() || extensions.len() == EXTENSIONS_MAX {
             return Err(Error::invalid(
-                "extensions has too many, or one twice, or one that is reserved: the key identifier and the numbers",
+                "extensions has too many entries, a duplicate, or a reserved one (authority key identifier, \
+                 CRL number or delta CRL indicator)",
             ));
         }
 

@@ -104,7 +104,9 @@ fn given_id(
     } else if is_uuid(&id) && certificates.len() == 1 {
         Ok(Some(id))
     } else {
-        Err(Error::invalid("issuer_id must be a UUID in lower case, and the bundle one certificate"))
+        Err(Error::invalid(
+            "issuer_id must be a UUID in lower case, and the bundle must have exactly one certificate",
+        ))
     }
 }
 

@@ -172,6 +172,6 @@ impl TryFrom<String> for Certificate {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        BASE64.decode(text).ok().and_then(|der| Self::parse(&der)).ok_or("it is no certificate")
+        BASE64.decode(text).ok().and_then(|der| Self::parse(&der)).ok_or("it is not a certificate")
     }
 }

@@ -117,7 +117,7 @@ fn type_number(
     const NOT_IN_VAULT: &str =
         "Vault has no keys of type xchacha20-poly1305: it would take this backup for an HMAC key";
     const ASK_FOR_VAULT: &str =
-        "Vault numbers HMAC keys otherwise: to restore this key there, read the backup with format=vault";
+        "Vault numbers HMAC keys differently: to restore this key there, read the backup with format=vault";
 
     let server = format
         .known_or(BackupFormat::OpenBao)
@@ -228,8 +228,9 @@ fn import_versions(
 ) -> Result<Txn, Error> {
     let imported = parse_key(ctx, name, &RestoreRequest::parse(body)?)?;
     let present = key::load(ctx, mount, name)?.filter(|present| present.key.agrees_with(&imported));
-    let present =
-        present.ok_or_else(|| Error::invalid("they are versions of another key than the one here"))?;
+    let present = present.ok_or_else(|| {
+        Error::invalid("these versions belong to another key than the key of this name here")
+    })?;
 
     let mut key = present.key.clone();
     key.add_versions(&imported);

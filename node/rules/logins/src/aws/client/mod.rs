@@ -280,8 +280,8 @@ impl ClientConfig {
     pub fn key(&self) -> Result<Key<'_>, Error> {
         if self.access_key.is_empty() || self.secret_key.is_empty() {
             return Err(Error::invalid(
-                "IAM must be asked, and config/client has no access_key and secret_key: set them, or bind \
-                 the role to ARNs without a path and set resolve_aws_unique_ids to false",
+                "this needs a lookup in IAM, but config/client has no access_key and secret_key: set them, or \
+                 bind the role to ARNs without a path and set resolve_aws_unique_ids to false",
             ));
         }
         Ok(Key { id: &self.access_key, secret: &self.secret_key })

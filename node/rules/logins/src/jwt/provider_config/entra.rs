@@ -53,14 +53,14 @@ pub fn groups(
         (None, None) => return Err(refuse("the token has no claim \"oid\"").into()),
     };
     if !is_trustworthy(&url) {
-        return Err(refuse("the token names a source of groups that is no https URL").into());
+        return Err(refuse("the token names a source of groups that is not an https URL").into());
     }
 
     let task = Task::Query(br#"{"securityEnabledOnly":false}"#.to_vec().into());
     let request =
         ExternalRequest::new(&url, subject.authorities, task).with_header("content-type", "application/json");
     let outcome = subject.responses.outcome(request.with_bearer_token(subject.access_token))?;
-    let remedy = "the application needs the permission User.Read, and the role the scope profile";
+    let remedy = "the application needs the permission User.Read, and the role needs the scope profile";
     let ids = serde_json::from_value(parse_response(outcome, "Microsoft Graph", remedy)?["value"].take());
     Ok(Some(ids.map_err(|_| refuse("the answer of Microsoft Graph has no list"))?))
 }

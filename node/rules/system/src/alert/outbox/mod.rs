@@ -304,8 +304,11 @@ pub fn failing(ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
             None => continue,
         };
 
-        let finding =
-            Finding::new("receiver", problem, "Repair or remove it. A test that succeeds ends this finding");
+        let finding = Finding::new(
+            "receiver",
+            problem,
+            "Repair or remove the receiver. A successful test clears this finding",
+        );
         findings.push(finding.with_command(format!("conclave receiver test {name}")));
     }
     Ok(findings)

@@ -250,7 +250,7 @@ impl Verifier {
             // among others that share one hash.
             if (number, noted) != (newest, hash) {
                 let message = format!(
-                    "line number {number} does not match the hash that was noted elsewhere: the audit log \
+                    "line number {number} does not match the hash that was recorded elsewhere: the audit log \
                      was rewritten up to here"
                 );
                 self.report(place, message);
@@ -282,7 +282,7 @@ impl Verifier {
         };
         if let Some(number) = noted.filter(|number| *number > newest) {
             let message = format!(
-                "the audit log ends with line number {newest}, but was noted elsewhere up to number \
+                "the audit log ends with line number {newest}, but was recorded elsewhere up to number \
                  {number}: its end is missing"
             );
             self.report(self.end, message);
@@ -330,8 +330,8 @@ fn missing_message(missing: u64, at_begin: bool) -> String {
         if missing == 1 { "1 line is missing".to_owned() } else { format!("{missing} lines are missing") };
     if at_begin {
         format!(
-            "{lines} before this one, the first: give the older files first, or the number of this line \
-             with --from"
+            "{lines} before this one, the first of the input: give the older files first, or the number of \
+             this line with --from"
         )
     } else {
         format!("{lines} before this one")

@@ -190,7 +190,7 @@ fn parse_destination(
 
     let max_bytes = match LocalRequest::parse(body)?.local_max_space {
         Some(given) => u64::try_from(given)
-            .map_err(|_| Error::invalid("'local_max_space' is a number of bytes; 0 stands for no limit"))?,
+            .map_err(|_| Error::invalid("'local_max_space' is a number of bytes; 0 means no limit"))?,
         None => match before {
             Some(Destination::Local { max_bytes }) => *max_bytes,
             _ => 0,

@@ -314,8 +314,8 @@ impl SealConfig {
             let public_key = unwrap_key(present.expose(), &context, &slot.wrapped_public_key).ok_or_else(|| {
                 let target = if self.is_automatic() { " -target=recovery" } else { "" };
                 Error::Invalid(format!(
-                    "the key shares were made before all nodes ran this release, or were sent in a wrapped response, so \
-                     they get no new root key. Replace them once, and try again: \
+                    "the key shares were made before all nodes ran this release, or were sent in a wrapped \
+                     response, so they cannot protect a new root key. Replace them once, and try again: \
                      conclave operator rekey{target} -init -verify"
                 ))
             })?;
@@ -417,7 +417,7 @@ impl SealConfig {
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let stored: Stored = serde_json::from_slice(bytes).map_err(|_| corrupt("it cannot be read"))?;
         if stored.version != VERSION {
-            return Err(corrupt("it is of another version of this program"));
+            return Err(corrupt("it was written by another version of this program"));
         }
 
         if let Some(slot) = &stored.shares {

@@ -145,7 +145,7 @@ impl<'a> Change<'a> {
             // Only the rotator that has made a value can revoke it.
             Rotator::Registered(_) if rotation.run.is_some() || rotation.retiring.is_some() => {
                 return Err(Error::invalid(
-                    "the last rotation is not over: cancel it, or revoke its earlier value with confirm-rotation/PATH",
+                    "the last rotation is not finished: cancel it, or revoke its earlier value with confirm-rotation/PATH",
                 ));
             }
             Rotator::Registered(named) => rotation.settings.set_named(named),

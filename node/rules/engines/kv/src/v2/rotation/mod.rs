@@ -89,7 +89,8 @@ const HISTORY_MAX: usize = 10;
 const RECHECK_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 const NO_SECRET: &str = "there is no such secret: write its first version before it is rotated";
 const NOT_CONFIGURED: &str = "this secret is not rotated: configure that at rotation/PATH first";
-const FOLLOWS: &str = "this secret follows a static role: rotate and confirm that, with rotate-role/NAME and confirm-rotation/NAME of the database mount";
+const FOLLOWS: &str = "this secret follows a static role: rotate and confirm the role instead, with \
+    rotate-role/NAME and confirm-rotation/NAME of the database mount";
 
 /// JSON text of a secret's fields.
 type Fields = Zeroizing<String>;

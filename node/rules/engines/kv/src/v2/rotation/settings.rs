@@ -188,7 +188,7 @@ impl Settings {
             None => self.address.configure(ctx, request.address)?,
             Some(NamedRotator { name, .. }) if request.address.is_given() => {
                 return Err(Error::invalid(format!(
-                    "this secret uses rotators/{name}: change that, or delete rotation/PATH first"
+                    "this secret uses rotators/{name}: change that rotator, or delete rotation/PATH first"
                 )));
             }
             Some(_) => None,

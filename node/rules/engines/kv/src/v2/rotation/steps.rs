@@ -355,7 +355,7 @@ impl Rotation {
     fn abandon_for_version(&mut self, ctx: &Context<'_>, version: Option<u64>) {
         self.give_up(ctx.now_ms);
         let reason = match version {
-            Some(version) => format!("version {version} was written meanwhile: it stays"),
+            Some(version) => format!("version {version} was written meanwhile, and is kept"),
             None => "the version that was to be replaced was deleted meanwhile".to_owned(),
         };
         self.note(ctx.now_ms, None, Some(reason));

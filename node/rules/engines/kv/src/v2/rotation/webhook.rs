@@ -169,7 +169,9 @@ pub fn new_fields(current: &[u8], answer: &[u8]) -> Result<Option<Zeroizing<Vec<
     }
 
     let refuse = || {
-        "the webhook answered createSecret with something else than {\"data\": {...}}: an empty answer has a value made here".to_owned()
+        "the webhook answered createSecret with something other than {\"data\": {...}}: send that, or an \
+         empty response to have the cluster generate the value"
+            .to_owned()
     };
     let answer = WipedValue::parse(answer).map_err(|_| refuse())?;
     let data = match &answer.0 {
