@@ -113,12 +113,13 @@ pub async fn import_pki(importer: &mut Importer, mount: &Mount) -> Result<(), Fa
 
     if is_keyless {
         importer.skip(format!(
-            "{base}keys: the keys of issuers cannot be read, so the imported issuers sign nothing here. If you have a key, \
-             write it to {base}keys/import. Else cross-sign, so that verifiers need no change: conclave write -field=csr \
-             {base}intermediate/generate/internal common_name=NAME > new.csr; there, in the mount of the parent: vault write \
-             -field=certificate PARENT/root/sign-intermediate csr=@new.csr format=pem_bundle ttl=TTL > new.pem; conclave write \
-             {base}intermediate/set-signed certificate=@new.pem. Keep the other server's CRL and OCSP reachable until its \
-             certificates have ended"
+            "{base}keys: the keys of issuers cannot be read, so the imported issuers sign nothing here. If \
+             you have a key, write it to {base}keys/import. Otherwise cross-sign, so that verifiers need no \
+             change: conclave write -field=csr {base}intermediate/generate/internal common_name=NAME > \
+             new.csr; there, in the mount of the parent: vault write -field=certificate \
+             PARENT/root/sign-intermediate csr=@new.csr format=pem_bundle ttl=TTL > new.pem; conclave write \
+             {base}intermediate/set-signed certificate=@new.pem. Keep the other server's CRL and OCSP \
+             reachable until its certificates have ended"
         ));
     }
 
@@ -173,8 +174,9 @@ fn note_subject(importer: &mut Importer, path: &str, role: &Value) {
     let names = Vec::from_iter(SUBJECT_LISTS.into_iter().filter(has_several));
     if !names.is_empty() {
         importer.note(format!(
-            "{path} ({}): its certificates get another subject here. Several values are one part of it there (OU=a+OU=b), and \
-             separate parts here (OU=b,OU=a): add the new form to access lists that match the whole subject",
+            "{path} ({}): its certificates get another subject here. The other server joins several values \
+             into one part of the subject (OU=a+OU=b), and this server keeps them separate (OU=b,OU=a): add \
+             the new form to access lists that match the whole subject",
             names.join(", ")
         ));
     }
@@ -365,8 +367,9 @@ pub async fn import_ssh(importer: &mut Importer, mount: &Mount) -> Result<(), Fa
     let has_key = async |client| matches!(read_item(client, Request::get(&path)).await, Ok(Some(_)));
     if importer.selection.selects(&path) && has_key(&from).await && !has_key(&to).await {
         importer.skip(format!(
-            "{path}: its private key cannot be read. If you have it, write it here with its public_key. Else make a new one \
-             with conclave write {path} key_type=ed25519, and add it to the keys that hosts and users trust"
+            "{path}: its private key cannot be read. If you have it, write it here with its public_key. \
+             Otherwise make a new one with conclave write {path} key_type=ed25519, and add it to the keys \
+             that hosts and users trust"
         ));
     }
     Ok(())

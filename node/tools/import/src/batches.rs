@@ -263,7 +263,7 @@ impl Batches {
                 }
                 Some(Status::Ended) => {
                     importer.keep_refusal(ended_key(&path, &id), "");
-                    Fate::Needless("what has expired, or was revoked or deleted here")
+                    Fate::Needless("items that have expired, or were revoked or deleted here")
                 }
                 Some(Status::Differs | Status::Refused) | None => {
                     let differs = if self.is_overwritable {

@@ -35,8 +35,8 @@ pub async fn import(importer: &mut Importer, mount: &Mount) -> Result<(), Failur
 
         if folder.json(config).is_ok_and(|stored| is_empty(&stored.unwrap_or_default()[credential])) {
             importer.note(format!(
-                "{base}{config}: it has no {credential}, so the other server has acted as its own machine or pod: give \
-                 this cluster's nodes the same rights, and check this path here"
+                "{base}{config}: it has no {credential}, so the other server used the identity of its machine \
+                 or pod: give this cluster's nodes the same rights, and check this path here"
             ));
         }
         return Ok(());
@@ -45,7 +45,8 @@ pub async fn import(importer: &mut Importer, mount: &Mount) -> Result<(), Failur
     // The source is a running server, so report what it does not return.
     if importer.selection.selects(base) {
         importer.skip(format!(
-            "{base}{config}: its credential cannot be read: write it here, with one of its own"
+            "{base}{config}: its credential cannot be read: write this configuration here, with a separate \
+             credential for this cluster"
         ));
     }
     if is_aws {

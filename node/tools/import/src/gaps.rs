@@ -38,7 +38,7 @@ impl Gaps {
     pub fn cause_to_hold_back(&self, policies: &Value) -> Option<String> {
         let missing = texts(&to_list(policies))
             .find_map(|name| self.missing_policies.get(&name.trim().to_lowercase()))?;
-        Some(format!("the policy {missing:?} did not come"))
+        Some(format!("the policy {missing:?} was not imported"))
     }
 
     /// Whether any of these policies means something else at the target.
@@ -66,6 +66,6 @@ pub fn hold_back(policies: &mut Value) {
 /// Returns the report's line for an item whose people are held back.
 pub fn held_back_line(path: &str, cause: &str) -> String {
     format!(
-        "{path}: its people are held back, and cannot log in, because {cause}: correct that there, and import again"
+        "{path}: its people are held back and cannot log in, because {cause}: correct that there, and import again"
     )
 }

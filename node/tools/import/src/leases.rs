@@ -94,7 +94,7 @@ fn fate(source: &TokenStore, id: &str, lease: &Lease) -> Option<Fate> {
     match mount.map(|mount| mount.kind.as_str()) {
         Some("database" | "rabbitmq" | "aws" | "kubernetes" | "pki") if has_expiry => None,
         Some("kv" | "generic") => Some(Fate::Needless("the lease of a KV secret, whose end changes nothing")),
-        Some("ssh") => Some(Fate::Needless("a one-time password does not come along")),
+        Some("ssh") => Some(Fate::Needless("a one-time password cannot be imported")),
         _ => Some(Fate::Left("a lease that no engine here can revoke: revoke it on the old server")),
     }
 }

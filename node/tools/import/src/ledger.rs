@@ -13,10 +13,11 @@ use crate::selection::Selection;
 use crate::stored::{Class, Fate, Source};
 
 /// The remedy for keys whose item has a line of its own in the report.
-pub const NAMED: &str = "parts of what is listed as not imported";
+pub const NAMED: &str = "parts of items that are listed as not imported";
 const UNKNOWN: &str =
     "unknown to this program: find out there what it belongs to, and set that up here by hand";
-pub const NAMESPACE: &str = "this server has no namespaces: import each by -namespace=PATH, best into a cluster of its own. Its policies are confined to its mounts";
+pub const NAMESPACE: &str = "this server has no namespaces: import each by -namespace=PATH, preferably into a \
+    cluster of its own. Its policies are confined to its mounts";
 
 #[derive(Default)]
 pub struct Ledger {

@@ -255,7 +255,7 @@ fn report_withheld(importer: &mut Importer, mount: &Mount, what: &str) {
     let otherwise = if importer.is_stored() {
         ". With -only, select sys/policies, identity and the whole mount too".to_owned()
     } else {
-        format!(", or import them all the same with -only={}", mount.path.trim_end_matches('/'))
+        format!(", or import them anyway with -only={}", mount.path.trim_end_matches('/'))
     };
 
     let aliases =
@@ -265,7 +265,7 @@ fn report_withheld(importer: &mut Importer, mount: &Mount, what: &str) {
     let roles = importer.gaps.roles.iter().filter(|path| path.starts_with(&mount.path)).cloned();
     let cause = match Vec::from_iter(owners.chain(roles).take(CAUSES_MAX)).as_slice() {
         [] => "a policy, an entity, a group or a setting in this report is missing or differs".to_owned(),
-        records => format!("{} did not come with all restrictions", records.join(", ")),
+        records => format!("{} could not be imported with all restrictions", records.join(", ")),
     };
 
     importer.skip(format!(
@@ -318,12 +318,12 @@ async fn import_entries(
             if importer.is_stored() {
                 let lacking = match lacking_policy(gaps, &source) {
                     Some(name) => format!("the policy {name:?}"),
-                    None if has_gap => "all that restricts it".to_owned(),
+                    None if has_gap => "each of its restrictions".to_owned(),
                     None => "all of its entity and its groups".to_owned(),
                 };
                 importer.skip_one_of_many(
                     "roles and users",
-                    format!("{path}: it stays out until {lacking} is here"),
+                    format!("{path}: it is not imported until {lacking} is here"),
                 );
             }
             Outcome::Refused

@@ -107,7 +107,10 @@ fn selected_mounts(folder: &Folder, rule: &Enforcement) -> Vec<String> {
 fn keep_out(importer: &mut Importer, folder: &Folder, rule: &Enforcement, why: &str) {
     importer.gaps.accessors.extend(selected_mounts(folder, rule));
     if importer.selection.overlaps("auth") {
-        importer.skip(format!("{}: the logins that it may apply to stay out, because {why}", rule.path()));
+        importer.skip(format!(
+            "{}: the logins that it may apply to are not imported, because {why}",
+            rule.path()
+        ));
     }
 }
 

@@ -154,8 +154,8 @@ pub async fn remove(importer: &mut Importer, gone: Vec<Gone>) -> Result<(), Fail
             }
 
             importer.note(format!(
-                "{path}: it is gone there, and goes with all that was written to it here. While it is in the trash, 'conclave trash \
-                 restore {path}' brings it back"
+                "{path}: it is gone there, so it is disabled here too, with all data that was written to it \
+                 here. While it is in the trash, 'conclave trash restore {path}' brings it back"
             ));
             importer.count_removed(&path);
             importer.disabled.insert(path);

@@ -160,7 +160,8 @@ pub fn conflict(name: &str, source: &MountEntry, target_mounts: &MountEntries) -
     };
     if target.accessor == source.accessor && source.is_versioned() && !target.is_versioned() {
         return Some(format!(
-            "it has got versions there: run conclave kv enable-versioning {name}, and import again with -overwrite"
+            "it was upgraded to keep versions there: run conclave kv enable-versioning {name}, and import \
+             again with -overwrite"
         ));
     }
 

@@ -124,7 +124,7 @@ pub async fn is_taken(importer: &mut Importer, path: &str, exists: bool) -> Resu
         _ if importer.overwrites && importer.selection.names(path) => return Ok(false),
         Some(namespace) => format!("the namespace {namespace}"),
         None if importer.namespace().is_none() || is_own => return Ok(false),
-        None if exists || has_holders(importer, path).await? => "others than this namespace".to_owned(),
+        None if exists || has_holders(importer, path).await? => "holders outside this namespace".to_owned(),
         None => return Ok(false),
     };
 

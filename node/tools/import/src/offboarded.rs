@@ -48,5 +48,5 @@ impl Offboarded {
 }
 
 pub fn line(item: &str) -> String {
-    format!("{item}: this person was offboarded here, and stays out with their logins and tokens")
+    format!("{item}: this person was offboarded here, so their logins and tokens are not imported")
 }

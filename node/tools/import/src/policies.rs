@@ -131,7 +131,10 @@ async fn import_acl(
     let is_known = importer.journal.as_ref().is_some_and(|journal| journal.knows(path));
     if !is_known && keeps_default(importer, path, original).await? {
         if policy_text::is_old_default(original) {
-            importer.note(format!("{path}: it is that of an old release, so the one here stays, which also allows logins at the OIDC provider"));
+            importer.note(format!(
+                "{path}: it is the default policy of an old release, so this cluster keeps \
+                its own, which also allows logins at the OIDC provider"
+            ));
         }
         importer.settle(path);
         return Ok(true);
@@ -264,8 +267,8 @@ fn note_changes(
     }
     if rewritten.has_moved_paths {
         importer.note(format!(
-            "{path}: for those whose IDs are different here, its templates lead to other paths: move their secrets. \
-             Paths that it denied by the former IDs are denied to all its holders"
+            "{path}: for entities and groups whose IDs are different here, its templates lead to other paths: \
+             move their secrets. Paths that it denied by the former IDs are denied to all its holders"
         ));
     }
 

@@ -25,7 +25,8 @@ pub fn usable(name: &str) -> Option<String> {
 pub fn replaced_line(name: &str) -> Option<String> {
     let stand_in = usable(name)?;
     Some(format!(
-        "the policy name {name:?}: it is {stand_in} here, since no policy has it there, and none can have it here. It grants nothing"
+        "the policy name {name:?}: it is {stand_in} here, because the name is not valid here. No policy has \
+         this name there, so it grants nothing"
     ))
 }
 

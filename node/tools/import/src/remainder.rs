@@ -129,8 +129,8 @@ fn external_plugins(catalog: &Value) -> Vec<String> {
 pub async fn report_server(importer: &mut Importer) -> Result<(), Failure> {
     if importer.selection.selects("auth/token") {
         importer.skip(
-            "auth/token: tokens cannot be read, nor their cubbyholes and wrapped responses: clients log in again, and \
-             tokens that were made by hand are made anew with conclave token create",
+            "auth/token: tokens cannot be read, nor their cubbyholes and wrapped responses: clients log in \
+             again, and tokens that were made by hand are created again with conclave token create",
         );
     }
     report(importer, "", ALL).await
@@ -140,7 +140,8 @@ pub async fn report_server(importer: &mut Importer) -> Result<(), Failure> {
 pub async fn report_totp_keys(importer: &mut Importer, mount: &Mount) -> Result<(), Failure> {
     let keys = NotImported::list(
         "keys",
-        "the secrets of TOTP keys cannot be read: write each key here with its url, or generate it anew and enrol its user again",
+        "the secrets of TOTP keys cannot be read: write each key here with its url, or generate a new one and \
+         enrol its user again",
     );
     report(importer, &mount.path, &[keys]).await
 }

@@ -31,11 +31,11 @@ const KNOWN_FIELDS: &str = "type id accessor parent policies path meta display_n
 const COPIED_FIELDS: [&str; 6] = ["accessor", "policies", "meta", "role", "entity_id", "bound_cidrs"];
 
 const ENDED: &str = "a token that has ended";
-pub const ROOT: &str = "a root token: use this cluster's own, or better a login";
+pub const ROOT: &str = "a root token: use this cluster's own root token, or preferably a login";
 const UNKNOWN: &str =
     "a token with an inline policy, a control group or an unknown field: its holder must get a new one";
 const RESTRICTED: &str =
-    "a token whose policy, entity, role or MFA did not come as it is there: correct that, and import again";
+    "a token whose policy, entity, role or MFA is missing or different here: correct that, and import again";
 const NO_METHOD: &str = "a token of a login method that is not here: its holder must use another one";
 const TOO_DEEP: &str = "a token with more than 32 ancestors: create a new one";
 const TOO_LARGE: &str = "a cubbyhole of about 1 MiB or more: its holder must move the data into KV";

@@ -107,9 +107,10 @@ async fn import_key(importer: &mut Importer, base: &str, name: &str) -> Result<b
     if !there.exportable || !there.allow_plaintext_backup {
         let namesake = if target.is_some() { ". The key of this name here may be another one" } else { "" };
         importer.skip(format!(
-            "{path}: it may not be backed up, so what it has encrypted cannot be decrypted here. Allow that for good with \
-             vault write {path}/config exportable=true allow_plaintext_backup=true, and import again; or decrypt the \
-             data there and encrypt it with a new key here{namesake}"
+            "{path}: it may not be backed up, so what it has encrypted cannot be decrypted here. Allow \
+             backups, which cannot be undone, with vault write {path}/config exportable=true \
+             allow_plaintext_backup=true, and import again; or decrypt the data there and encrypt it with a \
+             new key here{namesake}"
         ));
         return Ok(target.is_some());
     }

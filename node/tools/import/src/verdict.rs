@@ -14,8 +14,7 @@ use crate::{ledger, tokens};
 /// Causes that no import resolves, and that no change at the source would. They are tasks for the operator,
 /// not blockers.
 const BY_HAND: [&str; 4] = [tokens::ROOT, AUDIT_DEVICES, LOCKOUTS, NO_UI];
-const DIFFERENT: &str =
-    ". If it has changed since the snapshot, rehearse with a new one. Else write it here after the import";
+const DIFFERENT: &str = ". If it has changed since the snapshot, rehearse with a new one. Otherwise write it here after the import";
 const UNKNOWN: &str = ". So it was not compared: give a token that may read it, or check it by hand";
 /// Maximum number of items that the text names for one cause.
 const SHOWN_MAX: usize = 5;

@@ -110,7 +110,7 @@ fn read_file(path: &Path, key: &str, sink: Sink<'_>) -> Result<SystemTime, Error
     if found.len() == 0 {
         // Vault treats an empty file as absent, but it could also be the result of a failed copy.
         return Err(refused(
-            "is empty, so it was cut short here or by a crash there (`find -empty` lists all such)",
+            "is empty, so it was cut short by the copy or by a crash of the old server (`find -empty` lists all such files)",
         ));
     }
     if found.len() > VALUE_BYTES_MAX {

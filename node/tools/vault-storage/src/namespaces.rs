@@ -63,7 +63,7 @@ pub fn not_found(path: &str, all: &[Namespace]) -> Error {
     let others = match all.len() - names.len() {
         0 => String::new(),
         count => format!(
-            ". {count} more are below one with its own seal, or of Vault Enterprise, which is not supported"
+            ". {count} more are below a namespace with its own seal, or of Vault Enterprise, which is not supported"
         ),
     };
     Error(format!("it has no namespace {path}: choose one of {}{others}", names.join(", ")))

@@ -10,7 +10,7 @@ const KEY_BYTES: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ShareError {
-    #[error("is no key share of this storage, in hex or base64 (decrypt it first if PGP protects it)")]
+    #[error("is not a key share of this storage, in hex or base64 (decrypt it first if PGP protects it)")]
     Malformed,
     #[error("repeats a key share")]
     Repeated,

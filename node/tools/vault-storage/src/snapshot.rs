@@ -49,7 +49,7 @@ fn damaged(why: &str) -> Error {
 fn unreadable(error: io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => damaged("it ends too early"),
-        io::ErrorKind::FileTooLarge => damaged("it unpacks to far more than a real one"),
+        io::ErrorKind::FileTooLarge => damaged("it unpacks to far more data than a real snapshot would"),
         _ if error.raw_os_error().is_some() => Error(error.to_string()),
         // The error's own message is dropped, because it may quote the input.
         _ => damaged("it cannot be unpacked"),
@@ -176,7 +176,7 @@ fn read_entries(input: &mut dyn BufRead, sink: Sink<'_>) -> Result<Vec<u8>, Erro
         hash.update(&bytes);
         let entry = StoredEntry::decode_length_delimited(&bytes[..]).ok();
         let entry = entry.filter(|entry| (1..=KEY_BYTES_MAX).contains(&entry.key.len()));
-        let entry = entry.ok_or_else(|| damaged("an entry is not one of Vault"))?;
+        let entry = entry.ok_or_else(|| damaged("an entry is not in Vault's format"))?;
         sink(&entry.key, &entry.value)?;
     }
     Ok(hash.finish().as_ref().to_vec())

@@ -145,7 +145,7 @@ impl SecretsManager {
         let mut left = Vec::new();
         if entry.is_rotated {
             left.push(
-                "its rotation, which goes on there: cancel it, import again, and use RotateSecret here"
+                "its rotation, which continues there: cancel it, import again, and use RotateSecret here"
                     .to_owned(),
             );
         }

@@ -175,7 +175,7 @@ impl<E> Transfer<'_, E> {
     ) -> Result<Option<(OneOf<Outcome>, Vec<String>)>, ImportError> {
         // A name such as `a/../b` must not lead to another path.
         SecretPath::parse(&self.name)
-            .map_err(|error| ImportError::item(format!("its name is no path here: {error}")))?;
+            .map_err(|error| ImportError::item(format!("its name is not a valid path here: {error}")))?;
         if only_new && self.compare("").await? != Outcome::New {
             return Ok(None);
         }

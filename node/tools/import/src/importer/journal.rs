@@ -513,7 +513,7 @@ impl Importer {
                 return Ok(Change::New);
             }
             self.skip(format!(
-                "{path}: it was deleted here after an earlier import: -overwrite -only={path} brings it again"
+                "{path}: it was deleted here after an earlier import: -overwrite -only={path} imports it again"
             ));
             return Ok(Change::DeletedHere);
         };

@@ -36,10 +36,10 @@ const LINES_MAX: u64 = 1_000;
 pub const DIFFERS: &str =
     "it differs here and was not changed: -overwrite replaces it with that of the other server";
 
-const NEW_IDS: &str = "mounts, entities, groups and aliases have new IDs, because this token lacks sudo on sys/import/* \
-                       and identity/import/*: claims such as sub change, external groups have no members until these \
-                       log in, and logins by aws roles get new entities. To keep the IDs, delete what was imported, \
-                       and import with sudo";
+const NEW_IDS: &str = "mounts, entities, groups and aliases have new IDs, because this token lacks sudo on \
+    sys/import/* and identity/import/*: claims such as sub change, external groups have no members until the \
+    members log in, and logins by aws roles get new entities. To keep the IDs, delete what was imported, and \
+    import with sudo";
 /// Members of a request that responses never include.
 pub const WRITE_ONLY: &[&str] = &[
     "bindpass",

@@ -79,7 +79,7 @@ pub async fn report_holders(importer: &mut Importer) -> Result<(), Failure> {
         }
 
         let path = &holder.path;
-        let cause = format!("the policy {:?} did not come", holder.policy);
+        let cause = format!("the policy {:?} was not imported", holder.policy);
         let remedy = "import again with -overwrite to lock them out";
         importer.skip(match found {
             Some(true) => format!("{} with -overwrite", gaps::held_back_line(path, &cause)),

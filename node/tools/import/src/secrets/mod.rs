@@ -103,8 +103,9 @@ impl LowerLimits {
     pub fn report(self, importer: &mut Importer) {
         let Self { of_mount, count, example: Some(path) } = self else { return };
         importer.note(format!(
-            "{path} (secrets of this kind in its mount: {count}): its max_versions is below the mount's {of_mount}. Here the secret's \
-             own number counts, so its next write drops older versions. To keep them: conclave kv metadata put -max-versions=0 {path}"
+            "{path} (secrets of this kind in its mount: {count}): its max_versions is below the mount's \
+             {of_mount}. Here the secret's own max_versions applies, so its next write drops older versions. \
+             To keep them: conclave kv metadata put -max-versions=0 {path}"
         ));
     }
 }

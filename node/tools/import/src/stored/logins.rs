@@ -184,7 +184,8 @@ fn classify(folder: &Folder, key: &str) -> Class {
         ("aws", "config", "certificate") | ("aws", "whitelist" | "blacklist", _) => Class::Left(EC2),
         ("jwt" | "oidc", "cel", _) => Class::Left(CEL),
         (_, "mfa_config" | "duo", _) if has_own_mfa(folder).unwrap_or(true) => Class::Left(
-            "this server has no Duo, so the mount's logins stay out: enforce TOTP here, turn Duo off there, and import again",
+            "this server has no Duo, so the mount's logins are not imported: enforce TOTP here, turn Duo off \
+             there, and import again",
         ),
         (_, "mfa_config" | "duo", _) => Class::Needless("settings of Duo that are no longer used there"),
         _ => Class::Unknown,

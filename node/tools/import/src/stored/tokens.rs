@@ -14,7 +14,7 @@ use crate::selection::NOT_SELECTED;
 
 pub const TOKENS: &str = "sys/token/id/";
 pub const LEASES: &str = "sys/expire/id/";
-const INDEX: &str = "an index, which this cluster makes anew";
+const INDEX: &str = "an index, which this cluster rebuilds";
 const NS_PER_MS: u64 = 1_000_000;
 
 pub const AREA: Area = Area { types: &["token"], is_auth: true, read, list, classify };

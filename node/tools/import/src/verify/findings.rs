@@ -15,8 +15,9 @@ const SAME: &str = "same";
 const DIFFERENT: &str = "different";
 const UNKNOWN: &str = "unknown";
 const NOTES: &str = "notes";
-const NOT_COMPARED: &str = "what no server shows (passwords of users and connections, the values of tokens and secret \
-                            IDs, MFA seeds, cubbyholes, deleted versions); audit devices, quotas and other namespaces";
+const NOT_COMPARED: &str = "data that neither server reveals (passwords of users and connections, the values \
+    of tokens and secret IDs, MFA seeds, cubbyholes, deleted versions); audit devices, quotas and other \
+    namespaces";
 
 /// The result of one comparison. `Ok` means that both servers have responded alike.
 pub type Verdict = Result<(), Finding>;
@@ -52,7 +53,7 @@ impl Finding {
     /// Turns "not found" into `Unknown`, for a request about something that is known to exist.
     pub fn required(self) -> Self {
         match self {
-            Self::Absent | Self::OnlyHere => Self::Unknown("the other server has no answer".to_owned()),
+            Self::Absent | Self::OnlyHere => Self::Unknown("the other server does not return it".to_owned()),
             other => other,
         }
     }

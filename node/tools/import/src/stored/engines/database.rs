@@ -143,7 +143,9 @@ fn classify(folder: &Folder, key: &str) -> Class {
         && let Ok(Some(entry)) = folder.record::<WalEntry>(key)
         && [ROOT_ROTATION, STATIC_ROTATION].contains(&entry.kind.as_str())
     {
-        return Class::Needless("the note of a rotation that is over, or that a later one has replaced");
+        return Class::Needless(
+            "the record of a rotation that is finished, or that a later one has replaced",
+        );
     }
     item::classify_by_place(
         key,
