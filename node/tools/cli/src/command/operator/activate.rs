@@ -71,8 +71,8 @@ fn render(hold: &HoldDetails, is_dry_run: bool) -> String {
     }
 }
 
-/// Returns a warning for each missing safeguard for production, which a backup does not contain. A token that
-/// may not read a safeguard gets no warning about it.
+/// Warns if the cluster has no audit device, backup schedule or notification receiver, since a backup contains
+/// none of them. A setting that the token may not read gets no warning.
 async fn missing_safeguards(client: &Client) -> Vec<&'static str> {
     let mut missing = Vec::new();
     let devices = client.send(Request::get("sys/audit")).await;
@@ -90,7 +90,7 @@ async fn missing_safeguards(client: &Client) -> Vec<&'static str> {
     missing
 }
 
-/// Whether the list at `path` is known to be empty. A route that an earlier release lacks does not count.
+/// Whether the list at `path` is known to be empty. Returns false if an earlier release lacks the route.
 async fn is_known_empty(path: &str, client: &Client) -> bool {
     match client.send(Request::list(path)).await {
         Ok(listed) => listed.keys().is_empty(),

@@ -103,7 +103,7 @@ fn render(members: &[ClusterMember]) -> String {
     };
     let rows: Vec<_> = members.iter().map(row).collect();
 
-    // A cluster that has neither zones nor non-voters gets no further columns, because scripts read these.
+    // A cluster that has neither zones nor non-voters gets no further columns, because scripts parse this table.
     if members.iter().all(|member| member.zone.is_empty() && member.is_meant_to_vote()) {
         return table::columns(["Node", "API Address", "Cluster Address", "Role", "Status"], &rows);
     }
@@ -122,6 +122,7 @@ fn render(members: &[ClusterMember]) -> String {
     table::columns(["Node", "API Address", "Cluster Address", "Role", "Zone", "Lag", "Status"], &rows)
 }
 
+/// Builds a member's "Status" cell: its condition, then its heavy callers, pending change and warnings.
 fn status(member: &ClusterMember) -> String {
     let mut notes = vec![condition(member)];
     notes.extend(member.heavy_callers.iter().map(|caller| format!("heavy caller: {caller}")));

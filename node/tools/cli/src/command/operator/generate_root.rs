@@ -15,7 +15,8 @@ use crate::output::Report;
 const ATTEMPT: &str = "sys/generate-root/attempt";
 const UPDATE: &str = "sys/generate-root/update";
 const OTP_CHARACTERS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-/// Random bytes below this give unbiased characters: it is the largest multiple of 62 up to 256.
+/// The largest multiple of 62 up to 256. Random bytes from this value on are discarded, so that all characters
+/// of a one-time password are equally likely.
 const UNBIASED_END: u8 = 248;
 /// Maximum length of a generated one-time password, in bytes.
 const OTP_BYTES_MAX: usize = 1_024;
@@ -91,6 +92,7 @@ pub async fn run(args: GenerateRoot, client: &Client) -> Result<Report, Failure>
         return Ok(Report::done("Success! Root token generation canceled (if it was started)"));
     }
 
+    // Without one of the flags above, the command submits a key share.
     let nonce = match args.nonce {
         Some(nonce) => nonce,
         None => running(client).await?,

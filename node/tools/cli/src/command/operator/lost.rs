@@ -51,17 +51,18 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
         .collect();
     let Some(&best) = named.first() else { return nothing(&args, &all, &warnings) };
 
-    // The server lists the most advanced data first. Only the data of that history is chosen.
+    // The server lists the most advanced data first. Choose it, with the folders whose changes it includes.
     let (chosen, mut others): (Vec<_>, Vec<_>) = named.into_iter().partition(|one| is_covered(one, best));
     let is_unsure = !warnings.is_empty() || !others.is_empty();
+    // Each of the other histories gets one warning, and so does each folder that could not be read.
     others.dedup_by(|one, before| one.summary.extent.is_some() && is_covered(one, before));
     warnings.extend(others.into_iter().map(|one| match &one.summary.error {
         None => format!("There is also data of another history, with other changes: {}", flags(one)),
         Some(error) => format!("Left out {}, which may have more: {}", flags(one), cell(error)),
     }));
 
-    // If a member is silent or other data exists, the user must name the data to delete. Otherwise `chosen`
-    // may not be the data that was listed, now or when the command is repeated.
+    // If a member has not answered or another history exists, the user must name the data to delete. Otherwise
+    // `chosen` might differ from the data that the user has reviewed, now or when the command is repeated.
     if args.drop && is_unsure && args.node.is_none() && args.folder.is_none() {
         let known: Vec<_> = chosen.into_iter().map(flags).collect();
         return Err(Failure::refused(format!(
@@ -74,6 +75,7 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
     let mut report = if args.drop {
         drop_all(&chosen, answer.data(), args.yes, &client).await?
     } else {
+        // The request must go to the node that has the folder on its disk.
         let is_reached = client.addresses().len() == 1 && answer.node() == Some(&best.node);
         let holder = if is_reached {
             client.clone()
@@ -92,7 +94,8 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// Whether the list of `listed`, which is the more advanced folder, has all changes of `folder` too.
+/// Whether the more advanced folder `listed` includes all changes of `folder`. Two folders whose extent is
+/// unknown also count as covering each other.
 fn is_covered(folder: &LostFolder, listed: &LostFolder) -> bool {
     match (&folder.summary.extent, &listed.summary.extent) {
         (Some(one), Some(listed)) => {
@@ -103,7 +106,7 @@ fn is_covered(folder: &LostFolder, listed: &LostFolder) -> bool {
     }
 }
 
-/// The folder as the server has sent it, for the JSON output.
+/// Finds the server's original JSON for `folder` in `overview`, for the JSON output.
 fn as_sent(folder: &LostFolder, overview: &Value) -> Value {
     let is_same =
         |other: LostFolder| other.node == folder.node && other.summary.folder == folder.summary.folder;
@@ -114,6 +117,7 @@ fn as_sent(folder: &LostFolder, overview: &Value) -> Value {
         .unwrap_or_default()
 }
 
+/// Returns the command-line flags that select `folder`.
 fn flags(folder: &LostFolder) -> String {
     format!("-node={} -folder={}", quoted(&cell(&folder.node)), quoted(&cell(&folder.summary.folder)))
 }
@@ -140,6 +144,7 @@ fn nothing(args: &Lost, all: &[LostFolder], unknown: &[String]) -> Result<Report
     Ok(Report::new(format!("{NONE}.\n"), &json!({ "source": null, "folders": [] })))
 }
 
+/// Lists the changes in `folder` that the cluster lacks. `holder` is a client of the node that has the folder.
 async fn list(folder: &LostFolder, holder: &Client, overview: &Value) -> Result<Report, Failure> {
     let path = format!("{PATH}/{}", folder.summary.folder);
     let mut pages = Pages::ask(holder, (Method::Get, &path), json!({}), "changes").await?;
@@ -215,7 +220,7 @@ async fn drop_all(
         yes,
     )?;
 
-    // Delete the most advanced data last, so that a failure leaves the data that has everything.
+    // Delete the most advanced data last, so that a failure leaves the folder that has all changes.
     for one in folders.iter().rev() {
         let query = LostFolderQuery { node: Some(one.node.clone()) };
         let request = with_query(Request::delete(format!("{PATH}/{}", one.summary.folder)), &query.to_body());

@@ -148,7 +148,7 @@ pub struct Init {
     /// File of a PGP public key that the root token is encrypted to
     #[arg(long, value_name = "FILE")]
     root_token_pgp_key: Option<String>,
-    /// It has no effect in Vault either
+    /// Accepted for compatibility; has no effect, as in Vault
     #[arg(long = "stored-shares", hide = true)]
     _stored_shares: Option<String>,
     /// Do not let members unseal a restarted member: operators must do it
@@ -160,7 +160,7 @@ pub struct Init {
 }
 
 impl Init {
-    /// Returns the command with these flags, for a refusal to suggest.
+    /// Rebuilds the command line, so that an error message can suggest it.
     fn command_line(&self) -> String {
         let number = |number: Option<u32>| number.map(|number| number.to_string()).unwrap_or_default();
         let flags = [
@@ -273,6 +273,7 @@ async fn init(args: Init, session: &Session) -> Result<Report, Failure> {
         ..InitRequest::with_shares(args.key_shares, args.key_threshold)
     };
 
+    // The output states the numbers of the recovery keys if a flag for them is given, and else those of the unseal keys.
     let mut shares = args.key_shares;
     let mut threshold = args.key_threshold;
     if args.recovery_shares.is_some() || args.recovery_threshold.is_some() {
@@ -289,7 +290,7 @@ async fn init(args: Init, session: &Session) -> Result<Report, Failure> {
     Ok(initialized(InitResult::from_json(&answer)?, shares, threshold, is_encrypted))
 }
 
-/// What Vault's command prints as JSON.
+/// The JSON output of `operator init`, with the same fields as in Vault.
 #[derive(Response)]
 struct InitOutput {
     unseal_keys_b64: Vec<String>,
@@ -382,7 +383,7 @@ async fn rotate(client: &Client) -> Result<Report, Failure> {
     Ok(Report::new(format!("Success! Rotated key\n\n{table}"), &status))
 }
 
-/// The key's status as a table, and as the server's JSON.
+/// Returns the status of the encryption key, both as a table and as the server's JSON.
 async fn key_status(client: &Client) -> Result<(String, Value), Failure> {
     let answer = client.send(Request::get("sys/key-status")).await?;
     let status = EncryptionKeyStatus::from_json(answer.data())?;

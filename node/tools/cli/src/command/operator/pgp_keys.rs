@@ -1,4 +1,4 @@
-//! The files of PGP public keys that shares and root tokens are encrypted to.
+//! Reads the PGP public keys to which key shares and root tokens are encrypted.
 
 use std::io::Read as _;
 
@@ -8,7 +8,8 @@ use conclave_toolkit::failure::Failure;
 
 /// Maximum number of bytes to read from a key's file. The server accepts less than this for one key.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
-/// The first byte of a private key's packet: in the legacy form with each width of its length, and in the new one.
+/// The bytes that a private key's packet can begin with: three for the legacy packet format, which differ in the
+/// width of the length field, and one for the new format.
 const PRIVATE_KEY_STARTS: [u8; 4] = [0x94, 0x95, 0x96, 0xc5];
 
 /// Tells the holder of an encrypted share or token how to decrypt it.
@@ -38,13 +39,13 @@ pub fn read_all(paths: &[String]) -> Result<Vec<String>, Failure> {
 /// Converts the contents of a key's file to text. Fails if they are empty, or a private key.
 fn text_of(bytes: &[u8]) -> Result<String, &'static str> {
     let text = match bytes {
-        // UTF-16, which Windows PowerShell makes of a program's output.
+        // Windows PowerShell converts a program's redirected output to UTF-16.
         [0xff, 0xfe, rest @ ..] => rest.iter().step_by(2).copied().map(char::from).collect(),
         _ => String::from_utf8(bytes.to_vec()).unwrap_or_else(|_| BASE64.encode(bytes)),
     };
     let text = text.trim_start_matches('\u{feff}').trim();
 
-    // A private key must not even be sent, in whatever form.
+    // A private key must never be sent to the server, whether it is binary, base64 or armoured.
     let decoded = BASE64.decode(text.split_whitespace().collect::<String>()).unwrap_or_default();
     let is_armoured_private = |text: &str| text.contains("PRIVATE KEY");
     if is_armoured_private(text)
@@ -63,7 +64,7 @@ fn text_of(bytes: &[u8]) -> Result<String, &'static str> {
 }
 
 /// Returns the base64 in one armoured block, since plain base64 is the only form that Vault's API takes.
-/// Returns `None` for any other text, which is left to the server.
+/// Returns `None` for any other text, which is then sent as it is, for the server to validate.
 fn without_armour(text: &str) -> Option<String> {
     let block = text
         .strip_prefix("-----BEGIN PGP PUBLIC KEY BLOCK-----")?

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::input;
 use crate::output::{Report, table, value};
 
-/// The key share from the argument, from standard input, or from a prompt at the terminal.
+/// Returns the key share from the argument, from standard input, or from a prompt at the terminal.
 pub fn key(argument: Option<String>) -> Result<String, Failure> {
     match argument {
         Some(key) if key != "-" => Ok(key.trim().to_owned()),
@@ -36,7 +36,7 @@ fn read_key(from_input: bool) -> Result<String, Failure> {
     Ok(key.trim().to_owned())
 }
 
-/// The key share that authenticates a caller without a token.
+/// Wraps the optional key share that authenticates a caller without a token.
 pub fn credential(key: Option<String>) -> KeyShareCredential {
     KeyShareCredential { key: Deferred::from_flag(key) }
 }
@@ -46,12 +46,12 @@ pub fn submission(argument: Option<String>, nonce: String) -> Result<Value, Fail
     Ok(KeyShareRequest { key: key(argument)?.into(), nonce }.to_body())
 }
 
-/// A field name for lists of titles. It stands for `progress` with the number of keys that are required, as
-/// in `2/3`.
+/// A pseudo field for the `titles` of [`report`]. Its row shows the numbers of submitted and of required key
+/// shares, as in `2/3`.
 pub const PROGRESS: &str = "progress_shown";
 
-/// Reports a table of the fields in `titles` that the response has. `required` names the field with the
-/// number of keys that are required.
+/// Reports the status of a key ceremony as a table. `titles` has pairs of a row's title and a field's name, and
+/// a missing or empty field gets no row. `required` names the field that holds the number of required key shares.
 pub fn report(answer: &Value, required: &str, titles: &[(&str, &str)]) -> Report {
     let progress = match (answer["progress"].as_u64(), answer[required].as_u64(), &answer["started"]) {
         (Some(progress), Some(required), Value::Bool(true)) => json!(format!("{progress}/{required}")),

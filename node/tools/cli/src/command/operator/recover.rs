@@ -73,7 +73,7 @@ async fn recover_running(client: &Client, apply: bool) -> Result<Report, Failure
     Ok(Report::answer(&answer, shown))
 }
 
-/// Polls the node's health. The error has the last reasons why it does not serve.
+/// Polls the node's health until the node serves. After the timeout, fails with the last reasons that it gave.
 async fn wait_until_serving(client: &Client) -> Result<(), String> {
     let deadline = Instant::now() + SERVING_TIMEOUT;
     let mut reasons = "it does not respond".to_owned();
@@ -92,6 +92,7 @@ async fn wait_until_serving(client: &Client) -> Result<(), String> {
     Err(reasons)
 }
 
+/// Formats the plan of a recovery by running nodes: whose data is used, and what may be lost.
 fn render_plan(recovery: &ClusterRecovery) -> String {
     let rows = recovery.remaining.iter().map(|data| {
         [
@@ -115,6 +116,7 @@ fn render_plan(recovery: &ClusterRecovery) -> String {
     shown
 }
 
+/// Formats the plan or the result of a recovery from a stopped node's data directory.
 fn render(report: &QuorumRecovery) -> String {
     let rows = [
         ["Node".to_owned(), report.node.clone()],

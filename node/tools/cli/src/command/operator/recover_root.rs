@@ -1,4 +1,4 @@
-//! `conclave operator recover-root`: a root token for the operator who has a running node's data and its seal.
+//! `conclave operator recover-root`: gets a root token for an operator who has a running node's data and its seal.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -43,7 +43,8 @@ pub async fn prove(
     promotion: Option<Map<String, Value>>,
 ) -> Result<Value, Failure> {
     let environment = session.environment()?;
-    // The variables may name a load balancer, so the node's own configuration comes first.
+    // An address from the environment may be a load balancer's, so the listener that `-config` describes is
+    // tried first, unless an address is given by a flag.
     let tries_listener =
         environment.addresses.is_empty() || !(session.has_address_flag() || args.config.is_empty());
 

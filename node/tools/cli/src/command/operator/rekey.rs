@@ -124,7 +124,7 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
             credential: quorum::credential(args.key),
         };
         let body = request.to_body();
-        // Without recovery keys there is no quorum to ask, so the first ones are made at once.
+        // Without recovery keys there is no quorum to ask, so the server creates the first keys at once.
         if matches!(args.target, Target::Recovery) && has_no_keys(client).await? {
             let answer = client.first_node().send(Request::put("sys/rotate/recovery/init", body)).await?;
             return first_keys(answer.data());
@@ -189,11 +189,13 @@ async fn running(client: &Client, path: String) -> Result<String, Failure> {
     }
 }
 
+/// Reports the progress of the rekey, or of the verification of the new keys if `verify` is set.
 fn report(answer: &Value, verify: bool) -> Report {
     let (required, titles) = if verify { ("t", &VERIFY_TITLES[..]) } else { ("required", &TITLES[..]) };
     quorum::report(answer, required, titles)
 }
 
+/// Whether the cluster unseals automatically and has no recovery keys.
 async fn has_no_keys(client: &Client) -> Result<bool, Failure> {
     let status = client.send(Request::get("sys/seal-status")).await?.into_body();
     let status = SealStatus::from_json(&status)?;
@@ -267,6 +269,7 @@ fn new_keys(answer: &Value, target: Target) -> Result<Report, Failure> {
     Ok(shown)
 }
 
+/// Reports the PGP-encrypted keys that `--backup` has stored in the cluster.
 fn backed_up(answer: &Value) -> Result<Report, Failure> {
     let backup = KeyShareBackup::from_json(answer)?;
     let mut text = format!("Nonce: {}\n", backup.nonce);

@@ -1,5 +1,5 @@
-//! `conclave operator seals`: proves, adds and removes the seals that unseal the cluster automatically; and
-//! `rotate-root`, which replaces the key that they wrap.
+//! `conclave operator seals`: tests, adds and removes the seals that unseal the cluster automatically. Also
+//! `rotate-root`, which replaces the root key that the seals wrap.
 
 use clap::Subcommand;
 use conclave_api::cluster::seals::{
@@ -87,6 +87,7 @@ pub async fn run(command: Seals, client: &Client) -> Result<Report, Failure> {
     }
 }
 
+/// Reads the status of the pending seal change.
 async fn running(client: &Client) -> Result<SealChangeStatus, Failure> {
     Ok(SealChangeStatus::from_json(client.send(Request::get(CHANGE)).await?.body())?)
 }
@@ -159,11 +160,13 @@ pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report
     Ok(warned(Report::new(text, answer.data()), &answer))
 }
 
+/// Adds the server's warnings to `report`.
 fn warned(mut report: Report, answer: &Answer) -> Report {
     answer.warnings().into_iter().for_each(|warning| report.warn(warning));
     report
 }
 
+/// Reports whether a seal change is complete, waits for key shares, or was never started.
 fn progress(json: &Value) -> Result<Report, Failure> {
     let change = SealChangeStatus::from_json(json)?;
     let quorum = change.quorum.unwrap_or_default();
@@ -191,6 +194,7 @@ fn progress(json: &Value) -> Result<Report, Failure> {
     Ok(Report::new(text, json))
 }
 
+/// Reports at which nodes each seal works, and whether a cold start would unseal the cluster.
 fn list(json: &Value) -> Result<Report, Failure> {
     let data = SealList::from_json(json)?;
     let mut rows = Vec::new();

@@ -48,7 +48,7 @@ pub struct StaticSeal {
 
 pub async fn run(args: StaticSeal, session: &Session) -> Result<Report, Failure> {
     let client = if args.add {
-        // The key file to add is that of the addressed node, so no other node may answer.
+        // The server adds its own key file, so the request must not fail over to another node.
         let node = OneNode::find(session, None, Suggestion::AtAddress("operator static-seal -add")).await?;
         node.client().clone()
     } else {

@@ -133,8 +133,8 @@ fn state(state: &AutopilotState) -> String {
     text
 }
 
-/// Renames fields as Vault's command prints them, because scripts read those names. They are the names of its
-/// Go fields, such as `FailureTolerance` for `failure_tolerance`.
+/// Renames fields as Vault's command prints them, because scripts read those names. Vault uses the names
+/// of its Go fields, such as `FailureTolerance` for `failure_tolerance`.
 fn with_go_names(fields: &Value) -> Value {
     let renamed = |(name, value): (&String, &Value)| match name.as_str() {
         "id" => ("ID".to_owned(), value.clone()),

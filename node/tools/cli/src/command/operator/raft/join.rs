@@ -36,7 +36,7 @@ pub struct Join {
 }
 
 impl Join {
-    /// Returns the command with these flags, for a refusal to suggest. It shows no certificate and no key.
+    /// Rebuilds the command line, so that an error message can suggest it. Certificates and keys become `@FILE`.
     fn command_line(&self) -> String {
         let flags = [
             (" -leader-ca-cert=@FILE", self.leader_ca_cert.is_some()),
@@ -79,7 +79,7 @@ pub async fn join(args: Join, session: &Session) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// Returns a flag's PEM text, which `@FILE` reads from a file.
+/// Returns the PEM text of a flag. A value of the form `@FILE` is read from that file.
 fn pem(given: Option<String>) -> Result<Option<String>, Failure> {
     let Some(path) = given.as_deref().and_then(|given| given.strip_prefix('@')) else { return Ok(given) };
     std::fs::read_to_string(path)

@@ -97,6 +97,7 @@ pub async fn run(raft: Raft, session: &Session, local: &Local) -> Result<Report,
     }
 }
 
+/// Promotes or demotes a node. `verb` is both the last segment of the route and the verb of the messages.
 async fn set_suffrage(session: &Session, verb: &str, body: Value) -> Result<Report, Failure> {
     let request = Request::post(format!("sys/storage/raft/{verb}"), body).long_running();
     let answer = crate::command::common::change::send(&session.client()?, request).await?;

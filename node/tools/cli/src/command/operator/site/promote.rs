@@ -1,4 +1,4 @@
-//! `conclave operator site promote`: the second site goes on without the first.
+//! `conclave operator site promote`: promotes a second site, so that it serves without the lost first site.
 
 use std::io;
 
@@ -60,6 +60,7 @@ async fn promote(args: Promote, session: &Session, local: &Local) -> Result<Repo
     Ok(Report::answer(&answer, render(&ZonePromotion::from_json(answer.data())?)))
 }
 
+/// Prompts for key shares until an empty line is entered. Without a keyboard, reads them from standard input.
 fn read_keys() -> io::Result<Vec<String>> {
     if terminal::has_keyboard() {
         let typed = std::iter::repeat_with(|| terminal::prompt_hidden("Key (none after the last): "));

@@ -1,4 +1,4 @@
-//! `conclave operator snapshot backup`: has a schedule make a backup now, and waits until that is verified.
+//! `conclave operator snapshot backup`: triggers a schedule's backup now, and waits until the backup is verified.
 
 use std::time::Duration;
 
@@ -36,10 +36,11 @@ pub async fn run(args: Backup, client: &Client) -> Result<Report, Failure> {
         if !is_running(&before) {
             break before;
         }
-        // The running backup has an earlier state of the cluster, so wait for its end and ask again.
+        // The running backup may lack the newest writes, so wait until it ends and ask for another one.
         wait(&name, client, |status| !is_running(status)).await?;
     };
 
+    // The new backup has ended once the schedule records a newer backup, or another error.
     let is_made = |status: &BackupScheduleStatus| status.last_snapshot_start != before.last_snapshot_start;
     let after = wait(&name, client, |status| {
         is_made(status) || status.consecutive_errors != before.consecutive_errors
@@ -67,6 +68,7 @@ fn is_running(status: &BackupScheduleStatus) -> bool {
     !status.snapshot_start.is_empty()
 }
 
+/// Returns the name of the cluster's only backup schedule. Fails if there are none, or several.
 async fn only_schedule(client: &Client) -> Result<String, Failure> {
     let listed = client.send(Request::list(format!("{API}/config"))).await;
     let listed = listed.map_err(|error| match error.kind() {

@@ -1,6 +1,6 @@
 //! Where `snapshot verify` and `restore` find a backup: in a file, at `s3://BUCKET/KEY`, or at the URL that a schedule's status shows.
 //!
-//! Credentials, region, endpoint and authorities are found as by AWS's own tools.
+//! Credentials, region, endpoint and CA certificates are found in the same way as AWS's own tools find them.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use percent_encoding::percent_decode_str;
 use tempfile::NamedTempFile;
 use url::Url;
 
-/// How long the store may be silent.
+/// Maximum time that the object store may send nothing during a download.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// A backup on this machine.
@@ -26,7 +26,7 @@ pub enum BackupFile {
 }
 
 impl BackupFile {
-    /// Downloads the backup if `source` is the address of one.
+    /// Downloads the backup if `source` is an S3 or HTTP URL. Any other source is taken for a local file.
     pub async fn of(source: &Path) -> Result<Self, Failure> {
         let variables = Variables::of_process();
         let chain = Chain::new(Options::default(), variables.clone());
@@ -51,7 +51,7 @@ impl BackupFile {
         // A URL with a query is presigned, and must not be signed again.
         let may_sign = url.query().is_none();
         // Try without a signature first, unless the source is `s3://` or an access key is set. Any other URL
-        // may be anybody's, so it gets a role's session token only if it asks for credentials.
+        // may belong to anybody, so its server gets a role's session token only if it demands credentials.
         if !may_sign || !(text.starts_with("s3:") || variables.get("AWS_ACCESS_KEY_ID").is_some()) {
             match client.download(&get(url.clone()), &mut file).await.map_err(failed)? {
                 200 => return Ok(Self::Downloaded(file)),
@@ -60,6 +60,7 @@ impl BackupFile {
             }
         }
 
+        // `missing` says why no credentials were found, for the error message.
         let (request, missing) = match chain.credentials().await {
             Ok(credentials) => (signed(url, &credentials, &region().await), None),
             // Without credentials, try anyway: the object may be public.
@@ -115,6 +116,7 @@ fn get(url: Url) -> Request {
     Request::get("the store", url).limit(SILENCE_MAX)
 }
 
+/// Builds a signed request for `url`. A region in the host's name takes precedence over `region`.
 fn signed(mut url: Url, credentials: &Credentials, region: &str) -> Request {
     let encoded = |segment| aws_signature::encode(&percent_decode_str(segment).decode_utf8_lossy());
     let path = url.path().split('/').map(encoded).collect::<Vec<_>>().join("/");

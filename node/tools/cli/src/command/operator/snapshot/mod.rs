@@ -1,6 +1,6 @@
 //! `conclave operator snapshot`: saves, verifies and restores backups of the whole cluster in one file.
 //!
-//! The file appears only when it is complete, and only its owner may read it.
+//! A saved backup appears under its name only when it is complete, and only the file's owner may read it.
 
 mod backup_now;
 mod backup_source;
@@ -129,7 +129,7 @@ pub async fn run(snapshot: Snapshot, session: &Session, local: &Local) -> Result
     }
 }
 
-/// The contents of a backup as text.
+/// Formats what a verified backup contains, and where it can be restored.
 fn render(report: VerifiedBackup) -> String {
     let mut rows = vec![
         ["Made At".to_owned(), report.made_at],
@@ -164,6 +164,7 @@ fn render(report: VerifiedBackup) -> String {
     shown
 }
 
+/// Lists the keys that can open a backup: the static key, the other seals and the key shares.
 fn opened_by(config: &BackupSealConfig) -> String {
     let made_at = config.shares_made_at.as_deref().unwrap_or_default();
     let shares = (config.shares > 0)
@@ -184,7 +185,7 @@ fn capitalized(name: &str) -> String {
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
-/// Saves the backup that the API has at `from`.
+/// Downloads a backup from the API path `from` to the file `path`.
 pub async fn download(from: &str, path: &Path, client: &Client) -> Result<Report, Failure> {
     let fault = |doing: &str, error: std::io::Error| {
         Failure::local(format!("cannot {doing} {}: {error}", path.display()))
@@ -234,8 +235,8 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
         return part::restore(trimmed(only), options, file, client).await;
     }
 
-    // The dry run has a path of its own, since a server of an earlier release would ignore a parameter, and
-    // restore.
+    // The dry run has an API path of its own, because a server of an earlier release would ignore a `dry_run`
+    // parameter and perform the restore.
     let predict = async |file: tokio::fs::File| {
         let _progress = Progress::start(COMPARING);
         let query = RestoreDryRunQuery { exact: args.exact, force: args.force };
@@ -251,8 +252,8 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
     }
 
     if terminal::asks(args.yes) {
-        // The question may have to do without a preview: the caller may lack the right to a dry run, and a
-        // pipe can be read only once.
+        // The preview is optional, because the caller may lack the permission for a dry run, and because a
+        // backup from a pipe can be read only once.
         let predicted = if backup.path().is_file() { predict(open().await?).await.ok() } else { None };
         let preview =
             predicted.map(|answer| restore_report::preview(answer.data())).transpose()?.unwrap_or_default();
@@ -272,7 +273,7 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
     )
 }
 
-/// Says what the operator must do if the restore has left the cluster sealed or held.
+/// Returns instructions for the operator if the restore has left the cluster sealed or held, or else an empty text.
 async fn next_steps(client: &Client) -> String {
     let mut done = String::new();
     let status = client.first_node().send(Request::get("sys/seal-status")).await;

@@ -1,4 +1,4 @@
-//! Shows what the server has counted at a restore, or at its dry run.
+//! Formats the server's report of what a restore has changed, or of what it would change in a dry run.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub fn report(headline: &str, data: &Value, next_steps: &str) -> Result<Report, 
     Ok(report)
 }
 
-/// Formats the result of a dry run, to show before the question for confirmation.
+/// Formats the result of a dry run, to show before asking for confirmation.
 pub fn preview(data: &Value) -> Result<String, Failure> {
     let restore = RestoreReport::from_json(data)?;
     let warnings: Vec<_> =
