@@ -12,6 +12,7 @@ use crate::output::Report;
 use crate::terminal::printable;
 
 pub const API: &str = "sys/projects";
+/// The HTTP status with which the server says that its time ran out before the request's last step.
 const UNFINISHED: u16 = 202;
 
 /// Checks that a typed name is one segment of a path, so that a request reaches the route that it is meant
@@ -32,6 +33,7 @@ pub struct Environment {
 }
 
 impl Environment {
+    /// Returns this environment's API path in a collection of the project, such as `services` or `shared`.
     pub fn path(&self, folder: &str) -> String {
         format!("{API}/{}/{folder}/{}", self.project, self.name)
     }

@@ -20,7 +20,7 @@ use crate::{input, terminal, trust};
 
 const INVITATIONS: &str = "sys/invitations";
 const IN_SCRIPTS: &str = "give password=@FILE totp_secret=@FILE passcode=CODE";
-/// Maximum number of times that a person at a terminal is asked, with the same QR code.
+/// Maximum number of times that a person is prompted for a password and a passcode. The QR code stays the same.
 const ATTEMPTS_MAX: usize = 3;
 
 #[derive(Subcommand)]
@@ -215,6 +215,7 @@ fn address(client: &Client) -> &str {
     client.addresses().first().copied().unwrap_or_default().trim_end_matches('/')
 }
 
+/// Describes what an invitation makes of the person, as in "a developer of orders".
 fn role(invitation: &InvitationSummary) -> String {
     if invitation.reset {
         return "with a new password and second factor".to_owned();
@@ -257,8 +258,8 @@ async fn revoke(name: &str, client: &Client) -> Result<Report, Failure> {
     let is_meant = |one: &&InvitationSummary| one.id == name || one.name == name.to_lowercase();
     let (used, unused): (Vec<_>, Vec<_>) =
         invitations.iter().filter(is_meant).partition(|one| one.state == InvitationState::Accepted);
-    // If only expired links are unused, include the used ones, so that revoking an old link does not pass for
-    // revoking the used one. The server refuses a used link, and says what to do.
+    // If all unused links have expired, try the used links too. Otherwise the revocation of an expired link would
+    // look as if the person had lost access. The server refuses to revoke a used link, and says what to do instead.
     let meant = if unused.iter().all(|one| one.state == InvitationState::Expired) {
         [used, unused].concat()
     } else {
@@ -283,10 +284,11 @@ async fn revoke(name: &str, client: &Client) -> Result<Report, Failure> {
     Ok(Report::done(format!("Success! Revoked the invitation of {}", cell(&first.name))))
 }
 
-/// Accepts an invitation or a reset link, and logs in. The link does not choose the cluster, because later
-/// commands would send the new token to the configured cluster.
+/// Accepts an invitation or a reset link, and logs in. The address in the link does not select the cluster,
+/// because later commands would send the new token to the configured cluster.
 async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
     let link = if args.link == "-" { input::line(std::io::stdin().lock())? } else { args.link };
+    // A pasted link may be surrounded by quotes, brackets or other punctuation.
     let link = link.trim_matches(|sign: char| !sign.is_ascii_alphanumeric());
     let (origin, code) =
         link.split_once("/ui/invite#").unwrap_or(("", link.rsplit('#').next().unwrap_or(link)));
@@ -354,7 +356,7 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// Fails if a link begins with another address than those of the cluster. `origin` is empty for a bare code.
+/// Fails if a link begins with an address that is not one of the cluster's. `origin` is empty for a bare code.
 fn check_origin(origin: &str, addresses: &[impl AsRef<str>]) -> Result<(), Failure> {
     let addresses = Vec::from_iter(addresses.iter().map(|own| own.as_ref().trim_end_matches('/')));
     if origin.is_empty() || addresses.contains(&origin) {

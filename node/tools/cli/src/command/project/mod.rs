@@ -249,6 +249,7 @@ pub async fn run(command: Project, session: &Session) -> Result<Report, Failure>
     }
 }
 
+/// Creates, adopts or updates a project. If `confirms` is set, an update that drops a setting needs confirmation.
 async fn write(
     args: &Settings,
     mode: ProjectMode,
@@ -293,8 +294,8 @@ async fn write(
     Ok(report)
 }
 
-/// Asks for confirmation if an update would drop an environment or one of its settings. A list replaces the
-/// earlier one, though it is easily taken for an addition. So a script must agree too, with `-yes`.
+/// Asks for confirmation if an update would drop an environment or one of its settings. A list in a flag replaces
+/// the stored list, but is easily mistaken for an addition to it, so a script must confirm too, with `-yes`.
 async fn confirm_losses(path: &str, request: &ProjectRequest, client: &Client) -> Result<(), Failure> {
     let body = ProjectRequest { dry_run: true, ..request.clone() }.to_body();
     let after = ProjectSummary::from_json(send(client, Request::post(path, body)).await?.data())?;
@@ -360,6 +361,7 @@ impl Named {
     }
 }
 
+/// Reports a project as a series of tables: its environments, members, services, shares and former names.
 fn overview(answer: &Answer) -> Result<Report, Failure> {
     let project = ProjectDetails::from_json(answer.data())?;
     let ProjectSummary { name, mount, environments, .. } = &project.summary;
@@ -489,7 +491,7 @@ async fn share(args: Share, client: &Client) -> Result<Report, Failure> {
     };
     let answer = send(client, request).await?;
 
-    // The response is either a proposal or the shared paths. The other type parses as empty.
+    // The response is either a proposal or the shared paths. It is parsed as both, and the absent one is empty.
     let ProposedShare { outcome, id } = ProposedShare::from_json(answer.data())?;
     let SharedPaths { shared } = SharedPaths::from_json(answer.data())?;
     let shown = match cell(&shared).as_str() {

@@ -197,7 +197,7 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
     if is_proposed && reason.is_none() {
         return Err(Failure::usage("this change needs approval: add -reason=TEXT to ask for it"));
     }
-    // No question is asked about a lockout: the server refuses it, and says why.
+    // A change that would lock a service out needs no confirmation, because the server refuses it and says why.
     let is_refused = !preview.lockouts.is_empty() && !force && !is_proposed;
     let asks = terminal::asks(args.yes) && !is_refused;
     if asks {
@@ -233,6 +233,7 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
     Ok(report)
 }
 
+/// Returns a warning if a promotion has overwritten existing keys of a secret.
 fn overwrite_warning(ChangeRow { edit, .. }: &ChangeRow) -> Option<String> {
     (!edit.changed.is_empty()).then(|| {
         format!(
@@ -244,8 +245,8 @@ fn overwrite_warning(ChangeRow { edit, .. }: &ChangeRow) -> Option<String> {
     })
 }
 
-/// Removes the mount from a path that is typed as for `kv`. That happens only if the path begins with the
-/// mount of the project that it names.
+/// Turns `MOUNT/PROJECT/ENV`, as it is typed for `kv`, into `PROJECT/ENV`. The path stays as it is unless it
+/// begins with a project's mount and name.
 async fn without_mount<'t>(client: &Client, typed: &'t str) -> Result<&'t str, Failure> {
     let typed = trimmed(typed);
     let [first, second, _] = typed.splitn(3, '/').collect::<Vec<_>>()[..] else { return Ok(typed) };
@@ -308,7 +309,7 @@ pub fn report(answer: &Answer, change: &ChangeResult, diff: &str) -> Report {
     let shown = format!("{diff}{}\n{result}\n", updated.concat());
     let mut report = Report::answer(answer, shown.trim_start()).with_fields(fields);
 
-    // Only a preview needs these warnings. After a write, the server sends its own.
+    // Only a preview needs warnings about lockouts. After a write, the server sends its own warnings.
     for lockout in change.lockouts.iter().filter(|_| change.outcome == ChangeOutcome::Preview) {
         report.warn(format!("This needs -force. {lockout}"));
     }
@@ -322,6 +323,7 @@ pub async fn diff(
     request: Option<&Approval>,
     show_values: bool,
 ) -> Result<String, Failure> {
+    // The values of a pending proposal are in no secret yet, so they are read from the request.
     let mut proposed = BTreeMap::new();
     if show_values && let Some(request) = request.filter(|request| request.state == ApprovalState::Pending) {
         let path = format!("sys/projects/{}/requests/{}/values", cell(&request.project), cell(&request.id));
@@ -356,11 +358,12 @@ pub async fn diff(
     Ok(parts.join("\n"))
 }
 
-/// Returns the source's fields as the target gets them: a promotion redirects references to its own environment.
+/// Returns the source's fields as the target gets them: references into the source environment are redirected
+/// to the target environment.
 fn as_promoted(mut fields: Value, edit: &ProposedEdit) -> Value {
     for one in &edit.promoted_references {
         let Some(Value::String(text)) = fields.get_mut(&one.key) else { continue };
-        // The extra `$` of an escape keeps a reference as text.
+        // An escaped reference, which has a second `$`, is plain text and must not be redirected.
         let [from, to] = [&one.from, &one.to].map(|target| format!("${{{target}}}"));
         let escaped = format!("${from}");
         *text = text.split(&escaped).map(|part| part.replace(&from, &to)).collect::<Vec<_>>().join(&escaped);
@@ -386,6 +389,7 @@ async fn read(
     }
 }
 
+/// Formats the lines above one secret's diff: its path, the kind of change, and the warnings.
 fn heading(row: &ChangeRow) -> String {
     let edit = &row.edit;
     let base = edit.base_version;

@@ -12,7 +12,7 @@ use super::api::{self, API, report, send};
 use crate::command::common::pages::cell;
 use crate::output::Report;
 
-/// `PROJECT` or `PROJECT/ENV`.
+/// A project or one of its environments, typed as `PROJECT` or `PROJECT/ENV`.
 #[derive(Clone)]
 struct Place {
     project: String,
@@ -81,8 +81,8 @@ pub async fn rename(args: Rename, client: &Client) -> Result<Report, Failure> {
         let body = RenameRequest { to: to.clone(), environment: old.environment.clone(), force, dry_run };
         Request::post(format!("{API}/{}/rename", old.project), body.to_body()).long_running()
     };
-    // The response comes from the rename's last step, which no longer sees whose access changes. So a dry run
-    // collects those warnings first.
+    // The response comes from the rename's last step, which can no longer tell whose access changes. A dry run
+    // therefore collects the warnings about changed access first.
     let access_changes = if force && !dry_run { Some(send(client, request(true)).await?) } else { None };
     let answer = send(client, request(dry_run)).await?;
 
@@ -112,7 +112,8 @@ pub async fn rename(args: Rename, client: &Client) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// Returns the name before the last rename. That is not the typed name if another rename came first.
+/// Returns the name from before the last rename. It differs from the typed name if the user has typed a name
+/// that an earlier rename had already replaced.
 fn previous_place(project: &ProjectSummary, environment: Option<&str>) -> Option<Place> {
     let Some(name) = environment else {
         return Some(Place { project: cell(project.former_names.last()?), environment: None });

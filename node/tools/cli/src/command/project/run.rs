@@ -1,4 +1,5 @@
-//! `conclave run`: finds out which secrets the command gets, by flags, the project file or a service's credential. `conclave-agent` runs it.
+//! `conclave run`: selects the secrets that a command gets, from flags, the project file or a service's credential.
+//! The crate `conclave-agent` then runs the command.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -22,7 +23,7 @@ use crate::session::Session;
 use crate::terminal::{printable, quoted};
 use crate::{git, git_hook};
 
-/// Files of personal overrides, with the environment in place of the star.
+/// Name pattern of the files of personal overrides. The star stands for the environment's name.
 pub const OVERRIDES: &str = ".conclave.*.local";
 /// Time limit for a request that only improves an error message.
 const HINT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -96,6 +97,7 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
         }
     }
 
+    // Without a project file, the cluster is asked about the project that `-project` names.
     let Some((file, project)) = file else {
         let name = name.ok_or_else(|| {
             Failure::usage("name a secret with -path or a project with -project, or write a project file: conclave setup PROJECT")
@@ -110,7 +112,7 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
     let paths = paths_of(project, environment)?;
     let overrides = overrides(file, environment)?;
 
-    // A pull can change which secrets the file selects, so they are always named.
+    // A `git pull` can change which secrets the project file selects, so their paths are always printed.
     let mut notice = format!("Using {}", paths.join(", "));
     let addresses = client.addresses();
     if nearest.cluster.as_ref().is_some_and(|(_, cluster)| !cluster.has_any(&addresses)) {
@@ -130,7 +132,7 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
         eprintln!("Warning: {warning}");
     }
 
-    // A service without overrides is spared the request that they need.
+    // Support for overrides costs an extra request, so it is turned off for a service that has none.
     let overrides = (!is_service || !overrides.is_empty()).then_some(&overrides);
     let Err(failure) = run_command(args.process, &paths, overrides, reader).await;
     if is_service {
@@ -147,8 +149,8 @@ fn with_secret(project: Project, secret: Option<&str>) -> Project {
     }
 }
 
-/// Returns a function that gives the paths of a service's secrets, by the present names of its project and
-/// environment. `other_environment` is set if the service reads another than its own, such as a preview.
+/// Returns a function that gives the paths of a service's secrets, by the current names of its project and
+/// environment. `other_environment` is set if the service reads an environment other than its own, such as a preview.
 fn paths_of_service(
     of_file: Option<Project>,
     other_environment: Option<String>,
@@ -179,7 +181,7 @@ impl ProjectLookup for NamedProject {
 
     fn fetch<'a>(&'a self, client: &'a Client) -> BoxFuture<'a, Result<Project, Failure>> {
         Box::pin(async move {
-            // As for `get`, the token of a service stands for that service's environment.
+            // As in `conclave get`, a service's token selects that service's environment by default.
             if let Some(own) = service(client).await?
                 && project_file::serves(&own, &self.name)
             {
@@ -200,7 +202,7 @@ fn wrong_environment(own: &ServiceEnvironment, asked: &str) -> Option<String> {
     })
 }
 
-/// Adds a hint to `failure` where the server's response leaves the cause or the remedy open.
+/// Adds a hint to `failure` if the server's response does not explain the cause or the remedy.
 pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Failure {
     let name = &project.name;
     let environment = project.environment.as_str();
@@ -240,7 +242,7 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
                 return failure.with_hint(&advice);
             }
         } else if let Some(problem) = unknown_environment(client, project).await {
-            // No policy has a rule for a mistyped environment, but the permission is not what is wrong.
+            // A mistyped environment is denied because no policy covers it. Report the typo, not the denial.
             return Failure::refused(format!("Error: {problem}")).with_outcome(failure.outcome());
         }
     }
@@ -265,8 +267,8 @@ pub async fn ask<T: Response>(client: &Client, request: Request) -> Option<T> {
     T::from_json(answer.ok()?.ok()?.data()).ok()
 }
 
-/// Returns a warning if a file of overrides has another name of the same environment, as after a rename. The
-/// cluster is asked only if there are other files of overrides.
+/// Returns a warning if a file of overrides is unused because it is named after a former or newer name of the
+/// environment. The cluster is asked only if there are other files of overrides.
 async fn misnamed_overrides(
     client: &Client,
     file: &Path,
@@ -304,8 +306,8 @@ fn overrides(file: &Path, environment: &str) -> Result<Map<String, Value>, Failu
         return Ok(Map::new());
     }
 
-    // Refuse a file that git tracks: one that came with a clone could set LD_PRELOAD, or send a password to
-    // another host.
+    // Refuse a file that git tracks, because a file that came with a clone could set LD_PRELOAD, or send a
+    // password to another host.
     let tracked = git::output(file.parent().unwrap_or(file), &["ls-files", "--", &format!(":(icase){name}")]);
     if tracked.is_ok_and(|names| !names.is_empty()) {
         return Err(refuse(format!(

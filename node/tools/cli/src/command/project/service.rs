@@ -211,6 +211,7 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
 
     let must_write = matches!(&command, Service::Add(args) if args.write);
     let mut hint = String::new();
+    // `lead` is the first line of the output, above the instructions for starting the service.
     let (request, lead) = match command {
         Service::Add(args) => (
             Request::post(args.named.path(), args.request(cluster).to_body()),

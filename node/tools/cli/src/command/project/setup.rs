@@ -54,11 +54,12 @@ pub async fn run(args: Setup, session: &Session) -> Result<Report, Failure> {
     let paths = project.paths(&project.environment).map_err(Failure::usage)?;
     let cluster = cluster(args, session, &client).await?;
 
-    // In a monorepo the cluster is named once, so it is left out if a file above names it.
+    // In a monorepo the cluster is named once, so it is left out if a parent folder's project file names it.
     let above = Nearest::find(project_file::folders(&folder).skip(1)).map_err(Failure::usage)?.cluster;
     let is_inherited = above.is_some_and(|(_, above)| above == cluster);
     let text =
         ProjectFile { project: Some(project), cluster: (!is_inherited).then(|| cluster.clone()) }.print();
+    // Make sure that later commands can parse the file before it is written.
     ProjectFile::parse(&text).map_err(Failure::usage)?;
 
     trust::grant(&cluster)?;
@@ -85,6 +86,8 @@ pub async fn run(args: Setup, session: &Session) -> Result<Report, Failure> {
     )))
 }
 
+/// Chooses the project, environment and secrets for the project file. The flags take precedence over `before`,
+/// which is the project in this folder's existing file.
 async fn project(
     args: &Setup,
     client: &Client,
@@ -121,6 +124,7 @@ async fn project(
         .await
 }
 
+/// Whether `wanted` is the present name or one of the former names of a project or environment.
 pub fn has_name(present: &str, former: &[String], wanted: &str) -> bool {
     present == wanted || former.iter().any(|name| name == wanted)
 }
@@ -161,8 +165,8 @@ async fn complete(
     Ok(Project { name: name.to_owned(), mount, environment, secrets })
 }
 
-/// Chooses the secrets of `environment`: the default one, unless the environment has only others, as an
-/// adopted folder may.
+/// Chooses the secrets of `environment`. That is the default secret, unless the environment has only secrets with
+/// other names, as an adopted folder may. In that case all of them are chosen.
 async fn secrets(client: &Client, project: &str, environment: &str) -> Result<Vec<String>, Failure> {
     let mut names = list(client, format!("{project}/{environment}/")).await?;
     names.retain(|name| !name.ends_with('/'));
@@ -181,8 +185,8 @@ async fn list(client: &Client, path: String) -> Result<Vec<String>, Failure> {
     }
 }
 
-/// Describes the connection that has just worked, for the project file. If an existing file was not used for
-/// that connection, only its way to log in is kept.
+/// Describes the connection that has just worked, for the project file. Of an existing project file,
+/// only the login settings are kept. The addresses and TLS settings are those of the connection.
 async fn cluster(args: Setup, session: &Session, client: &Client) -> Result<Cluster, Failure> {
     let used = session.with_project_cluster(session.environment()?)?;
     let pem = match (used.ca_cert, used.ca_cert_pem) {
@@ -208,6 +212,7 @@ async fn cluster(args: Setup, session: &Session, client: &Client) -> Result<Clus
         (cluster.login_method, cluster.login_path, cluster.login_role) =
             (args.login_method, args.login_path, args.login_role);
     } else if cluster.login_method.is_none() {
+        // Guess the login method from the path at which the caller's token was created: `auth/MOUNT/...`.
         let own = client.send(Request::get("auth/token/lookup-self")).await?;
         let login_path = TokenLookup::from_json(own.data())?.path;
         let mount = login_path.split('/').nth(1);

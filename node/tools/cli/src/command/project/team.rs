@@ -146,6 +146,7 @@ fn table(teams: &[TeamDetails], if_empty: &str) -> String {
     table_or(["Team", "Members", "Projects"], teams, row, if_empty)
 }
 
+/// Gives a team `role` in each project, or revokes its role if `role` is `None`. Stops at the first failure.
 async fn set_role(args: Projects, role: Option<&str>, client: &Client) -> Result<Report, Failure> {
     let Projects { named: Named { team }, projects } = args;
     let state = role.map_or_else(|| "no role".to_owned(), |role| format!("the role {role}"));
