@@ -15,8 +15,8 @@ use crate::command::project::setup::has_name;
 use crate::output::Report;
 use crate::{input, terminal};
 
-/// Maximum number of attempts at a secret that requires check-and-set. In each round, one of its concurrent
-/// writers succeeds.
+/// Maximum number of attempts at a secret that requires check-and-set. In each round one of the secret's
+/// concurrent writers succeeds, so this allows for about as many writers.
 const ATTEMPTS_MAX: usize = 20;
 
 #[derive(Args, Default, PartialEq)]
@@ -59,6 +59,7 @@ impl Change {
         self.attempt(scope, &mut edits, uses_cas).await
     }
 
+    /// Previews the edits, asks for a reason if they need approval, and then writes or proposes them.
     async fn attempt(
         &mut self,
         scope: &Scope,
@@ -116,7 +117,7 @@ fn is_about_versions(failure: &Failure) -> bool {
     matches!(failure.refusal(), Some(ErrorCode::CasRequired | ErrorCode::CasMismatch))
 }
 
-/// Says why a change can only be proposed: the caller's role cannot write there, or the change needs approval.
+/// Says why a change can only be proposed: the caller's role cannot write to the environment, or the change needs approval.
 async fn why_not_written(scope: &Scope) -> String {
     let Scope { client, project } = scope;
     if let Some(summary) = ask::<ProjectSummary>(client, summary_request(&project.name)).await

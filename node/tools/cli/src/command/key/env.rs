@@ -62,8 +62,8 @@ pub async fn run(args: Env, session: &Session) -> Result<Report, Failure> {
     let variables = args.scope.enter(session, async |scope| variables(scope).await).await?;
     let text = reader.print(&variables)?;
 
-    // The runner lists these variables in the log of each later step, unless it was told to mask them. It
-    // takes such commands from standard error too.
+    // The GitHub Actions runner prints these variables in the log of each later step, unless it was told to mask
+    // their values. It accepts `::add-mask::` commands on standard error too.
     if reader == Reader::Github && std::env::var_os("GITHUB_ACTIONS").is_some_and(|value| value == "true") {
         for part in variables.iter().flat_map(|(name, value)| hidden_parts(name, value)) {
             if let Ok(part) = str::from_utf8(&part) {
@@ -77,7 +77,7 @@ pub async fn run(args: Env, session: &Session) -> Result<Report, Failure> {
     Ok(Report::text(text))
 }
 
-/// Reads all secrets of the scope. As for `run`, each must exist, and the last one that has a key counts.
+/// Reads all secrets of the scope. As for `run`, each must exist, and later secrets override earlier ones.
 async fn variables(scope: &Scope) -> Result<BTreeMap<String, String>, Failure> {
     let mut variables = BTreeMap::new();
     for secret in &scope.project.secrets {

@@ -64,6 +64,7 @@ pub async fn get(args: Get, session: &Session) -> Result<Report, Failure> {
     Ok(Report::new(variable_text(&value) + end, &json!({ key: value })))
 }
 
+/// Reads the value of `key` from the last secret that has the key. That is the value that `run` would use.
 async fn value(scope: &Scope, key: &str, is_raw: bool) -> Result<Value, Failure> {
     let layout = scope.layout().await?;
     if layout.is_empty() {
@@ -85,8 +86,8 @@ async fn field(scope: &Scope, request: Request, key: &str) -> Result<Option<Valu
     Ok(VersionedSecret::from_json(answer.data())?.data.and_then(|mut fields| fields.remove(key)))
 }
 
-/// Returns the secret that has `key`, or else the last one that had it, with the key's changes in that
-/// secret.
+/// Returns the secret that has `key`, and the key's changes in that secret. For a removed key, returns the last
+/// secret of the scope that once had it.
 pub async fn changes<'a>(scope: &'a Scope, key: &str) -> Result<(&'a str, SecretDiff), Failure> {
     let layout = scope.layout().await?;
     let all = scope.project.secrets.iter().map(String::as_str);
@@ -145,6 +146,7 @@ async fn history_report(scope: &Scope, key: &str, show_values: bool) -> Result<R
     Ok(report)
 }
 
+/// Names what a version did to the key: "added", "removed" or "changed".
 pub fn kind(difference: &SecretDifference) -> &'static str {
     match &difference.fields {
         Some(fields) if !fields.added.is_empty() => "added",

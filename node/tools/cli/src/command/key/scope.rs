@@ -29,7 +29,7 @@ pub struct ScopeFlags {
     pub secret: Option<String>,
 }
 
-/// One environment, and a client that is logged in.
+/// The environment that a command works on, and a client that is logged in.
 pub struct Scope {
     pub client: Client,
     pub project: Project,
@@ -86,7 +86,7 @@ impl ScopeFlags {
             }
         };
 
-        // The flags and the variable for the environment override both.
+        // The flags and `CONCLAVE_ENV` override both the project file and the service.
         project.environment = environment.unwrap_or(project.environment);
         if let Some(secret) = self.secret {
             project.secrets = vec![secret];
@@ -116,7 +116,7 @@ impl Scope {
         trimmed(&self.project.mount)
     }
 
-    /// The path of a secret below the mount.
+    /// Returns the path of a secret, relative to the mount.
     pub fn path(&self, secret: &str) -> String {
         if secret == SECRET_ITSELF { self.shown() } else { format!("{}/{secret}", self.shown()) }
     }
@@ -159,7 +159,7 @@ impl Scope {
         }
     }
 
-    /// Returns the secret whose value of `key` counts for `run`. A new key belongs to `app`, or else to the
+    /// Returns the secret from which `run` takes the value of `key`. A new key belongs to `app`, or else to the
     /// last secret.
     pub fn secret_for<'a>(&'a self, layout: &Layout<'a>, key: &str) -> &'a str {
         let secrets = &self.project.secrets;
@@ -182,8 +182,8 @@ impl Scope {
         ))
     }
 
-    /// Returns the error for an environment without a secret. It has the same words as that of `run`, which
-    /// [`explain`] recognises.
+    /// Returns the error for an environment without a secret. It has the same message as in `run`, and the code
+    /// `NotFound`, for which [`explain`] adds a hint.
     pub fn no_secret(&self) -> Failure {
         Failure::refused(format!(
             "No value found at {}/{}",
@@ -209,6 +209,7 @@ impl<'a> Layout<'a> {
     }
 }
 
+/// Returns the error for a secret that a client has encrypted, whose keys cannot be read or changed one by one.
 pub fn encrypted(path: &str) -> Failure {
     Failure::usage(format!(
         "{path} is encrypted by the client, as a whole. Read it with 'conclave kv get {path}', and write all its keys with \

@@ -1,4 +1,4 @@
-//! The commands that change keys. Each is one transaction, also if the keys are in several secrets.
+//! The commands that change keys. Each command is one transaction, even if the keys are in several secrets.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -172,8 +172,8 @@ pub async fn unset(args: Unset, session: &Session) -> Result<Report, Failure> {
         let layout = scope.layout().await?;
         let mut by_secret = BTreeMap::new();
         for key in keys {
-            // Remove the key from all secrets that have it, or `run` would give a value that was hidden until
-            // now.
+            // Remove the key from all secrets that have it. Otherwise `run` would fall back to the value in an
+            // earlier secret, which was overridden until now.
             for secret in scope.require(&layout, &key)? {
                 by_secret
                     .entry(secret)
@@ -192,6 +192,7 @@ pub async fn rollback(args: KeyRollback, session: &Session) -> Result<Report, Fa
     let roll_back = async |scope: &Scope| {
         let layout = scope.layout().await?;
         let is_present = !layout.secrets_with(&key).is_empty();
+        // With several secrets, only the history can tell which of them once had a removed key.
         let is_located = scope.project.secrets.len() == 1 || is_present;
         let (secret, version) = if version.is_some() && is_located {
             // The history is not needed here, and a proposer may not be allowed to read it.
