@@ -66,6 +66,7 @@ pub async fn run(
     Ok(report.with_hint(format!("To undo it: conclave kv undelete -versions=N {shown} (kv get shows N)")))
 }
 
+/// Asks for confirmation before a single secret is deleted with all its versions.
 async fn confirm_one(location: &Location, deletion: &Deletion, client: &Client) -> Result<(), Failure> {
     let mut what = format!("Delete {}", location.shown());
     if location.version() == Version::Two {
@@ -103,6 +104,7 @@ pub async fn undelete_folder(target: &SecretPath, client: &Client) -> Result<Rep
     })
 }
 
+/// The secrets that a recursive command acts on.
 struct Folder {
     location: Location,
     below: Vec<Location>,
@@ -133,6 +135,7 @@ impl Folder {
         protect::check(&self.below.iter().chain(own).map(Location::shown).collect::<Vec<_>>(), client)
             .await?;
 
+        // Ask for confirmation, after a warning about the references that would break.
         let mut what = format!("{} in {shown}/", counted(found, "secret"));
         if self.with_own {
             what.push_str(", and a secret of that name if there is one");
@@ -198,7 +201,7 @@ impl Folder {
                         );
                     }
                     Err(error) if error.is_missing() => {}
-                    // Policies for a folder need not cover its own name.
+                    // A policy for `folder/*` need not cover a secret that has the folder's own name.
                     Err(error) if is_own && !self.below.is_empty() && error.is_denied() => {}
                     Err(error) => stopped = stopped.or(Some((secret.shown(), error))),
                 }
@@ -240,7 +243,7 @@ pub async fn unchanged(
     client: &Client,
 ) -> Report {
     let shown = location.shown();
-    // The server sends warnings if the secret exists, and the state of its versions is the reason.
+    // If the secret exists, the reason lies in the state of its versions, which the server's warnings explain.
     let of_versions = change::warnings(answer).collect::<Vec<_>>().join(". ");
     if !of_versions.is_empty() {
         return change::nothing(&format!("Nothing was {done} at {shown}: {of_versions}"));

@@ -69,7 +69,7 @@ pub async fn run(args: Diff, client: &Client) -> Result<Report, Failure> {
     Ok(found.report(shown))
 }
 
-/// Gives each side the `values` of the fields that differ, and of no others.
+/// Reads both sides of `difference`, and adds to each a member `values` with only the fields that differ.
 async fn add_values(difference: &mut Value, client: &Client) -> Result<(), Failure> {
     let SecretDifference { from, to, fields, .. } = SecretDifference::from_json(difference)?;
     let ChangedFields { added, removed, changed } = fields.unwrap_or_default();
@@ -104,7 +104,8 @@ fn render(difference: &Value) -> Result<String, Failure> {
     Ok(text + &field_lines(difference, &difference["from"]["values"], &difference["to"]["values"]))
 }
 
-/// Returns a line for each field that differs, or for each of its values that `old` and `new` have.
+/// Formats the fields that differ. A field gets a line for each value that `old` and `new` have for it, or a line
+/// with only its name if they have none.
 pub fn field_lines(difference: &Value, old: &Value, new: &Value) -> String {
     let fields = ChangedFields::from_json(difference).unwrap_or_default();
     let mut text = String::new();

@@ -60,8 +60,8 @@ pub async fn run(args: Edit, client: &Client) -> Result<Report, Failure> {
             return Err(failure);
         }
 
-        // Offer to edit again, because the person's work exists nowhere else. A thread asks, since reading
-        // the terminal cannot be interrupted.
+        // Offer to edit again, because the person's work exists nowhere else. The question is asked on a thread
+        // of its own, because a read from the terminal cannot be interrupted.
         let (question, (sender, answer)) =
             (format!("{failure}\nEdit again?"), tokio::sync::oneshot::channel());
         std::thread::spawn(move || sender.send(terminal::confirm(&question, false).is_ok()));
@@ -71,8 +71,8 @@ pub async fn run(args: Edit, client: &Client) -> Result<Report, Failure> {
     }
 }
 
-/// Writes `text` to the secret. After a conflict it fails, and replaces `stored` by the newer secret, and
-/// `text` by the newer secret with the person's changes.
+/// Writes `text` to the secret. If another client has written meanwhile, fails and prepares the next round:
+/// `stored` becomes the newer secret, and `text` becomes the newer secret with the person's changes applied.
 async fn save(
     location: &Location,
     stored: &mut Stored,
@@ -157,7 +157,7 @@ async fn read(location: &Location, client: &Client) -> Result<Stored, Failure> {
     })
 }
 
-/// Applies the changes that lead from `old` to `edited` to `newer`.
+/// Returns `newer` with the person's changes, which are the differences between `old` and `edited`.
 fn rebased(old: &Fields, edited: Fields, mut newer: Fields) -> Fields {
     newer.retain(|name, _| edited.contains_key(name) || !old.contains_key(name));
     newer.extend(edited.into_iter().filter(|(name, value)| old.get(name) != Some(value)));

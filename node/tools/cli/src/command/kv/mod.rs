@@ -233,7 +233,7 @@ impl SecretPath {
         Location::find(client, self.mount.as_deref(), &self.path).await
     }
 
-    /// The path with its mount, for the routes that find the mount themselves.
+    /// Returns the path with its mount, for the routes that find the mount themselves.
     pub fn full(&self) -> Result<String, Failure> {
         match trimmed(&self.beside(&self.path)) {
             "" => Err(Failure::usage("the path is empty: give a mount and a key, such as secret/payment")),
@@ -256,8 +256,8 @@ impl SecretPath {
     }
 }
 
-/// Reads a secret. Naming the author, or saying that the path is a folder, costs a second request. Scripts
-/// are spared that, because their tokens may have a limit of uses.
+/// Reads a secret. Naming the author, or saying that the path is a folder, costs a second request. That
+/// request is meant for people, because a script's token may have a limited number of uses.
 async fn get(args: Get, for_person: bool, client: &Client) -> Result<Report, Failure> {
     let location = args.target.find_key(client).await?;
     let path = location.path(Kind::Data);
@@ -299,7 +299,7 @@ async fn get(args: Get, for_person: bool, client: &Client) -> Result<Report, Fai
     }
 }
 
-/// The number of the version that a read has found, even a deleted one.
+/// Returns the number of the version that a read has found, even if that version is deleted.
 pub fn version_of(answer: &Answer) -> Option<u64> {
     let VersionedSecret { metadata, .. } = lenient(answer.data());
     Some(metadata.version).filter(|&version| version > 0)
@@ -315,7 +315,7 @@ async fn with_folder_hint(failure: Failure, location: &Location, client: &Client
     }
 }
 
-/// Decrypts data that a client has encrypted, in place.
+/// Decrypts the data at the JSON pointer `at` in place, if a client has encrypted it.
 async fn decrypt(client: &Client, key: &str, answer: &mut Answer, at: &str) -> Result<(), Failure> {
     let Some(data) = answer.body_mut().pointer_mut(at) else { return Ok(()) };
     if is_encrypted(object(data)) {
@@ -397,13 +397,13 @@ async fn put(args: Put, client: &Client) -> Result<Report, Failure> {
     }
 }
 
-/// The body of a write to a versioned mount.
+/// Builds the body of a write to a versioned mount.
 pub fn versioned_body(data: Map<String, Value>, cas: Option<u64>) -> Value {
     WriteSecretRequest { data: Some(&data.into()), options: WriteOptions::with_cas(cas) }.to_body()
 }
 
-/// The body of a write whose fields were derived from version `from_version`. The new version keeps that
-/// version's form for the clouds' clients.
+/// Builds the body of a write whose fields were derived from version `from_version`. Clients of the cloud providers'
+/// APIs then get the new version in the same form as they got `from_version`.
 pub fn derived_body(data: Map<String, Value>, cas: u64, from_version: u64) -> Value {
     let options =
         WriteOptions { from_version: Some(from_version).into(), ..WriteOptions::with_cas(Some(cas)) };
@@ -498,14 +498,15 @@ async fn rollback(args: Rollback, client: &Client) -> Result<Report, Failure> {
     })?;
 
     let data = VersionedSecret::from_json(old.data())?.data.unwrap_or_default();
+    // A read of version 0 returns the newest version.
     let from_version = if args.version == 0 { newest } else { args.version };
     let body = marked(derived_body(data, newest, from_version), has_references(old.data()));
     let answer = change::send(client, Request::put(&path, body)).await?;
     Ok(Report::answer(&answer, table::map(object(answer.data()))))
 }
 
-/// Returns the number of the newest version, deleted or not. Check-and-set with this number protects
-/// concurrent writes.
+/// Returns the number of the newest version, deleted or not. Check-and-set with this number keeps a
+/// rollback from overwriting a concurrent write.
 async fn newest_version(client: &Client, path: &str) -> Result<u64, Failure> {
     let found = match read_raw(client, Request::get(path)).await {
         Ok(answer) => version_of(&answer),

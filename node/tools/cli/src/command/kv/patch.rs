@@ -43,7 +43,7 @@ enum PatchMethod {
     Rw,
 }
 
-/// Runs the command. If `is_preview`, the first request is only printed and should be the patch, so the
+/// Patches a secret. If `is_preview`, the client only prints its first request. That must be the patch, so the
 /// secret is not read before it.
 pub async fn run(args: Patch, is_preview: bool, client: &Client) -> Result<Report, Failure> {
     let mut changes = match args.remove_data.is_empty() {
@@ -58,8 +58,8 @@ pub async fn run(args: Patch, is_preview: bool, client: &Client) -> Result<Repor
     }
 
     let path = args.target.find_key(client).await?.versioned()?.path(Kind::Data);
-    // Refuse a secret that a client has encrypted. A failure of this read is ignored: if the token may not
-    // read the secret, the patch below reports that where it matters.
+    // Refuse a secret that a client has encrypted. A failure of this read is ignored, because a token may
+    // be allowed to patch a secret without reading it.
     if !is_preview
         && let Ok(present) = client.send(Request::get(&path)).await
         && VersionedSecret::from_json(present.data())?.data.as_ref().is_some_and(is_encrypted)
@@ -84,6 +84,7 @@ pub async fn run(args: Patch, is_preview: bool, client: &Client) -> Result<Repor
     read_and_write(&path, changes, args.cas, args.references, client).await
 }
 
+/// Patches on the client's side: reads the secret, merges `changes` into it, and writes it with check-and-set.
 async fn read_and_write(
     path: &str,
     mut changes: Map<String, Value>,

@@ -17,11 +17,11 @@ use crate::command::common::referrers;
 use crate::output::Report;
 use crate::terminal::printable;
 
-/// The key by which a secret inherits, and the field that its reference names.
+/// A secret inherits all keys of another secret through the field `"*": "${PATH#*}"`.
 const ALL_KEYS: &str = "*";
 /// The most ancestors that a secret can inherit from.
 const ANCESTORS_MAX: usize = 8;
-/// The server's largest page.
+/// The largest number of rows that the server sends in one page.
 const ROWS_MAX: &str = "50000";
 
 #[derive(Args)]
@@ -65,9 +65,11 @@ pub async fn read_raw(client: &Client, request: Request) -> Result<Answer, Error
     }
 }
 
-/// Takes the keys out of `changes` that would only replace a reference or an inherited key by its present value.
-/// Returns warnings that name them, and the references that are replaced. `stored` has the fields of the secret at
-/// the API path `path`. It and `changes` are written as in a version with references.
+/// Removes the changes that would only replace a reference or an inherited key by its current value. Returns
+/// warnings that name these keys, and the keys whose reference is replaced by a different value.
+///
+/// `stored` has the raw fields of the secret at the API path `path`. In both `stored` and `changes`, references
+/// are unexpanded, and literal text that looks like a reference is escaped.
 pub async fn keep_unchanged(
     client: &Client,
     path: &str,
@@ -110,7 +112,7 @@ pub async fn keep_unchanged(
     Ok(warnings)
 }
 
-/// Whether a field of a version with references contains one.
+/// Whether `value` contains a reference. The value must come from a version that has references enabled.
 fn is_reference(value: &Value) -> bool {
     pieces(&variable_text(value)).any(|piece| matches!(piece, Piece::Reference(_)))
 }
@@ -173,8 +175,8 @@ pub fn may_have(fields: &Map<String, Value>) -> bool {
     fields.values().any(|value| value.to_string().contains("${"))
 }
 
-/// Fails unless a value may have a reference. This catches a reference outside single quotes, which a shell
-/// replaces by nothing.
+/// Fails unless a value may have a reference. This catches a reference that was typed without single
+/// quotes, and that the shell has replaced by an empty text.
 pub fn require_some(fields: &Map<String, Value>) -> Result<(), Failure> {
     if may_have(fields) {
         return Ok(());

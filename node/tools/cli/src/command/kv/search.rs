@@ -1,4 +1,5 @@
-//! `conclave kv search`, `report` and `find-value`: questions about all secrets that the caller may list. No answer has a value.
+//! `conclave kv search`, `report` and `find-value`: queries over all secrets that the caller may list.
+//! No result contains a secret's value.
 
 use clap::Args;
 use conclave_api::kv::{
@@ -180,7 +181,7 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
                 found.data[name] = reads[name].take();
             }
         }
-        // A failure is only a warning: where the value is stored is worth knowing by itself.
+        // A failed audit query is only a warning, because the locations of the value are useful without the readers.
         Err(failure) => {
             found.data["readers"] = Value::Null;
             found.warnings.push(format!("Who has read these versions is unknown. {failure}"));

@@ -125,7 +125,7 @@ async fn confirm_audience(dry_run: Request, client: &Client) -> Result<(), Failu
     terminal::confirm(&format!("{}.\nContinue?", warnings.join(".\n")), warnings.is_empty())
 }
 
-/// Formats `paths` and the number of further ones, since the server names only the first of many paths.
+/// Formats `paths` and the number of further ones, since the server names only the first paths of a large transfer.
 fn listed(paths: &[String], total: u64) -> String {
     let mut lines: Vec<_> = paths.iter().map(|path| format!("  {}\n", cell(path))).collect();
     let more = total.saturating_sub(paths.len() as u64);
