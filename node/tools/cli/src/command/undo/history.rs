@@ -158,7 +158,7 @@ impl Rollback {
         let route = route("rollback", path)?;
         let version = self.version;
 
-        // A dry run gives the version to replace, which a policy with `cas_required` asks for.
+        // The dry run gives the current version for check-and-set, which a policy with `cas_required` demands.
         let trial = HistoryRollbackRequest { version: Some(version), cas: None, dry_run: true };
         let mut answer = send(Request::post(&route, trial.to_body()), path, client).await?;
         if !self.dry_run {
@@ -205,7 +205,7 @@ fn render(changes: &[FieldChange]) -> String {
     let mut text = String::new();
     for change in changes {
         let mut sides = [&change.from, &change.to].map(lines);
-        // Sides with equal lines differ in their type or in their line ends, which their JSON shows.
+        // If both sides have the same lines, they differ in their type or their line endings, so show them as JSON.
         if sides[0] == sides[1] {
             sides = [&change.from, &change.to].map(|side| vec![side.to_string()]);
         }

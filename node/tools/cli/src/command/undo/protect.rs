@@ -74,8 +74,8 @@ pub async fn check(secrets: &[String], client: &Client) -> Result<(), Failure> {
     match paths.iter().map(String::as_str).find(covers) {
         None => Ok(()),
         Some(path) => {
-            // A path that needs quotes gets no quotation marks around the command, since its quotes would be
-            // taken for their end.
+            // If the path needs shell quotes, the command is not put in quotation marks, because the two kinds of
+            // quotes could not be told apart.
             let remedy = match crate::terminal::quoted(path) {
                 word if word == path => format!("'conclave unprotect {path}' allows it"),
                 word => format!("to allow it, run: conclave unprotect {word}"),

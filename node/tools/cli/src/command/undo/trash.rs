@@ -157,7 +157,7 @@ async fn retention(duration: Option<String>, client: &Client) -> Result<Report, 
 }
 
 impl Selection {
-    /// Sends requests until the last batch is done.
+    /// Restores or purges the selection, as `verb` says, with one request for each batch.
     async fn send(
         &self,
         verb: &str,
