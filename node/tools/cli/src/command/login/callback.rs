@@ -1,7 +1,7 @@
 //! The local HTTP server that receives the redirect of an OIDC login. It runs only while the login does.
 //!
-//! Browsers open connections in advance and request icons, and any program on this machine may connect:
-//! several connections are served at once, and each for a short time.
+//! Browsers open connections in advance and request icons, and any program on this machine may connect.
+//! The server therefore handles several connections at once, each with a time limit.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use url::{Url, form_urlencoded};
 pub const PATH: &str = "/oidc/callback";
 /// Maximum number of connections that are served at once.
 const CONNECTIONS_MAX: usize = 32;
-/// Maximum size of a request, in bytes: a code and a state have a few thousand.
+/// Maximum size of a request, in bytes. An authorization code and a state take a few thousand.
 const REQUEST_BYTES_MAX: u64 = 32 * 1024;
 /// Time limit for a browser to send its request after it has connected.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,7 +45,7 @@ impl CallbackServer {
         Ok(Self { listener, connections: JoinSet::new() })
     }
 
-    /// The port that the server listens on, also if port 0 was requested.
+    /// Returns the port that the server listens on, which the system has chosen if port 0 was requested.
     pub fn port(&self) -> Result<u16, Failure> {
         let address = self.listener.local_addr();
         address.map(|address| address.port()).map_err(|error| lost(&error))
@@ -72,7 +72,7 @@ impl CallbackServer {
 }
 
 impl Callback {
-    /// A parameter; `None` if it is missing or empty.
+    /// Returns the value of a parameter, or `None` if it is missing or empty.
     pub fn parameter(&self, name: &str) -> Option<&str> {
         let found = self.parameters.iter().find(|(known, _)| known == name);
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
@@ -126,7 +126,7 @@ async fn read_request(stream: TcpStream) -> Option<Callback> {
     }
 }
 
-/// The URL in the first line of a request.
+/// Parses the URL in the first line of a GET or POST request.
 fn requested_url(line: &str) -> Option<Url> {
     let target = line.strip_prefix("GET ").or_else(|| line.strip_prefix("POST "))?.split(' ').next()?;
     if target.starts_with('/') { Url::parse(&format!("http://localhost{target}")).ok() } else { None }

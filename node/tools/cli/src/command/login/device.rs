@@ -1,4 +1,4 @@
-//! OIDC's device flow: the user logs in with a browser on any machine, while this program asks whether they have.
+//! OIDC's device flow: the user logs in with a browser on any machine, while this program polls for the result.
 
 use std::time::Duration;
 

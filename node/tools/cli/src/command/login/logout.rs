@@ -52,8 +52,8 @@ pub async fn run(args: Logout, session: &Session) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// Revokes the client's token. Returns the reason if the token was not revoked, and nothing can be done about
-/// that.
+/// Revokes the client's token. If the token is already invalid or is a batch token, which cannot be revoked,
+/// returns that reason instead of an error, so that the logout goes on.
 async fn revoke(client: &Client, yes: bool) -> Result<Option<&'static str>, Failure> {
     // Ask before a root token is revoked. A token that may not look itself up is not a root token.
     if terminal::asks(yes)

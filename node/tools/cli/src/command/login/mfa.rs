@@ -1,4 +1,4 @@
-//! The MFA step of a login: the server issues the token only after the codes that it requires.
+//! The MFA step of a login: the server issues the token only after it has received the required passcodes.
 
 use conclave_api::identity::MfaValidateRequest;
 use conclave_api::token::{Envelope, MfaRequirement};
@@ -33,7 +33,8 @@ pub async fn complete(client: &Client, answer: Answer, passcode: Option<String>)
     Ok(client.send(Request::put("sys/mfa/validate", body)).await?)
 }
 
-/// The ID and the name of the first accepted method of each MFA constraint.
+/// Returns the ID and the name of the first accepted method of each MFA constraint, or `None` if a constraint
+/// accepts no method.
 fn first_methods(requirement: &MfaRequirement) -> Option<Vec<(&str, &str)>> {
     let mut methods = Vec::new();
     for constraint in requirement.mfa_constraints.values() {

@@ -115,7 +115,7 @@ pub async fn run(mut login: Login, session: &Session) -> Result<Report, Failure>
         report.lead(if login.no_store || stored.is_err() { NOT_STORED } else { STORED });
         if let Err(reason) = stored {
             report.warn(reason.to_string());
-            // The next command would use another token: the exit code lets scripts stop.
+            // The next command would not use this token, so the exit code must let a script stop.
             return Ok(report.with_code(CODE_NOT_STORED));
         }
     }
@@ -126,7 +126,7 @@ pub async fn run(mut login: Login, session: &Session) -> Result<Report, Failure>
     Ok(report)
 }
 
-/// Takes the way to log in from the project file, unless the command line has a method or a token.
+/// Takes the login method, path and role from the project file, unless the command line has a method or a token.
 fn follow_project_file(login: &mut Login, session: &Session) -> Result<(), Failure> {
     let has = |data: &[String], prefix: &str| data.iter().any(|word| word.starts_with(prefix));
     if login.method.is_some()
@@ -157,7 +157,7 @@ fn follow_project_file(login: &mut Login, session: &Session) -> Result<(), Failu
         Some(_) => {}
     }
 
-    // Nobody needs to see a token that is stored for them.
+    // A person does not need to see a token that is stored, so keep it off the screen.
     login.no_print |= !login.no_store && session.shows_tables_to_a_person();
     Ok(())
 }
@@ -198,8 +198,8 @@ async fn by_method(
         "ldap" => {
             options.or_environment("username", platform::USER_VARIABLES);
             options.or_environment("password", &["VAULT_LDAP_PASSWORD"]);
-            // The node gets the whole time limit, because a retry at another node would send the directory a
-            // second bind.
+            // The first node gets the whole time limit, because a retry at another node would bind to the LDAP
+            // directory a second time.
             client.send(by_password("ldap", mount, options)?.long_running()).await?
         }
         "github" => {

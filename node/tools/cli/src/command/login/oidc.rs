@@ -33,7 +33,7 @@ const OPTIONS: [&str; 8] = [
     "callbackmode",
     "skip_browser",
 ];
-/// The default redirect URI, which roles allow by convention.
+/// The port of the default redirect URI, which roles allow by convention.
 const PORT: u16 = 8250;
 const HOST: &str = "localhost";
 const LISTEN: &str = "127.0.0.1";
@@ -44,12 +44,12 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
     options.only("oidc", &OPTIONS)?;
     let port = number(&mut options, "port")?.unwrap_or(PORT);
     let opens = !boolean(&mut options, "skip_browser")?;
-    // The value is only validated: the role decides on the flow.
+    // `callbackmode` is only validated, because the role decides which flow is used.
     if !matches!(options.text("callbackmode").as_deref(), None | Some("client" | "device")) {
         return Err(Failure::usage("callbackmode must be client or device"));
     }
 
-    // The device flow needs no port, so a failure counts only once the flow is known.
+    // The device flow needs no port, so a failure to listen is reported only once the flow is known.
     let server = CallbackServer::open(options.text("listenaddress").as_deref().unwrap_or(LISTEN), port).await;
     let port = server.as_ref().map_or(Ok(port), CallbackServer::port)?;
     let back = format!(
@@ -144,7 +144,7 @@ fn page(begun: &OidcAuthUrl) -> Option<Url> {
     Url::parse(&begun.auth_url).ok().filter(|url| matches!(url.scheme(), "https" | "http"))
 }
 
-/// The provider's URL, and the state that the redirect must return.
+/// Returns the provider's URL, and the state that the redirect must return.
 fn provider_url(begun: &OidcAuthUrl) -> Option<(Url, String)> {
     let url = page(begun)?;
     let state = url.query_pairs().find(|(name, value)| name == "state" && !value.is_empty());

@@ -22,7 +22,7 @@ impl Options {
         Ok(Self(data))
     }
 
-    /// Removes and returns a text. An empty one counts as missing.
+    /// Removes the option `name` and returns its text. An empty text counts as missing.
     pub fn text(&mut self, name: &str) -> Option<String> {
         match self.0.remove(name)? {
             Value::String(text) if !text.is_empty() => Some(text),
@@ -45,7 +45,7 @@ impl Options {
         if self.has(name) { Ok(()) } else { Err(Failure::usage(format!("Must supply {name}=VALUE"))) }
     }
 
-    /// Takes a value that was not given from the first of these variables that is set.
+    /// If the option `name` was not given, takes it from the first of the environment `variables` that is not empty.
     pub fn or_environment(&mut self, name: &str, variables: &[&str]) {
         let mut values = variables.iter().filter_map(|variable| std::env::var(variable).ok());
         if let Some(value) = values.find(|value| !value.is_empty()).filter(|_| !self.has(name)) {
@@ -62,7 +62,7 @@ impl Options {
         Ok(())
     }
 
-    /// The login request at `mount`, with all remaining values.
+    /// Builds the login request for `mount`, with all remaining options as its body.
     pub fn into_request(self, mount: &str) -> Request {
         Request::put(format!("auth/{mount}/login"), Value::Object(self.0))
     }
