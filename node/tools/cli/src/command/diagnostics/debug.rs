@@ -1,4 +1,4 @@
-//! `conclave debug`: watches a node for a while, and writes an archive with the layout of Vault's.
+//! `conclave debug`: watches a node for a while, and writes an archive with the same layout as `vault debug`.
 //!
 //! None of the data that the command requests contains a secret, a token or the path of a secret.
 
@@ -191,7 +191,7 @@ impl Capture<'_> {
 
         let mut files = Vec::new();
         if let Some(log) = log {
-            // Waits for the last write.
+            // The conversion waits until the last write to the file has finished.
             log.into_std().await;
             files.push(LOG_FILE);
         }

@@ -16,6 +16,7 @@ use crate::local::ExamineData;
 use crate::output::{Report, table};
 use crate::terminal::{Progress, printable};
 
+/// Exit code for a cluster that has at least one finding that is not ignored.
 const CODE_FINDINGS: u8 = 2;
 
 #[derive(Args)]
@@ -90,6 +91,7 @@ pub fn run_offline(args: &Doctor, examine: ExamineData) -> Result<Report, Failur
     report(args, examined, &format!("{data}\n{recovery}\n"))
 }
 
+/// Advises how to get the cluster running again with the data that was examined.
 fn render_recovery(inventory: &DataInventory) -> String {
     if inventory.can_start {
         return "Start all nodes that are left. They go on with the newest data by themselves. If they cannot, \

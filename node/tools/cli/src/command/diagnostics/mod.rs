@@ -1,4 +1,4 @@
-//! The commands that look for trouble.
+//! The commands that diagnose problems of a node or a cluster.
 
 pub mod debug;
 pub mod doctor;

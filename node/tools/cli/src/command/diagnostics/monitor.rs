@@ -1,4 +1,4 @@
-//! `conclave monitor`: prints the log of a node until it is ended.
+//! `conclave monitor`: prints the log of a node until the user stops the command.
 
 use std::time::{Duration, Instant};
 
@@ -35,7 +35,7 @@ pub async fn run(args: Monitor, session: &Session) -> Result<Report, Failure> {
     let command = format!("monitor -log-level={}", quoted(&args.log_level));
     let node = OneNode::find(session, None, Suggestion::AtAddress(&command)).await?;
     match follow(&node, &args.log_level, &args.log_format, &mut tokio::io::stdout()).await {
-        // The reader of the output has gone.
+        // The program that reads the output has closed the pipe, as `head` does.
         Error::File(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Report::silent()),
         error => Err(Failure::with_permission_hint(error, RIGHTS)),
     }
