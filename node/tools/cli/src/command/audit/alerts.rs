@@ -1,4 +1,4 @@
-//! `conclave audit alerts`: lists the clients that did something unusual for them.
+//! `conclave audit alerts`: lists the clients whose requests differed from their usual behaviour.
 
 use conclave_api::system::{Alerts, ListedAlert};
 use conclave_client::{Client, Request};

@@ -1,4 +1,4 @@
-//! `conclave audit`: manages audit devices, searches audit logs, and verifies those on this machine's disk.
+//! `conclave audit`: manages audit devices, searches audit logs, and verifies log files on this machine.
 
 mod alerts;
 pub mod query;
@@ -57,7 +57,7 @@ pub struct Enable {
     /// Human-readable description of the device
     #[arg(long)]
     description: Option<String>,
-    /// In Vault: not for other clusters. There are none
+    /// Accepted for compatibility; has no effect
     #[arg(long = "local", hide = true)]
     _local: bool,
     /// Type of the device: file, syslog, socket or http
@@ -133,6 +133,7 @@ fn grows_without_limit(options: &Map<String, Value>) -> bool {
     !is_stream && !has_limit
 }
 
+/// Whether the device at `path` is required, and no other device is.
 fn is_only_required(devices: &AuditDevices, path: &str) -> bool {
     devices
         .iter()

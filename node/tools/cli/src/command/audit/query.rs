@@ -17,7 +17,7 @@ use crate::output::{Report, table};
 use crate::session::Session;
 use crate::terminal::{Progress, printable};
 
-/// The members of a request in the JSON that a search of files prints.
+/// The fields that each request has in the JSON output of a search in files.
 const FILE_MEMBERS: [&str; 9] =
     ["time", "who", "entity_id", "operation", "path", "from", "result", "request_id", "accessor_hash"];
 const TRUNCATED: &str = "older requests are not shown: raise -limit, or narrow the search with -since";
@@ -262,7 +262,7 @@ fn summary(found: &AuditRows) -> Option<String> {
     })
 }
 
-/// The caller of a row, with the owner of a child token.
+/// Formats the caller of a request. For a child token, the token's owner follows in parentheses.
 pub fn caller(access: &AuditAccess) -> String {
     match &access.owner {
         None => text(&access.who),
@@ -279,6 +279,7 @@ fn accessor(access: &AuditAccess) -> String {
     }
 }
 
+/// Formats a field as a table cell, without control characters. A missing value becomes `-`.
 fn text(member: &impl Encode) -> String {
     match member.to_json() {
         Value::String(text) => printable(&text),
