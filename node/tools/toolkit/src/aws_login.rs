@@ -16,7 +16,7 @@ use crate::failure::Failure;
 const SERVICE: &str = "sts";
 const FORM: &str = "application/x-www-form-urlencoded; charset=utf-8";
 const BODY: &str = "Action=GetCallerIdentity&Version=2011-06-15";
-/// The header that names the server that the request is for, so that no other server can replay it.
+/// The signed header that names the intended server, so that the request cannot be replayed to another server.
 const SERVER_ID: &str = "x-vault-aws-iam-server-id";
 /// The value of `region` that takes the region from the environment.
 const AUTO: &str = "auto";
@@ -58,6 +58,7 @@ async fn request_in(mount: &str, mut options: Options, variables: Variables) -> 
     Ok(Request::put(format!("auth/{mount}/login"), login.to_body()))
 }
 
+/// Takes the access key that the user has given out of `options`. Returns `None` if there is none.
 fn own_keys(options: &mut Options) -> Result<Option<Credentials>, Failure> {
     match (options.access_key_id.take(), options.secret_access_key.take(), options.session_token.take()) {
         (Some(key_id), Some(secret_key), session) => Ok(Some(Credentials::new(key_id, secret_key, session))),
@@ -65,7 +66,7 @@ fn own_keys(options: &mut Options) -> Result<Option<Credentials>, Failure> {
         (None, None, Some(_)) => {
             Err(Failure::usage("aws_security_token requires aws_access_key_id and aws_secret_access_key"))
         }
-        // With one of the two missing, the environment must not supply another identity.
+        // Half of a key is an error, because falling back to the environment could log in as another identity.
         _ => Err(Failure::usage(
             "aws_access_key_id and aws_secret_access_key must be given together; without both, \
              AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are used",

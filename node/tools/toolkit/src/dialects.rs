@@ -1,7 +1,7 @@
 //! Where the loaders of `.env` files disagree: python-dotenv, dotenv, dotenv-expand (as in Vite and Next.js) and Docker Compose.
 //!
-//! Imports and exports ask the same function about a value as it is written in the file. The console has the same rules, and
-//! `team_dotenv.py` checks them against the real loaders.
+//! Imports and exports both call [`dispute`] with a value as it is written in the file. The console has a copy of these rules,
+//! and `team_dotenv.py` checks the rules against the real loaders.
 
 const DOLLAR: &str = "some take $ for a variable or a command, and \\$ or $$ for one $";
 const HASH: &str = "some take # for the start of a comment, unless the value is in quotes";

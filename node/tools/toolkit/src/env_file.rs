@@ -6,8 +6,8 @@
 //! NAME='as it stands, over lines'                        NAME="with \n, \", \\ and \$"
 //! ```
 //!
-//! Backticks quote as `'` does, as for `dotenv` of Node.js. `$OTHER` is not expanded: a password may contain `$`. A carriage return is written as `\\r`, which
-//! shells do not interpret. No error message repeats a line.
+//! Backticks work like single quotes, as in `dotenv` of Node.js. `$OTHER` is not expanded, because a password may contain `$`.
+//! A carriage return is written as `\r`, which shells do not interpret. Error messages never quote a line of the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -56,6 +56,7 @@ pub fn read(path: &Path) -> Result<EnvFile, Failure> {
     let fault = |reason: String| Failure::usage(format!("{}: {reason}", path.display()));
     let file = parse(&text_file::read_with_line_ends(path).map_err(fault)?)
         .map_err(|failure| fault(failure.to_string()))?;
+
     for name in file.unexpanded() {
         eprintln!(
             "Warning: {}: ${{...}} in the value of {name} is not expanded; if that is meant, put the value between ' and '",
@@ -71,6 +72,7 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
     let text = text_file::with_line_feeds(text.strip_prefix('\u{feff}').unwrap_or(text));
     let mut rest = text.as_str();
     let mut file = EnvFile::default();
+
     while !rest.is_empty() {
         let number = text[..text.len() - rest.len()].matches('\n').count() + 1;
         let refuse = |what: &str| Failure::usage(format!("line {number} {what}"));
@@ -141,13 +143,13 @@ fn ends_line(rest: &str) -> bool {
     )
 }
 
-/// Whether a shell can have a variable of this name. It would take `a-b=c` for a command, and print it in an
-/// error.
+/// Whether a shell can have a variable of this name. A shell would run `a-b=c` as a command, and reveal the
+/// value in its error message.
 pub(crate) fn is_shell_name(name: &str) -> bool {
     is_name(name) && !name.contains(['.', '-'])
 }
 
-/// Whether this is a valid name. It has no character that would let a shell expand or chain commands.
+/// Whether `name` is valid in a `.env` file. No valid name has a character that lets a shell expand or chain commands.
 fn is_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
     name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') && name.chars().all(is_allowed)

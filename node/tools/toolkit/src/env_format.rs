@@ -1,4 +1,5 @@
-//! Prints variables so that one kind of reader gets each of them back unchanged, or refuses.
+//! Prints variables in the syntax of one reader, such as a shell or Docker. Fails if that reader would not get every
+//! variable back unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +22,7 @@ const GITHUB_NAMES: &str = "ACTION ACTIONS ACTION_PATH ACTION_REF ACTION_REPOSIT
     EVENT_NAME EVENT_PATH GRAPHQL_URL HEAD_REF JOB OUTPUT PATH REF REF_NAME REF_PROTECTED REF_TYPE REPOSITORY \
     REPOSITORY_ID REPOSITORY_OWNER REPOSITORY_OWNER_ID RETENTION_DAYS RUN_ATTEMPT RUN_ID RUN_NUMBER SERVER_URL SHA STATE \
     STEP_SUMMARY TRIGGERING_ACTOR WORKFLOW WORKFLOW_REF WORKFLOW_SHA WORKSPACE";
-/// The same for the prefix `RUNNER_`.
+/// The variables that GitHub's runner sets about itself, without their prefix `RUNNER_`.
 const RUNNER_NAMES: &str = "ARCH ENVIRONMENT NAME OS TEMP TOOL_CACHE WORKSPACE";
 
 const UNFIT_NAME: &str = "its name has a character that this reader does not allow";
@@ -29,9 +30,10 @@ const RESERVED_NAME: &str = "this reader reserves the name";
 const SAME_NAME: &str = "another name differs from it only in case, which Windows ignores";
 const NO_AGREED_SPELLING: &str = "dotenv libraries disagree on each way to write its value";
 
-/// The lines for one variable, or the reason why there are none. A reason quotes no value.
+/// The lines for one variable, or the reason why the variable cannot be printed. The reason never quotes the value.
 type Lines = Result<String, &'static str>;
 
+/// The program that will read the printed variables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
     Shell,
@@ -44,7 +46,7 @@ pub enum Reader {
 }
 
 impl Reader {
-    /// Prints all variables. If the reader cannot receive some of them intact, the error names these.
+    /// Prints all variables. If the reader cannot receive some of them intact, the error lists their names.
     pub fn print(self, variables: &BTreeMap<String, String>) -> Result<String, Failure> {
         let lines_of: fn(&str, &str) -> Lines = match self {
             Self::Shell => for_shell,
@@ -172,7 +174,7 @@ fn for_compose(name: &str, value: &str) -> Lines {
     Ok(format!("{name}=\"{escaped}\"\n"))
 }
 
-/// Uses the first spelling that all dotenv libraries read alike. They share no escape for a quote or a `$`.
+/// Uses the first spelling that all dotenv libraries read alike. The libraries share no escape for a quote or a `$`.
 fn for_dotenv(name: &str, value: &str) -> Lines {
     if !is_loader_name(name) {
         return Err(UNFIT_NAME);
@@ -199,6 +201,7 @@ fn for_github(name: &str, value: &str) -> Lines {
     if name.contains(|sign| sign == '<' || key_name::is_invisible(sign)) {
         return Err(UNFIT_NAME);
     }
+
     let is_of = |prefix: &str, list: &str| name.strip_prefix(prefix).is_some_and(|rest| is_in(list, rest));
     if name.eq_ignore_ascii_case("NODE_OPTIONS")
         || is_of("GITHUB_", GITHUB_NAMES)
@@ -206,7 +209,8 @@ fn for_github(name: &str, value: &str) -> Lines {
     {
         return Err(RESERVED_NAME);
     }
-    // A runner on Windows would take it for a part of the line break that follows.
+
+    // A runner on Windows would read a final carriage return as part of the line break that follows.
     if value.ends_with('\r') {
         return Err("its value ends with a carriage return");
     }

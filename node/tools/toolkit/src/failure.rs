@@ -18,7 +18,7 @@ pub struct Failure {
     code: u8,
     /// The text that the format `json` prints instead of the message.
     json: Option<&'static str>,
-    /// What the request has come to, if this is the failure of a request.
+    /// The outcome of the failed request, or `None` if the failure does not come from a request.
     outcome: Option<Outcome>,
 }
 
@@ -59,12 +59,12 @@ impl Failure {
         self.outcome
     }
 
-    /// Whether the server could not answer, so that nothing was refused.
+    /// Whether the request failed because the cluster was unavailable, and not because the cluster refused it.
     pub fn is_outage(&self) -> bool {
         matches!(self.outcome, Some(Outcome::NotCarriedOut | Outcome::Unknown))
     }
 
-    /// Returns the API's reason, if it has refused the request.
+    /// Returns the API's error code, if the server has refused the request.
     pub fn refusal(&self) -> Option<ErrorCode> {
         match self.outcome? {
             Outcome::Refused(code) => Some(code),
@@ -122,7 +122,8 @@ impl fmt::Display for Failure {
     }
 }
 
-/// A failure that may be temporary counts as a refusal, so that an agent tries again.
+/// Converts the error of a cloud's credential lookup. An error that may be temporary counts as a refusal, so that an
+/// agent tries again.
 impl From<conclave_cloud::Error> for Failure {
     fn from(error: conclave_cloud::Error) -> Self {
         match error.kind {

@@ -35,8 +35,11 @@ pub struct Converted {
 /// Converts all values of a file. Each value is converted completely or not at all.
 pub fn convert(file: &EnvFile) -> Converted {
     let mut converted = Converted::default();
+    // The keys so far that expand to nothing, and the keys so far that the loaders do not all insert alike.
     let mut empty = BTreeSet::new();
     let mut unclear = BTreeSet::new();
+
+    // The keys are converted in the order of the file, because a value may refer only to keys above it.
     let mut lines = Vec::from_iter(&file.values);
     lines.sort_by_key(|(name, _)| file.definitions.get(*name).map(|definition| definition.line));
 
@@ -44,6 +47,7 @@ pub fn convert(file: &EnvFile) -> Converted {
         let line = value.as_str().zip(file.definitions.get(name));
         let mut value = value.clone();
         escape(&mut value);
+
         if let Some((text, definition)) = line {
             match convert_text(file, &empty, definition, text) {
                 Ok(new_text) => {
@@ -153,6 +157,7 @@ fn convert_expression(
     }
 }
 
+/// Splits `text` into the variable name that it begins with, and the rest.
 fn split_name(text: &str) -> (&str, &str) {
     let end = text.find(|sign: char| !sign.is_ascii_alphanumeric() && sign != '_');
     text.split_at(end.unwrap_or(text.len()))

@@ -1,4 +1,4 @@
-//! Reads the JSON of answers.
+//! Reads the JSON of responses.
 
 pub use conclave_proto::variable::text as variable_text;
 use conclave_schema::Response;
@@ -12,7 +12,8 @@ pub fn object(value: &Value) -> &Map<String, Value> {
 
 /// Like [`Response::from_json`], but a member or an item of an unexpected type counts as absent.
 ///
-/// Vault, OpenBao and their plugins differ in details, and one odd member must not cost a token or a renewal.
+/// Vault, OpenBao and their plugins differ in details, and one unexpected member must not make the client
+/// lose a token or miss a renewal.
 pub fn lenient<T: Response>(json: &Value) -> T {
     T::from_json(json).unwrap_or_else(|_| {
         let pruned = prune(json, &|part| T::from_json(&part).is_ok());

@@ -28,6 +28,7 @@ struct Manifest {
     string_data: Option<Scalars>,
 }
 
+/// Parses a file in any of the supported formats. Refuses a file that sops has encrypted.
 pub fn parse(text: &str) -> Result<EnvFile, String> {
     let lines = text_file::with_line_feeds(text);
     if is_structured(&lines) {
@@ -65,7 +66,7 @@ fn structured(text: &str) -> Result<Map<String, Value>, String> {
     }
 
     let mut values: Map<String, Value> = deserialize(text)?;
-    // In a change, null would remove the key, so it becomes an empty string.
+    // Null becomes an empty string, because null in a patch of a secret would remove the key.
     values.values_mut().filter(|value| value.is_null()).for_each(|value| *value = "".into());
     Ok(values)
 }

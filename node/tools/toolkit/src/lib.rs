@@ -1,5 +1,6 @@
-//! What the command line and the agent both need above the client library: errors with exit codes, the files that users write, and a
-//! few requests. What the server shares with the command line is here too, so that it need not depend on that.
+//! Code that the command line and the agent share on top of the client library: errors with exit codes, the files that users
+//! write, and a few requests. Code that the server shares with the command line is here too, so that the server need not depend
+//! on the command line.
 //!
 //! No error message here contains a token or a secret.
 

@@ -62,13 +62,15 @@ impl Location {
         let request = Request::get(format!("sys/internal/ui/mounts/{requested}")).unwrapped();
         let answer = client.send(request).await;
         let answer = answer.map_err(|error| match error.refusal() {
-            // The server has added advice of its own.
+            // A second error message is the server's own advice, so no hint is added.
             Some(refusal) if refusal.errors().len() > 1 => error.into(),
             _ => Failure::with_permission_hint(error, &no_engine(requested)),
         })?;
         Self::from_answer(answer.data(), requested, mount.map(|_| path))
     }
 
+    /// Builds the location from the server's response about the path `requested`. If that path came from `--mount`,
+    /// `below_mount` is the path that the user gave beside the flag.
     fn from_answer(data: &Value, requested: &str, below_mount: Option<&str>) -> Result<Self, Failure> {
         let serving = ServingMount::from_json(data)?;
         let mount = trimmed(&serving.path);

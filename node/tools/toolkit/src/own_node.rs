@@ -1,4 +1,4 @@
-//! What `conclave operator recover-root` tells the server's code about the node that it should ask.
+//! The arguments that `conclave operator recover-root` passes to the server's code, which contacts the local node.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

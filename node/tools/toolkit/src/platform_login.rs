@@ -38,6 +38,7 @@ impl Gcp {
     }
 }
 
+/// The settings of an Azure login.
 pub struct Azure {
     pub role: String,
     /// The resource that the token is for, which must match the mount's settings.

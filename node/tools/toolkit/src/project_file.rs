@@ -49,7 +49,7 @@ pub struct Cluster {
     pub ca_cert: Option<String>,
 }
 
-/// Each table from the nearest file that has it, together with the path of that file.
+/// The tables `project` and `cluster`, each from the nearest project file that has it, with the path of that file.
 #[derive(Default)]
 pub struct Nearest {
     pub project: Option<(PathBuf, Project)>,
@@ -66,7 +66,7 @@ pub fn environment_variable() -> Option<String> {
     std::env::var("CONCLAVE_ENV").ok().filter(|name| !name.is_empty())
 }
 
-/// Whether a service belongs to the project that has or had this name.
+/// Whether `project` is the current name or a former name of the service's project.
 pub fn serves(service: &ServiceEnvironment, project: &str) -> bool {
     service.project == project || service.former_projects.iter().any(|name| name == project)
 }
@@ -176,6 +176,7 @@ impl Project {
 }
 
 impl Cluster {
+    /// Whether the cluster has at least one of these addresses.
     pub fn has_any(&self, addresses: &[&str]) -> bool {
         self.addresses.iter().any(|own| addresses.contains(&own.trim_end_matches('/')))
     }
@@ -196,6 +197,7 @@ impl Cluster {
         if self.login_method.as_deref().is_some_and(|method| !LOGIN_METHODS.contains(&method)) {
             return Err(format!("login_method must be one of {}", LOGIN_METHODS.join(", ")));
         }
+
         let mut names = [&self.login_path, &self.login_role, &self.tls_server_name].into_iter().flatten();
         if !names.all(|name| name.len() < 256 && consists_of(name, "-_./")) {
             return Err(
@@ -206,6 +208,7 @@ impl Cluster {
     }
 }
 
+/// Whether `text` has only ASCII letters, digits and characters from `signs`.
 fn consists_of(text: &str, signs: &str) -> bool {
     text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign))
 }

@@ -1,5 +1,5 @@
 //! Notifies the service manager (systemd's `sd_notify`) that a node or an agent is ready, reloads or stops.
-//! Without `NOTIFY_SOCKET` there is no service manager.
+//! Nothing is sent unless `NOTIFY_SOCKET` is set.
 
 use std::env;
 use std::ffi::OsStr;

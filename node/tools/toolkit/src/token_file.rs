@@ -1,5 +1,5 @@
 //! Stores the token of a login for later commands: in `~/.vault-token`, like Vault's own CLI, readable only
-//! by its owner. The cluster of a project file has another path: see the command line's `trust.rs`.
+//! by its owner. The token for the cluster of a project file is stored elsewhere: see the command line's `trust.rs`.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _};
@@ -18,12 +18,12 @@ pub fn path() -> Option<PathBuf> {
     platform::home_folder().map(|home| home.join(NAME))
 }
 
-/// The stored token, if there is one.
+/// Returns the token that is stored at `path`, if there is one.
 pub fn read(path: Option<&Path>) -> Result<Option<Secret<String>>, Failure> {
     path.map_or(Ok(None), read_at)
 }
 
-/// Stores a token.
+/// Stores a token at the default [`path()`].
 pub fn store(token: &str) -> Result<(), Failure> {
     let path = path().ok_or_else(|| {
         Failure::local(format!("cannot store the token because {HOME_VARIABLE} is not set: use --no-store"))
@@ -31,7 +31,7 @@ pub fn store(token: &str) -> Result<(), Failure> {
     store_at(&path, token)
 }
 
-/// Forgets the stored token.
+/// Deletes the token file at `path`.
 pub fn remove(path: Option<&Path>) -> Result<(), Failure> {
     let Some(path) = path else { return Ok(()) };
     std::fs::remove_file(path)
@@ -46,6 +46,7 @@ fn read_at(path: &Path) -> Result<Option<Secret<String>>, Failure> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(fault(error)),
     };
+
     let text = std::io::read_to_string(&platform::to_utf8(bytes)[..]).map_err(fault)?;
     let token = text.trim();
     Ok(if token.is_empty() { None } else { Some(Secret::new(token.to_owned())) })

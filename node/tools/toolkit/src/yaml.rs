@@ -18,7 +18,7 @@ const SIMPLE_KEY_BYTES_MAX: usize = 128;
 pub fn write(value: &Json) -> String {
     let mut out = String::new();
     node(value, 0, &mut out);
-    // Any other white space is part of a string.
+    // Only spaces and line feeds are trimmed, because any other white space is part of a string.
     out.trim_matches([' ', '\n']).to_owned()
 }
 
@@ -36,6 +36,7 @@ fn node(value: &Json, depth: usize, out: &mut String) {
                     out.push_str(&key);
                 }
                 out.push(':');
+
                 let is_list = matches!(value, Json::Array(items) if !items.is_empty());
                 // A list is not indented further than its key.
                 inner(value, if is_list { depth } else { depth + 1 }, out);
@@ -60,6 +61,7 @@ fn node(value: &Json, depth: usize, out: &mut String) {
     }
 }
 
+/// Writes a scalar or an empty collection on the current line, and any other collection from the next line on.
 fn inner(value: &Json, depth: usize, out: &mut String) {
     let text = match value {
         Json::Object(fields) if fields.is_empty() => "{}".to_owned(),
@@ -76,6 +78,7 @@ fn inner(value: &Json, depth: usize, out: &mut String) {
     out.push('\n');
 }
 
+/// Writes the indentation, unless the current line has begun already.
 fn start_line(depth: usize, out: &mut String) {
     if out.is_empty() || out.ends_with('\n') {
         out.push_str(&"  ".repeat(depth));
@@ -87,6 +90,7 @@ fn scalar(text: &str, depth: usize) -> String {
     if needs_quotes(text) {
         return format!("\"{text}\"");
     }
+
     let is_padded = text.starts_with(char::is_whitespace) || text.ends_with("\n\n");
     if text.contains('\n') && is_padded || text.contains(OTHER_LINE_BREAKS) {
         // As a block scalar, its white space would depend on the surrounding text.

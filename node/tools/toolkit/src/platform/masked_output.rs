@@ -49,7 +49,7 @@ impl MaskedOutput {
         let mut output =
             Self { copies: Vec::new(), has_exited: watch::Sender::new(false), is_incomplete: false };
 
-        // If both streams lead to the same place, they share a pipe, so that their order stays.
+        // If both streams lead to the same place, they share a pipe, so that their lines stay in order.
         let (stdout, stderr) = S::targets()?;
         let first = output.open_pipe::<S>(stdout, &patterns)?;
         let second = match stderr {
@@ -79,7 +79,7 @@ impl MaskedOutput {
             let copied = task.await.unwrap_or_else(|error| Err(io::Error::other(error)));
             self.copies.pop();
 
-            // If the reader has gone, the child has got SIGPIPE for its next write, as it would without a mask.
+            // A broken pipe is not reported, because the child's next write gets SIGPIPE, as it would without a mask.
             if let Err(error) = copied
                 && error.kind() != io::ErrorKind::BrokenPipe
             {

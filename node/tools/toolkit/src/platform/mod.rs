@@ -1,4 +1,5 @@
-//! What the client does differently on Unix and on Windows. Both halves offer the names that are listed here.
+//! The client's code that differs between Unix and Windows. The modules `unix` and `windows` both define the names that are
+//! exported here, except for `Group`.
 //!
 //! The agent, `conclave dev` and `kv edit` exist only on Unix, so they call the system directly.
 

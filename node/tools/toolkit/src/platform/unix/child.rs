@@ -93,7 +93,7 @@ impl Child {
         }
         self.finish_output().await;
 
-        // A command that writes by itself would have noticed a full disk.
+        // Lost output counts as a failure, because without the mask the command itself would have seen the write error.
         let is_output_lost = self.output.as_ref().is_some_and(|output| output.is_incomplete);
         status.map_or(1, code).max(i32::from(is_output_lost))
     }
@@ -151,11 +151,13 @@ impl Child {
         self.is_ending.then(|| status.map_or(1, code))
     }
 
+    /// Forwards a signal that this process has received to the child, or to the child and its descendants.
     fn pass_on(&mut self, signal: Signal) {
         let ends = [Signal::TERM, Signal::INT].contains(&signal);
         self.is_ending |= ends;
 
-        // A mask must not double the terminal's signals: many programs skip their clean-up at a second Ctrl-C.
+        // A masked child in the foreground has got this signal from the terminal already. It must not get the signal
+        // twice, because many programs skip their clean-up at a second Ctrl-C.
         let may_be_typed = [Signal::INT, Signal::QUIT].contains(&signal);
         if self.output.is_some() && may_be_typed && self.group.is_in_foreground() {
             return;
@@ -192,7 +194,7 @@ impl Child {
     }
 }
 
-/// The child must not keep running when nothing renews its secrets.
+/// Terminates the child, which must not keep running when nothing renews its secrets.
 impl Drop for Child {
     fn drop(&mut self) {
         if self.process.id().is_some() {
@@ -201,6 +203,7 @@ impl Drop for Child {
     }
 }
 
+/// Waits for any of the signals, and returns the one that has arrived.
 async fn next(signals: &mut [(Signal, Received)]) -> Signal {
     let received = signals.iter_mut().map(|(passed, received)| {
         Box::pin(async {
@@ -211,6 +214,7 @@ async fn next(signals: &mut [(Signal, Received)]) -> Signal {
     futures::future::select_all(received).await.0
 }
 
+/// Returns the exit code as a shell reports it: 128 plus the signal's number if a signal has ended the process.
 fn code(status: ExitStatus) -> i32 {
     status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default())
 }

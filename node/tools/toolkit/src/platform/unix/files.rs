@@ -34,8 +34,8 @@ pub fn cache_folder() -> Option<PathBuf> {
     folder_in("XDG_CACHE_HOME").or_else(|| Some(home_folder()?.join(".cache")))
 }
 
-/// Sees to it that other users cannot read the temporary files that are created below `folder`. On Unix each
-/// such file has mode 0600 by itself.
+/// Ensures that other users cannot read the temporary files that are created below `folder`. Unix needs nothing
+/// for this, because each temporary file has mode 0600.
 pub fn prepare_cache(_folder: &Path) -> io::Result<()> {
     Ok(())
 }
@@ -60,7 +60,7 @@ pub fn create_private_file(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(PRIVATE_FILE).open(path)
 }
 
-/// Replaces a file atomically with one that only this user may read. The draft's name begins with `prefix`.
+/// Replaces a file atomically with one that only this user may read. The temporary file's name begins with `prefix`.
 pub fn write_private(path: &Path, prefix: &str, content: &[u8]) -> io::Result<()> {
     // The temporary file is readable only by its owner, and is removed if it cannot be put in place.
     let mut draft = NamedTempFile::with_prefix_in(prefix, path.parent().unwrap_or(Path::new(".")))?;
@@ -92,7 +92,8 @@ pub fn is_planted(path: &Path, file: &Metadata) -> bool {
         && folder.is_some_and(|folder| folder.mode() & STICKY != 0)
 }
 
-/// Whether the system reads nothing but names into a relative path with `/` between its parts.
+/// Whether the system takes each `/`-separated part of a relative path literally, as a name. Only Windows gives
+/// other characters a meaning.
 pub fn is_literal_path(_path: &str) -> bool {
     true
 }

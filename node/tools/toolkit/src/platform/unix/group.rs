@@ -1,7 +1,7 @@
 //! A child process with all its descendants, so that they can be signalled and stopped together.
 //!
-//! They get a process group of their own, unless there is a terminal: only the foreground group can read it and gets
-//! Ctrl-C and Ctrl-Z. In that case they stay in this process's group, and are found through their parents.
+//! The processes get a process group of their own, unless there is a terminal. Only the foreground group can read a terminal
+//! and gets Ctrl-C and Ctrl-Z, so at a terminal they stay in this process's group, and are found through their parents.
 
 use std::io::{self, IsTerminal as _};
 use std::os::unix::process::CommandExt as _;
@@ -19,6 +19,7 @@ const HAS_PROC: bool = cfg!(target_os = "linux");
 
 pub struct Group {
     leader: Pid,
+    /// Whether the child leads a process group of its own.
     is_own_group: bool,
     /// The descendants seen so far, whose parents may have exited since. Only used without a separate process
     /// group.
@@ -108,7 +109,7 @@ impl Group {
         }
 
         for orphan in all.iter().filter(|process| !process.is_running && process.id != self.leader) {
-            // As the first process of a container, this one inherits orphans and must reap them.
+            // If this program is the first process of a container, it inherits orphans and must reap them.
             let _not_our_child = waitpid(Some(orphan.id), WaitOptions::NOHANG);
         }
         all.retain(|process| process.is_running);

@@ -20,9 +20,9 @@ pub const USER_VARIABLES: &[&str] = &["LOGNAME", "USER"];
 /// The device from which a person's answers are read while standard input is redirected.
 pub const KEYBOARD: &str = "/dev/tty";
 pub const ERASE_LINE: &str = "\r\x1b[K";
-/// A command that has a shell run a line.
+/// An example for hints, which shows how to run a command line through a shell.
 pub const SHELL_LINE_EXAMPLE: &str = "sh -c 'LINE'";
-/// A command that starts another one with a variable.
+/// An example for hints, which shows how to set a variable for one command.
 pub const OWN_VALUE_EXAMPLE: &str = "env NAME=VALUE COMMAND";
 
 /// Variables that are set where a browser can be opened.

@@ -1,7 +1,7 @@
 //! A child process, with its descendants in a job, so that they end together.
 //!
-//! The console sends Ctrl-C and Ctrl-Break to all its processes. So this process forwards nothing: it only
-//! outlives these keys, and waits for the child.
+//! The console sends Ctrl-C and Ctrl-Break to all its processes. So this process forwards nothing: it
+//! catches these keys, so that they do not end it, and waits for the child.
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -28,7 +28,7 @@ pub struct Child {
     process: tokio::process::Child,
     /// Lists the child and its descendants.
     members: Job,
-    /// A second job of the same processes. Windows kills them when it is closed, also if this process is killed.
+    /// A second job of the same processes. Windows kills them when this job is closed, even if this process is killed.
     lifeline: Option<Job>,
     keys: Keys,
     /// Whether Ctrl-C or Ctrl-Break was typed.
@@ -88,7 +88,7 @@ impl Child {
         }
         self.finish_output().await;
 
-        // A command that writes by itself would have noticed a full disk.
+        // Lost output counts as a failure, because without the mask the command itself would have seen the write error.
         let is_output_lost = self.output.as_ref().is_some_and(|output| output.is_incomplete);
         match status.ok().and_then(|status| status.code()) {
             Some(0) => i32::from(is_output_lost),

@@ -25,7 +25,8 @@ pub fn home_folder() -> Option<PathBuf> {
     folder_in("USERPROFILE")
 }
 
-/// The settings include tokens, so they are not in `APPDATA`, which a roaming profile copies to a server.
+/// Returns the local folder for settings. The settings include tokens, so they must not be in `APPDATA`, which a
+/// roaming profile copies to a server.
 pub fn config_folder() -> Option<PathBuf> {
     cache_folder()
 }
@@ -61,7 +62,7 @@ pub fn create_private_folders(path: &Path) -> io::Result<()> {
 }
 
 pub fn make_private(folder: &Path) -> io::Result<()> {
-    // An existing folder may have entries of its own, which would survive the next step.
+    // The access list is reset first, because entries that are not inherited would survive the next step.
     icacls(folder, &["/reset"])?;
     grant_only_to_user(folder, "(OI)(CI)F")
 }
@@ -86,7 +87,7 @@ fn private_folder_beside(path: &Path, prefix: &str) -> io::Result<TempDir> {
     Ok(folder)
 }
 
-/// Creates a file in a private folder. It gets a list of its own, so that it stays private in another folder.
+/// Creates a file in a private folder. The file gets its own access list, so that it stays private when it is moved.
 fn private_draft(folder: &TempDir) -> io::Result<NamedTempFile> {
     let draft = NamedTempFile::new_in(folder)?;
     grant_only_to_user(draft.path(), "F")?;
@@ -95,7 +96,7 @@ fn private_draft(folder: &TempDir) -> io::Result<NamedTempFile> {
 
 /// Replaces all inherited entries of an access list with one for this user. `rights` is in the syntax of `icacls`.
 fn grant_only_to_user(path: &Path, rights: &str) -> io::Result<()> {
-    // The owner is only the second choice, because the files of an elevated process belong to all administrators.
+    // The file's owner is only the fallback, because the files of an elevated process belong to all administrators.
     let user = user_identifier().unwrap_or_else(|| OWNER_RIGHTS.to_owned());
     icacls(path, &["/inheritance:r", "/grant:r", &format!("*{user}:{rights}")])
 }
@@ -120,12 +121,12 @@ fn icacls(path: &Path, arguments: &[&str]) -> io::Result<()> {
     Err(io::Error::other(format!("icacls cannot close it to other users: {reason}")))
 }
 
-/// Windows has no modes, so the file inherits the access list of its folder.
+/// Opens a file for appending. Windows has no modes, so a new file inherits the access list of its folder.
 pub fn open_to_append(path: &Path, _mode: u32) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path)
 }
 
-/// Does nothing, because Windows has no such call for folders.
+/// Does nothing, because Windows cannot sync a folder.
 pub fn sync_folder(_folder: &Path) -> io::Result<()> {
     Ok(())
 }
@@ -139,7 +140,8 @@ pub fn is_planted(_path: &Path, _file: &Metadata) -> bool {
     false
 }
 
-/// Windows also splits a path at `\`, reads `:` as a drive or a stream, and drops dots and spaces that end a name.
+/// Whether Windows takes each `/`-separated part of a path literally. Windows also splits a path at `\`, reads `:` as a
+/// drive or a stream, and drops dots and spaces that end a name.
 pub fn is_literal_path(path: &str) -> bool {
     !path.contains(['\\', ':']) && !path.split('/').any(|name| name.ends_with(['.', ' ']))
 }
@@ -166,8 +168,8 @@ pub fn script_text(text: String) -> String {
     text.replace("\r\n", "\n")
 }
 
-/// Windows PowerShell writes UTF-16, or on request UTF-8, and puts a byte order mark before both. Bytes without
-/// such a mark stay as they are.
+/// Decodes text that Windows PowerShell has redirected. PowerShell writes UTF-16, or on request UTF-8, and puts a byte
+/// order mark before both. Bytes without such a mark stay as they are.
 pub fn to_utf8(bytes: Vec<u8>) -> Vec<u8> {
     if !BYTE_ORDER_MARKS.iter().any(|mark| bytes.starts_with(mark)) {
         return bytes;

@@ -1,4 +1,4 @@
-//! Windows. The functions of `unix` with the same names say what each is for.
+//! The implementation for Windows. The purpose of each item is documented at the item of the same name in `unix`.
 
 pub mod child;
 pub mod files;
@@ -31,7 +31,7 @@ const VARIABLE_BYTES_MAX: usize = 32 * 1024;
 /// Windows has no limit for the whole environment, so that of Linux is used.
 const ENVIRONMENT_BYTES_MAX: usize = 6 << 20;
 
-/// The main thread has a stack of only 1 or 2 MiB, so another thread does the work.
+/// Runs `work` on another thread, because the main thread has a stack of only 1 or 2 MiB.
 pub fn with_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
@@ -55,7 +55,8 @@ pub fn browser() -> Option<Command> {
     Some(browser)
 }
 
-/// Git for Windows keeps its `sh` off the PATH. An alias starts it with the PATH that hooks get.
+/// Returns a command that starts git's `sh` through a git alias. Git for Windows keeps `sh` off the PATH, and an alias
+/// gets the same PATH as hooks do.
 pub fn git_shell() -> Command {
     let mut git = Command::new("git");
     git.args(["-c", "alias.conclave-sh=!sh", "conclave-sh"]);
@@ -75,7 +76,7 @@ pub fn variable_identity(name: &str) -> String {
     name.to_uppercase()
 }
 
-/// Windows cannot replace a process, so this one waits for the command, and exits with its code.
+/// Runs `command` as a child and exits with its code, because Windows cannot replace a process.
 pub async fn replace_process(command: &mut Command, variables: &[(String, String)]) -> io::Error {
     match Child::start(command, variables, None) {
         Ok(child) => match child.exit_alike().await {},

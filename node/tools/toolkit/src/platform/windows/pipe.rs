@@ -12,7 +12,8 @@ use crate::platform::masked_output::Source;
 
 /// The size of a pipe's buffer, so that one read empties it.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// The most chunks that are under way: in the channel, in the thread, and in the pipe. One more read shows the end.
+/// The number of reads that drain the output. Three chunks can be under way: in the channel, in the thread, and in the
+/// pipe. One more read shows whether the pipe is closed.
 const LAST_READS: usize = 3 + 1;
 /// How long the thread may take to hand over output that is there already.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(100);
