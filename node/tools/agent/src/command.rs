@@ -48,7 +48,7 @@ enum Mode {
     ChartHook(Hook),
 }
 
-/// Runs the agent until a signal stops it or, if it was told to exit, until everything is written.
+/// Runs the agent until a signal stops it or, with `exit_after_auth`, until all sinks and templates are written.
 /// `environment` says how to reach the cluster.
 pub async fn run_agent(args: Agent, environment: Environment) -> Result<(), Failure> {
     let hangups =
@@ -123,7 +123,7 @@ async fn deliver(args: Delivery, environment: Environment, is_for_kubernetes: bo
     let reports = UsageReports::default();
     let ending = async {
         shutdown::requested().await;
-        // The signal is forwarded to the child, and the agent exits with its exit code.
+        // If there is a child, the signal is forwarded to it, and the agent waits to exit with the child's exit code.
         if Child::was_started() {
             std::future::pending::<()>().await;
         }

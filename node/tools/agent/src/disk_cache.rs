@@ -59,12 +59,13 @@ impl DiskCache {
         Persistence { login, ..Persistence::of_answers(Some(self.part(&format!("agent {identity}")))) }
     }
 
+    /// Returns the partition whose key is derived from `owner`.
     pub fn part(&self, owner: &str) -> OfflineCache {
         self.answers.for_owner(Secret::new(hex::encode(hmac::sign(&self.key, owner.as_bytes()))))
     }
 }
 
-/// Writes the key atomically and durably. The file stays as private as a temporary file in a cache is.
+/// Writes the key atomically and durably. The file keeps the permissions of a temporary file, so other users cannot read it.
 fn write_key(folder: &Path, path: &Path, key: &[u8]) -> io::Result<()> {
     let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
     let mut draft = NamedTempFile::with_prefix_in(".agent-", folder)?;
@@ -80,6 +81,7 @@ pub fn load_list(partition: Option<&OfflineCache>, name: &[u8]) -> Vec<String> {
     kept.and_then(|kept| serde_json::from_slice(&kept.content).ok()).unwrap_or_default()
 }
 
+/// Stores a list for [`load_list`]. A failure is only logged.
 pub fn save_list(partition: Option<OfflineCache>, name: &[u8], items: impl IntoIterator<Item = String>) {
     let Some(partition) = partition else { return };
     if let Err(error) = partition.keep(name, serde_json::Value::from_iter(items).to_string().as_bytes()) {

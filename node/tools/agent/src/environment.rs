@@ -1,4 +1,4 @@
-//! Which variables the environment of a child process can hold.
+//! Checks which variables the environment of a child process can hold.
 
 use std::collections::HashMap;
 
@@ -20,8 +20,10 @@ pub fn check(variables: &[(String, String)]) -> Result<(), Failure> {
 pub fn unfit(variables: &[(String, String)], is_required: impl Fn(&str) -> bool) -> Vec<(String, String)> {
     let (one_max, all_max) = platform::environment_limits();
 
+    // Required variables get room first, and then the smallest ones.
     let mut by_rank = Vec::from_iter(variables);
     by_rank.sort_by_key(|(name, value)| (!is_required(name), variable::size(name, value)));
+
     let mut total = 0;
     let mut taken = HashMap::new();
     let mut unfit = Vec::new();

@@ -24,7 +24,7 @@ mod environment;
 mod login;
 mod run;
 
-// The rest is the agent, which exists only on Unix.
+// The modules above also serve `conclave run`. The modules below serve only the agent, which exists only on Unix.
 #[cfg(unix)]
 mod command;
 #[cfg(unix)]

@@ -10,12 +10,12 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde_json::json;
 
-/// Takes the arguments of `format!`.
+/// Logs a message at the level `info`. Takes the arguments of `format!`.
 macro_rules! info {
     ($($argument:tt)*) => { $crate::log::write("info", &format!($($argument)*)) };
 }
 
-/// Takes the arguments of `format!`.
+/// Logs a message at the level `warn`. Takes the arguments of `format!`.
 macro_rules! warn {
     ($($argument:tt)*) => { $crate::log::write("warn", &format!($($argument)*)) };
 }
@@ -111,7 +111,9 @@ impl Log {
 struct LogFile {
     path: PathBuf,
     rotation: Rotation,
+    /// When the agent started or last rotated the file.
     begun: Instant,
+    /// Whether the last write has failed.
     has_failed: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The secrets that templates use: read once for all of them, and again when they change or end.
+//! The secrets that templates use: each is read once for all templates, and again when it changes or expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ struct Origin {
 /// All fields of a secret, as strings.
 pub struct Fields {
     pub values: BTreeMap<String, String>,
-    /// Whether [some of them](crate::cache::countdown::FIELDS) change by themselves.
+    /// Whether [some of the fields](crate::cache::countdown::FIELDS) change by themselves.
     pub counts_down: bool,
 }
 
@@ -99,6 +99,7 @@ impl Secrets {
         failure.map_or(Ok(()), |fault| Err(fault.into()))
     }
 
+    /// Decodes a cached answer for the templates, unless the same body was decoded already.
     fn remember(&mut self, query: &Query, hit: CacheHit) {
         let CacheHit { body, counts_down, .. } = hit;
         if self.origins.get(query).is_some_and(|origin| origin.body == body) {

@@ -1,4 +1,4 @@
-//! Connects the agent's parts, and runs them until one ends.
+//! Connects the agent's parts, and runs them until one of them ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::{delivery, proxy, sink};
 const OFFLINE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Runs the login, the proxy and the deliveries, and returns an exit code. `environment` already includes the
-/// command line's flags.
+/// command line's flags. If `exits` is set, the agent returns once all sinks and templates are written.
 pub async fn run(
     mut config: Config,
     environment: Environment,

@@ -14,10 +14,11 @@ use tokio::time::Instant;
 
 use super::backoff::{Backoff, jittered};
 
-/// How long deliveries wait for the cluster if there are earlier answers.
+/// How long deliveries wait for the cluster before they fall back to cached answers.
 pub const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 /// The time between two health checks while the cluster is up.
 const INTERVAL: Duration = Duration::from_secs(3);
+/// The bounds of the pause between two health checks while the checks fail.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Health checks must fail for this long to count as an outage: a leader election takes less.
@@ -41,6 +42,7 @@ struct Outage {
 
 pub struct Connectivity {
     outage: watch::Sender<Option<Outage>>,
+    /// When the cluster last responded to a request, or `None` if a request has failed since.
     responded_at: Mutex<Option<Instant>>,
     probe_now: Notify,
     turns: Semaphore,
@@ -163,11 +165,13 @@ impl Connectivity {
                 }
             }
 
+            // Check often until the cluster is back.
             if failing_since.is_some() || !self.is_up() {
                 backoff.wait().await;
                 continue;
             }
 
+            // A failed request ends the wait early. The fixed pause keeps many failures from causing a flood of checks.
             backoff.reset();
             tokio::time::sleep(PAUSE_MIN).await;
             let _is_due = tokio::time::timeout(jittered(INTERVAL), self.probe_now.notified()).await;

@@ -55,8 +55,8 @@ pub use self::token::{Access, CHECK_INTERVAL, TokenExpiry, TokenState, look_up};
 
 /// A request whose answer can be cached and fetched again.
 pub trait Query: Clone + Ord + Send + Sync + 'static {
-    /// Whether the cached body stays if a new one differs only in [what changes by itself](countdown). This is
-    /// for readers that may print any part of the body, and so cannot leave such fields out of a comparison.
+    /// Whether the cached body is kept if a new body differs only in [countdown fields](countdown). This is for
+    /// readers that may print any part of the body, and so cannot leave such fields out of a comparison.
     const KEEPS_FIRST_BODY: bool = false;
 
     /// Returns the query's key in the disk cache.
@@ -220,6 +220,8 @@ impl<Q: Query> Cache<Q> {
     pub async fn get(&self, query: &Q, fallback_delay: Duration) -> Result<CacheHit, Fault> {
         let store = &self.store;
         let has_last = self.last(query).is_some();
+
+        // A login that is still pending after the delay must not keep the caller waiting.
         let mut access = store.token.access.subscribe();
         let without_token = async {
             tokio::time::sleep(fallback_delay).await;
@@ -400,11 +402,12 @@ impl<Q: Query> Cache<Q> {
         }
     }
 
+    /// Drops the matching answers from memory and from the disk.
     pub fn forget(&self, is_gone: impl Fn(&Answer) -> bool) {
         self.store.forget(is_gone);
     }
 
-    /// Stops repeating the queries that have no answer, unless they are needed.
+    /// Stops retrying the queries that have no answer, except those for which `is_needed` returns true.
     pub fn give_up(&self, is_needed: impl Fn(&Q) -> bool) {
         self.store
             .entries
@@ -412,6 +415,7 @@ impl<Q: Query> Cache<Q> {
             .retain(|query, entry| entry.answer.is_some() || entry.is_busy || is_needed(query));
     }
 
+    /// Drops all answers from memory and from the disk.
     pub fn forget_all(&self) {
         self.store.forget_all(&self.store.token.refusal());
     }

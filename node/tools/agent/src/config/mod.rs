@@ -1,5 +1,5 @@
-//! The agent's configuration, in the format of Vault Agent: HCL or JSON. A key that neither agent knows is
-//! refused by name.
+//! The agent's configuration, in the format of Vault Agent: HCL or JSON. A key that neither this agent nor Vault Agent
+//! knows is refused with an error that names the key.
 
 mod kubernetes;
 mod log;
@@ -76,7 +76,9 @@ pub struct Sink {
 pub struct Recipient {
     /// The file with the public key.
     pub path: PathBuf,
+    /// Whether the encryption key is derived from the shared secret with HKDF. Otherwise the shared secret is the key.
     pub derives_key: bool,
+    /// The additional authenticated data of the encryption.
     pub aad: String,
 }
 
@@ -103,6 +105,7 @@ impl Config {
         let exit_after_auth = root.boolean("exit_after_auth")?.unwrap_or(false);
         let log = log::read(&mut root, flags)?;
 
+        // These keys of Vault Agent are accepted, and have no effect.
         for unused in ["disable_idle_connections", "disable_keep_alives"] {
             root.texts(unused)?;
         }
@@ -168,10 +171,12 @@ impl Config {
     }
 }
 
+/// Returns `path` itself, or the configuration files in it in the order of their names if it is a folder.
 fn files(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
+
     let fault = |error: std::io::Error| Failure::usage(format!("{}: {error}", path.display()));
     let entries = std::fs::read_dir(path).map_err(fault)?;
     let mut files =
@@ -181,6 +186,7 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(files)
 }
 
+/// Adds the keys of one more file to the configuration. A key replaces the earlier value, unless it is in [`REPEATED`].
 fn merge(into: &mut Map<String, Value>, from: Map<String, Value>) {
     for (name, value) in from {
         if !REPEATED.contains(&name.as_str()) {
@@ -292,6 +298,7 @@ fn sink(kind: &str, mut section: Section) -> Result<Sink, Failure> {
     Ok(sink)
 }
 
+/// Reads the encryption settings of a sink. Returns `None` if the sink is not encrypted.
 fn recipient(section: &mut Section) -> Result<Option<Recipient>, Failure> {
     let (kind, path) = (section.text("dh_type")?, section.path("dh_path")?);
     let derives_key = section.boolean("derive_key")?.unwrap_or(false);

@@ -13,7 +13,7 @@ use crate::source::RenderError;
 
 type Variables = Vec<(String, String)>;
 
-/// Returns the exit code of the process.
+/// Starts the process once all its variables can be rendered, and restarts it when they change. Returns its exit code.
 pub async fn run(delivery: &mut Delivery<'_>, process: &Process) -> Result<i32, Failure> {
     let mut command = command(&process.command);
     let mut variables = loop {
@@ -58,6 +58,7 @@ async fn changed(
 ) -> Result<Variables, Failure> {
     let mut has_newest = true;
     loop {
+        // The versions are reported as in use only if the process really has them.
         if has_newest {
             delivery.source.report().await;
         }

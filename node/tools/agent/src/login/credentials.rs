@@ -64,11 +64,12 @@ pub struct Consumed {
 
 pub struct Credentials<'c> {
     method: &'c Method,
+    /// The interval at which the credential files are checked for changes.
     period: Duration,
 }
 
 impl<'c> Credentials<'c> {
-    /// Refuses an unknown method or key.
+    /// Checks the method's configuration. Fails if the method or one of its keys is unknown.
     pub fn new(method: &'c Method) -> Result<Self, Failure> {
         let kind = &method.kind;
         let Some((_, keys)) = KEYS.iter().find(|(known, _)| known == kind) else {
@@ -396,7 +397,7 @@ mod tests {
     #[tokio::test]
     async fn a_secret_id_that_cannot_be_removed_logs_in() {
         let (folder, file) = (tempfile::tempdir().unwrap(), tempfile::tempfile().unwrap());
-        // Not even root can remove it by this name.
+        // Not even root can remove the file by this path.
         let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&file));
         std::fs::write(&path, "id").unwrap();
         let method =

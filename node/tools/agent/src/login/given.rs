@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use super::lease::{PAUSE_MAX, PAUSE_MIN, TokenLease, renew};
 use crate::cache::{Backoff, Cause, Upstream, format_duration, look_up};
 
-/// Renews and checks the fixed token of `upstream`, and warns as soon as its end is certain.
+/// Renews and checks the fixed token of `upstream`, and warns as soon as the token is certain to expire.
 pub async fn keep_given_token(upstream: &Upstream, check_interval: Duration, remedy: &str) -> Infallible {
     let renewing = async {
         if let Some(problem) = renew_given_token(upstream).await {

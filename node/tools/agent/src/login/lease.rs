@@ -53,7 +53,7 @@ impl TokenLease {
         self.ends_at.map(time_until)
     }
 
-    /// Returns the token's end, if no renewal can move it. A login replaces the token after the fraction
+    /// Returns when the token expires, unless it is renewable or never expires. A login replaces the token after the fraction
     /// `threshold` of its TTL.
     pub fn expiry(&self, threshold: Option<f64>) -> Option<TokenExpiry> {
         if self.is_renewable {
@@ -125,7 +125,7 @@ pub async fn renew(client: &Client, upstream: &Upstream, lease: &watch::Sender<T
     }
 }
 
-/// Resolves when the lease has ended, following its renewals.
+/// Resolves when the token has expired. Each renewal postpones this.
 pub async fn ended(mut lease: watch::Receiver<TokenLease>) {
     loop {
         let present = *lease.borrow_and_update();

@@ -12,6 +12,7 @@ pub struct Method {
     pub kind: String,
     pub mount: String,
     pub wrap_ttl: Option<String>,
+    /// The shortest and the longest pause after a failed login.
     pub backoff: (Duration, Duration),
     pub exit_on_error: bool,
     /// The fraction of its TTL after which a token that cannot be renewed is replaced.
@@ -37,8 +38,8 @@ impl Method {
         }
     }
 
-    /// Returns a text that identifies this login's data in the cache. It stays the same when the token
-    /// changes.
+    /// Returns a text that identifies this login's data in the cache. The text stays the same when the
+    /// token changes.
     pub fn identity(&self) -> String {
         let role = self
             .options

@@ -1,4 +1,4 @@
-//! Logs in by itself, keeps the token alive, and logs in again when it ends or is refused.
+//! The agent's automatic login: logs in, renews the token, and logs in again when the token expires or is refused.
 
 mod credentials;
 mod given;
@@ -56,6 +56,7 @@ struct Token {
     is_resumed: bool,
 }
 
+/// The reason why a token is no longer in use.
 enum TokenEnd {
     Replaced(Token),
     Expired,
@@ -97,13 +98,13 @@ pub struct Login<'l> {
     /// If set, builds the login body instead of the method's credentials.
     proof: Option<Proof>,
     check_interval: Duration,
-    /// Whether failed logins are not logged. Cleared once there has been a token.
+    /// Whether to keep failed logins out of the log. The first token clears this flag.
     is_quiet: bool,
     saved_login: SavedLogin,
 }
 
 impl<'l> Login<'l> {
-    /// Loads the saved login, if there is one. Refuses an unknown method or key.
+    /// Loads the saved login, if there is one. Fails if the method or one of its keys is unknown.
     pub fn new(
         method: &'l Method,
         upstream: &'l Upstream,
@@ -175,6 +176,7 @@ impl<'l> Login<'l> {
                 Access::Pending
             });
 
+            // Back off if the cluster refuses one new token after another.
             if began.elapsed() >= TOKEN_AGE_MIN {
                 after_refusals.reset();
             }
@@ -235,6 +237,7 @@ impl<'l> Login<'l> {
                 }
                 TokenLease::looked_up(answer.data())
             }
+            // The token cannot be looked up, but may well be valid, so its saved lease is trusted.
             Err(Cause::Outage | Cause::Forbidden) => self.saved_login.lease,
             Err(_) => {
                 self.publish(Access::Revoked);
@@ -262,6 +265,7 @@ impl<'l> Login<'l> {
             self.publish(Access::Token(token.secret));
         }
         upstream.token.decided();
+
         // An early lookup shows whether the token may look itself up. If so, a later 403 means that it was revoked.
         upstream.token.recheck();
 
@@ -320,7 +324,8 @@ impl<'l> Login<'l> {
             if began_in_outage && self.upstream.connectivity.is_up() {
                 backoff.reset();
             }
-            // A refusal holds until a login succeeds.
+
+            // Publish why there is no token. A refusal is not overwritten, because it holds until a login succeeds.
             if self.upstream.token.token().is_none() && !self.upstream.token.is_refused() {
                 self.publish(match fault.cause {
                     Cause::Outage => Access::Offline,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{Login, Token};
 use crate::cache::{CHECK_INTERVAL, Cause, Fault, look_up};
 
-/// Limits the requests that the refusals of one token cause.
+/// Limits how often refused requests with one token cause a lookup or a new login.
 pub struct RoleCheck {
     /// Whether the token is from before a restart. Such a token gets one login even if its lookup shows no
     /// change, because not every server and login method can report that a role has changed.
@@ -29,7 +29,8 @@ impl RoleCheck {
 }
 
 impl Login<'_> {
-    /// Returns a token with other policies, if a login gives one. `client` has the token that was refused.
+    /// Checks whether a request was refused because the role has changed. Returns a new token if a login gives one with
+    /// other policies. `client` has the token with which the request was sent.
     pub(super) async fn after_refusal(&mut self, client: &Client, check: &mut RoleCheck) -> Option<Token> {
         let is_due = check.next_at.is_some_and(|at| at <= Instant::now());
         if !is_due {
@@ -63,7 +64,7 @@ impl Login<'_> {
     }
 
     /// Logs in once, and returns the new token unless it has the same policies as the `present` one. The present
-    /// token is never revoked, so that its leases last until their successors are delivered.
+    /// token is never revoked, so that its leases stay valid until new secrets are delivered.
     pub(super) async fn successor(&mut self, present: Option<&TokenLookup>) -> Result<Option<Token>, Fault> {
         // The method `token_file` would return the same token.
         if self.credentials.token().is_some() {

@@ -30,7 +30,7 @@ const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub struct Credential {
     kind: &'static str,
     mount: String,
-    /// The fields of a login, except for a JWT. They never change, because the cache's key is derived from them.
+    /// The fields of the login request, except for a JWT. They must not change, because the cache's key is derived from them.
     fields: Value,
     secret_file: Option<PathBuf>,
     /// The file with the JWT, which is read at each login.
@@ -69,7 +69,7 @@ impl Credential {
         Ok(Some(credential))
     }
 
-    /// Logs in once, for a command that ends at once and so renews nothing.
+    /// Logs in once, for a short command that does not renew its token.
     pub async fn log_in(&self, client: &Client) -> Result<Secret<String>, Failure> {
         let body = self.body().map_err(Failure::usage)?;
         token_of(&client.send(Request::post(format!("{}/login", self.mount), body).unwrapped()).await?)
@@ -83,7 +83,7 @@ impl Credential {
         Ok(body)
     }
 
-    /// Resolves with the new credential when the file has another secret ID.
+    /// Resolves with the new credential when the secret ID in the file has changed.
     pub(super) async fn replaced(&self) -> Self {
         let Some(file) = &self.secret_file else { return std::future::pending().await };
         let mut next = self.clone();

@@ -1,4 +1,4 @@
-//! Leaves out the keys that cannot be environment variables, so that one such key keeps no command from starting.
+//! Leaves out the keys that cannot be environment variables, so that such a key does not prevent a command's start.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::environment;
 /// Decides which variables a command gets, and warns once of each key that does not fit.
 pub struct Fitting<'a> {
     template: Option<&'a EnvFile>,
-    /// The warnings about the last values.
+    /// The warnings about the previous values, which are not printed again.
     warnings: BTreeSet<String>,
 }
 
@@ -20,7 +20,7 @@ impl<'a> Fitting<'a> {
     }
 
     /// Returns the variables that fit into an environment. `running` has the variables of the command that runs
-    /// now, if any. It keeps its value of a key that no longer fits, so that it still gets the other changes.
+    /// now, if any. If a key no longer fits, the command keeps its earlier value, so that it still gets the other changes.
     pub fn fit(
         &mut self,
         mut variables: Vec<(String, String)>,

@@ -89,6 +89,7 @@ pub async fn run_command(
     let template = args.env_file.as_deref().map(env_file::read).transpose()?;
     let mut values = Values::open(&session, paths, overrides);
     let (fields, is_from_the_cluster) = values.first().await?;
+
     let own = overrides.cloned().unwrap_or_default();
     let variables = |fields: &Map<String, Value>| variables(fields, template.as_ref(), &own);
     let mut fitting = Fitting::new(template.as_ref());
@@ -116,6 +117,7 @@ pub async fn run_command(
         let mask = args.mask.then(|| notices::mask(&secrets(variables, template.as_ref())));
         Child::start(command, variables, mask).map_err(|error| not_started(&args.command[0], &error))
     };
+
     if !args.watch {
         values.warn_of_expiry();
         // Nothing is renewed or read again, even where this process stays to wait for the command.
@@ -128,6 +130,8 @@ pub async fn run_command(
         return Err(not_started(&args.command[0], &error));
     }
 
+    // With `--watch`, restart the command whenever its variables change. A new secret ID or a rename only changes
+    // where the values come from.
     loop {
         let mut child = start(&current, &mut command)?;
         current = loop {
@@ -241,7 +245,7 @@ fn variables(
     Ok(variables)
 }
 
-/// Names the variables that get a default of `template` which is not empty.
+/// Prints a notice about the variables that fall back to a non-empty default from `template`.
 fn name_defaults(fields: &Map<String, Value>, template: Option<&EnvFile>, overrides: &Map<String, Value>) {
     let Some(template) = template else { return };
     let is_given = |name: &str| {
@@ -252,7 +256,7 @@ fn name_defaults(fields: &Map<String, Value>, template: Option<&EnvFile>, overri
     notices::name_defaults(template, &used.map(|(name, _)| name.as_str()).collect::<Vec<_>>());
 }
 
-/// Returns what a mask hides: the caller's tokens, and the variables that differ from the defaults of `template`.
+/// Returns the values to mask: the caller's tokens, and the variables that differ from the defaults of `template`.
 fn secrets(variables: &[(String, String)], template: Option<&EnvFile>) -> Vec<(String, String)> {
     let mut secrets = variables.to_vec();
     if let Some(template) = template {

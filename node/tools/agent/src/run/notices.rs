@@ -1,11 +1,11 @@
-//! Says where the variables of `conclave run` are not what a user may expect. No notice has a value.
+//! Notices about variables of `conclave run` that may surprise the user. No notice contains the value of a variable.
 
 use conclave_proto::key_name;
 use conclave_scan::mask::{Patterns, hidden_parts};
 use conclave_toolkit::env_file::EnvFile;
 use conclave_toolkit::platform::OWN_VALUE_EXAMPLE;
 
-/// Names the variables of the caller that get another value.
+/// Warns of the variables in the caller's environment that the command gets with another value.
 pub fn name_replaced(variables: &[(String, String)]) {
     let is_replaced = |name: &str, value: &str| std::env::var_os(name).is_some_and(|own| own != *value);
     let replaced = variables.iter().filter(|(name, value)| is_replaced(name, value));
@@ -17,7 +17,7 @@ pub fn name_replaced(variables: &[(String, String)]) {
     }
 }
 
-/// Names the variables that have the default of `template`, because no secret has them.
+/// Prints the names of the variables that get their default from `template`, because no secret has them.
 pub fn name_defaults(template: &EnvFile, defaults: &[&str]) {
     if !defaults.is_empty() {
         eprintln!("No secret has {}: using the defaults of -env-file", key_name::list(defaults));
@@ -29,7 +29,7 @@ pub fn name_defaults(template: &EnvFile, defaults: &[&str]) {
     }
 }
 
-/// Returns the patterns that mask `secrets`, and names those that stay visible.
+/// Returns the patterns that mask `secrets`, and prints the names of the secrets that cannot be masked.
 pub fn mask(secrets: &[(String, String)]) -> Patterns {
     let mut parts = Vec::new();
     let mut visible = Vec::new();

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use super::session::{RunSession, first};
 use crate::cache::{Answer, Caller, Fault, Purpose, Query, Refresh};
 
-/// Asks the cluster for what a project file would say.
+/// Fetches from the cluster the project settings that would otherwise come from a project file.
 pub trait ProjectLookup: Clone + Ord + Send + Sync + 'static {
-    /// Returns a text that tells this lookup from others.
+    /// Returns a text that identifies this lookup in the cache.
     fn name(&self) -> String;
 
     fn fetch<'a>(&'a self, client: &'a Client) -> BoxFuture<'a, Result<Project, Failure>>;

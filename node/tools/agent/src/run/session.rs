@@ -1,4 +1,4 @@
-//! The token or the login of `conclave run`, and where its answers are kept.
+//! The session of `conclave run`: its token or its login, and the storage for its cached answers.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::cache::{
 };
 use crate::login;
 
-/// How long a start waits for the cluster if there are earlier values.
+/// How long the command's start waits for the cluster before it falls back to cached values.
 const FALLBACK_DELAY: Duration = Duration::from_millis(2_300);
 const NOTHING_KEPT: &str = "\n  There are no earlier values to start with: these come from a run with the same login and \
     secrets, within -offline-max. Check the connection: conclave status";
@@ -27,7 +27,7 @@ pub const OWN_ENVIRONMENT: &str = "sys/environment";
 
 /// The credential with which the secrets are read.
 pub enum Identity {
-    /// Requests are sent even without a token: an agent's proxy may add one.
+    /// The caller's own token. Requests are sent even without one, because an agent's proxy may add a token.
     Token(Option<Secret<String>>),
     Service(Box<Credential>),
 }
@@ -109,14 +109,14 @@ impl RunSession {
         self.paths_of_service = Some(Arc::new(paths));
     }
 
-    /// Asks for the present paths of the secrets. Returns `None` if the user has named them, or if they cannot
-    /// be found out.
+    /// Asks for the present paths of the secrets. Returns `None` if the user has given the paths, or if the
+    /// lookup fails.
     pub(super) async fn present_paths(&self) -> Option<Vec<String>> {
         let paths_of_service = self.paths_of_service.as_ref()?;
         paths_of_service(&self.service_environment().await.ok()?)
     }
 
-    /// Resolves when the service has another secret ID.
+    /// Resolves with the new credential when the service's secret ID has changed.
     pub(super) async fn new_credential(&self) -> Credential {
         match &self.credential {
             Some(credential) => credential.replaced().await,
@@ -219,7 +219,7 @@ impl Query for OwnEnvironment {
     }
 }
 
-/// Returns the folder of the cache, unless there is none that other users cannot read.
+/// Returns the folder of the cache, or `None` if the user has no cache folder or it cannot be made private.
 fn folder() -> Option<PathBuf> {
     let folder = platform::cache_folder()?.join("conclave/run");
     if let Err(error) = platform::prepare_cache(&folder) {

@@ -66,7 +66,7 @@ pub async fn renamed(
         if let Some(values) = open_if_renamed(session, paths, overrides).await {
             return values;
         }
-        // The channel cannot close: the present values own the sender.
+        // The channel cannot close: the caller's `Values` own the sender.
         let _is_open = updates.changed().await;
     }
 }

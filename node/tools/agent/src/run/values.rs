@@ -54,6 +54,7 @@ impl Query for SecretQuery {
             let mut body =
                 client.send(Request::get(&path)).await.map_err(|error| Fault::at(&path, error))?.into_body();
 
+            // `templates` stays `None` if the secret has references whose templates are not known.
             let has_references = lenient::<VersionedSecret>(&body["data"]).metadata.state.references;
             let mut templates = (!has_references).then(Templates::new);
             // The templates need a second request, because a policy may forbid the parameter.
@@ -62,7 +63,7 @@ impl Query for SecretQuery {
                     Err(error) if error.is_denied() => {}
                     answer => {
                         let answer = answer.map_err(|error| Fault::at(&path, error))?;
-                        // An earlier release ignores the parameter.
+                        // A server of an earlier release ignores the parameter, and returns no templates.
                         let needs_them = lenient::<VersionedSecret>(answer.data()).metadata.state.references;
                         let is_ignored = needs_them && answer.data().get("templates").is_none();
                         templates =
@@ -184,7 +185,8 @@ impl Values {
         Ok(self.merge(&hits))
     }
 
-    /// Whether the variables from the current fields differ from the `given` ones in more than a countdown.
+    /// Whether `variables`, which come from the current fields, differ from the variables that the command was `given`.
+    /// Countdown fields are ignored, so that they cause no restart.
     pub fn differ(&self, variables: &[(String, String)], given: &[(String, String)]) -> bool {
         // The value is compared too, because another secret may have a field with the name of a countdown.
         let is_countdown = |name: &str, value: &String| {

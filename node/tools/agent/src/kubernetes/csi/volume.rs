@@ -1,4 +1,4 @@
-//! One volume of one pod: its login, and the cache that renews what it was given.
+//! One volume of one pod: its login, and the cache that renews its secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,12 +24,12 @@ use crate::login;
 use crate::login::Method;
 use crate::template::Query;
 
-/// How long a mount waits for the cluster if there are earlier answers.
+/// How long a mount waits for the cluster before it falls back to cached answers.
 const FALLBACK_DELAY: Duration = Duration::from_secs(5);
 /// The longest that a mount waits in any case.
 const WAIT_MAX: Duration = Duration::from_secs(45);
 
-/// Kubernetes' API, or why the provider has none.
+/// The client for Kubernetes' API, or the reason why the provider has no such client.
 pub type MaybeApi = Arc<Result<Api, String>>;
 
 pub struct Volume {
@@ -43,7 +43,7 @@ pub struct Volume {
     api: MaybeApi,
     persistence: Persistence,
     cache: Cache<Query>,
-    /// The credentials that expire, as the driver got them.
+    /// The expiring credentials that the driver received last, by query.
     delivered: Mutex<BTreeMap<Query, Delivered>>,
     /// The Event reasons for which a warning was already given.
     warned: Mutex<BTreeSet<&'static str>>,
@@ -114,13 +114,14 @@ impl Volume {
     pub async fn read(&self, mount: &Mount) -> Result<BTreeMap<Query, Value>, Fault> {
         let queries = BTreeSet::from_iter(mount.objects.iter().map(|(_, query)| query));
         self.cache.give_up(|query| queries.contains(query));
+
         let reads = futures::future::try_join_all(
             queries.into_iter().map(|query| self.read_one(query, &mount.parameters)),
         );
         let responses = tokio::time::timeout(WAIT_MAX, reads).await;
 
-        // The cached reads of the account's other pods are only for an outage. They must not bypass a failed
-        // login.
+        // Pods of the same service account share their cached reads. Those are only for an outage, so a pod
+        // whose login has failed must not get them.
         if self.is_locked_out() {
             let mut fault = self.upstream.token.refusal();
             if fault.refusal == Some(ErrorCode::InvalidAudience) {
@@ -172,8 +173,8 @@ impl Volume {
         self.cache.expiring().iter().any(|(_, answer)| answer.lease.is_some())
     }
 
-    /// Warns of a `filePermission` that gives another mode than it seems to. It is not corrected, because Vault's
-    /// provider reads it in the same way.
+    /// Warns of a `filePermission` that is decimal but looks octal, such as 644. The mode is not corrected,
+    /// because Vault's provider reads the number in the same way.
     pub async fn warn_of_modes(&self, mount: &Mount) {
         let mut problems = Vec::new();
         for (object, _) in &mount.objects {
