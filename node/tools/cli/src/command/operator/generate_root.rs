@@ -140,8 +140,8 @@ fn one_time_password(length: usize) -> String {
 }
 
 fn decode(encoded: &str, otp: &str) -> Result<Report, Failure> {
-    let from_input = (encoded == "-").then(|| input::line(std::io::stdin().lock())).transpose()?;
-    let token = root_token::decode(from_input.as_deref().unwrap_or(encoded), otp).map_err(Failure::usage)?;
+    let encoded = if encoded == "-" { input::line(std::io::stdin().lock())? } else { encoded.to_owned() };
+    let token = root_token::decode(&encoded, otp).map_err(Failure::usage)?;
     Ok(Report::text(token + "\n"))
 }
 

@@ -57,8 +57,8 @@ pub async fn run(args: Lost, session: &Session) -> Result<Report, Failure> {
     // Each of the other histories gets one warning, and so does each folder that could not be read.
     others.dedup_by(|one, before| one.summary.extent.is_some() && is_covered(one, before));
     warnings.extend(others.into_iter().map(|one| match &one.summary.error {
-        None => format!("There is also data of another history, with other changes: {}", flags(one)),
-        Some(error) => format!("Left out {}, which may have more: {}", flags(one), cell(error)),
+        None => format!("There is also data from another history, with other changes: {}", flags(one)),
+        Some(error) => format!("Left out {}, which may have more changes: {}", flags(one), cell(error)),
     }));
 
     // If a member has not answered or another history exists, the user must name the data to delete. Otherwise
@@ -127,7 +127,7 @@ fn nothing(args: &Lost, all: &[LostFolder], unknown: &[String]) -> Result<Report
     const NONE: &str = "No member keeps data from before a promotion or a restore";
     if !unknown.is_empty() {
         return Err(Failure::refused(format!(
-            "no data was found at the members that answer. The other nodes show theirs once they have rejoined, and are unsealed\n{}",
+            "no data was found at the members that answer. The data of the other nodes is listed once they have rejoined and are unsealed\n{}",
             unknown.join("\n")
         )));
     }
@@ -175,7 +175,7 @@ async fn list(folder: &LostFolder, holder: &Client, overview: &Value) -> Result<
         ]
     };
     let empty = if hidden > 0 {
-        "It has no change that you may see."
+        "This data has no change that you may see."
     } else {
         "No change was found that this cluster lacks."
     };
@@ -194,8 +194,8 @@ async fn list(folder: &LostFolder, holder: &Client, overview: &Value) -> Result<
     );
     if !changes.is_empty() {
         shown.push_str(
-            "\nThese are not merged by themselves. To get FILE, add -save=FILE. List again after the commands; when you are done, add -drop.\n\
-             A secret that exists here is restored beside itself: 'conclave kv cp -overwrite' then makes that value the current one.\n",
+            "\nThese changes are not merged automatically. To get FILE, add -save=FILE. List again after running the commands; when you are done, add -drop.\n\
+             A secret that exists in this cluster is restored under another name: 'conclave kv cp -overwrite' then makes that value the current one.\n",
         );
     }
     Ok(pages.report(shown))

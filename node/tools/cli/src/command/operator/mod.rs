@@ -101,7 +101,7 @@ pub enum Operator {
     /// Fail over to another zone: as a planned switchover, or for disaster recovery
     #[command(subcommand)]
     Site(SiteCommand),
-    /// Go on with the newest data that is left, when most voters are lost for good (needs sudo)
+    /// Recover from permanent loss of quorum, with the newest data that is left (needs sudo)
     Recover(Recovery),
     /// List the writes that a restore or a failover left behind, save them as a backup, or delete them
     /// (needs sudo)

@@ -20,7 +20,7 @@ pub const HOW_TO_DECRYPT: &str =
 pub fn read(path: &str) -> Result<String, Failure> {
     if path.starts_with("keybase:") {
         return Err(Failure::usage(format!(
-            "{path}: keys are not fetched from Keybase: save the key in a file, and name that"
+            "{path}: keys are not fetched from Keybase: save the key in a file, and give the file's path"
         )));
     }
 

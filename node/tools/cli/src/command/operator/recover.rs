@@ -63,7 +63,7 @@ async fn recover_running(client: &Client, apply: bool) -> Result<Report, Failure
     let _progress = Progress::start("Waiting for the cluster");
     if let Err(reasons) = wait_until_serving(client).await {
         return Err(Failure::refused(format!(
-            "the recovery is ordered, but this node does not serve yet ({reasons}): see 'conclave doctor'"
+            "the recovery has been started, but this node does not serve yet ({reasons}): see 'conclave doctor'"
         )));
     }
     shown.push_str(
@@ -105,7 +105,7 @@ fn render_plan(recovery: &ClusterRecovery) -> String {
     let mut shown = table::columns(["Node", "Term", "Index", "Last Write"], &Vec::from_iter(rows));
 
     shown.push_str(&format!(
-        "\nThe cluster goes on with the data of {}, from {}, and without that of {}.\nIf they have later changes, these are lost:\n",
+        "\nThe cluster goes on with the data of {}, from {}, and without that of {}.\nIf those nodes have later changes, the following may be lost:\n",
         printable(&recovery.node),
         printable(&recovery.data_time),
         printable(&recovery.left_out.join(", "))
@@ -139,7 +139,7 @@ fn render(report: &QuorumRecovery) -> String {
     shown.push_str(&match report.recovered {
         true => format!(
             "\n{node} is now the only member. Removed members: {names}.\n\
-             Start it; without an automatic seal, unseal it. Recover no other node. Join new nodes, or the removed\n\
+             Start this node; without an automatic seal, unseal it. Recover no other node. Join new nodes, or the removed\n\
              ones, with tokens from 'conclave join-token'. A removed member then keeps its old data aside, and\n\
              'conclave operator lost' lists the writes that only it has.\n"
         ),

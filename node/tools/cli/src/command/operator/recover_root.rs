@@ -45,8 +45,8 @@ pub async fn prove(
     let environment = session.environment()?;
     // An address from the environment may be a load balancer's, so the listener that `-config` describes is
     // tried first, unless an address is given by a flag.
-    let tries_listener =
-        environment.addresses.is_empty() || !(session.has_address_flag() || args.config.is_empty());
+    let prefers_config = !args.config.is_empty() && !session.has_address_flag();
+    let tries_listener = environment.addresses.is_empty() || prefers_config;
 
     let mut flags: Vec<_> = args.config.into_iter().map(|path| ("--config", path)).collect();
     flags.extend(args.data_dir.map(|path| ("--data-dir", path)));

@@ -49,16 +49,16 @@ pub enum Seals {
 
 pub async fn run(command: Seals, client: &Client) -> Result<Report, Failure> {
     // A slow KMS must not make the client give up on a node, and start the change again at the next one.
-    let patient = client.first_node();
+    let first_node = client.first_node();
     let begin = async |path: &str, name: String| {
         let answer =
-            patient.send(Request::post(path, SealChangeRequest { name: Some(name) }.to_body())).await?;
+            first_node.send(Request::post(path, SealChangeRequest { name: Some(name) }.to_body())).await?;
         Ok(warned(progress(answer.data())?, &answer))
     };
 
     match command {
         Seals::List => {
-            let answer = patient.send(Request::get("sys/seals")).await?;
+            let answer = first_node.send(Request::get("sys/seals")).await?;
             Ok(warned(list(answer.data())?, &answer))
         }
         Seals::Add { name } => begin("sys/seals/add", name).await,
@@ -142,19 +142,17 @@ pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report
         "The old key still opens what was written until now. After a leak, change those secrets too.\n",
     );
 
-    text.push_str(&match data.ca.as_ref().and_then(|ca| ca.overlap_until.as_ref()) {
-        _ if !args.replace_ca || data.ca.is_none() => {
-            "The CA of the nodes stays. If a disk may have leaked too, run this again with -replace-ca.\n"
-                .to_owned()
-        }
-        Some(end) => format!(
-            "The nodes have a new CA. Clients that trust the cluster's CA need it by {end}:\n  \
-             conclave read -field=certificate sys/cluster/ca > both-cas.pem\n"
-        ),
-        None => {
-            "The nodes have a new CA. Clients that trust the cluster's CA need tls/ca.pem of a node now.\n"
-                .to_owned()
-        }
+    text.push_str(&match &data.ca {
+        Some(ca) if args.replace_ca => match &ca.overlap_until {
+            Some(end) => format!(
+                "The nodes have a new CA. Clients that trust the cluster's CA need it by {end}:\n  \
+                 conclave read -field=certificate sys/cluster/ca > both-cas.pem\n"
+            ),
+            None => "The nodes have a new CA. Clients that trust the cluster's CA need tls/ca.pem of a node now.\n"
+                .to_owned(),
+        },
+        _ => "The CA of the nodes stays. If a disk may have leaked too, run this again with -replace-ca.\n"
+            .to_owned(),
     });
 
     Ok(warned(Report::new(text, answer.data()), &answer))

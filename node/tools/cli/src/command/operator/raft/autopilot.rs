@@ -8,6 +8,7 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
 use serde_json::Value;
 
+use crate::command::common::change;
 use crate::output::value::plain;
 use crate::output::{Report, table};
 
@@ -72,9 +73,8 @@ pub async fn run(autopilot: Autopilot, client: &Client) -> Result<Report, Failur
                 spare_promotion_threshold: Deferred::from_flag(args.spare_promotion_threshold),
             };
             let body = request.to_body();
-            let answer =
-                crate::command::common::change::send(client, Request::post(CONFIGURATION, body)).await?;
-            Ok(crate::command::common::change::written(&answer, CONFIGURATION))
+            let answer = change::send(client, Request::post(CONFIGURATION, body)).await?;
+            Ok(change::written(&answer, CONFIGURATION))
         }
         Autopilot::GetConfig => {
             let answer = client.send(Request::get(CONFIGURATION)).await?;

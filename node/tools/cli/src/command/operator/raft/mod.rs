@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use self::autopilot::Autopilot;
 use super::snapshot::{self, Snapshot};
+use crate::command::common::change;
 use crate::local::Local;
 use crate::output::{Report, table};
 use crate::session::Session;
@@ -69,28 +70,18 @@ pub async fn run(raft: Raft, session: &Session, local: &Local) -> Result<Report,
         }
         Raft::RemovePeer(args) => {
             let body = RemovePeerRequest { server_id: args.server_id }.to_body();
-            let answer = crate::command::common::change::send(
-                &session.client()?,
-                Request::post("sys/storage/raft/remove-peer", body).long_running(),
-            )
-            .await?;
-            Ok(crate::command::common::change::report(
-                &answer,
-                "Peer removed successfully!",
-                "Nothing was removed: no member has this name",
-            ))
+            let request = Request::post("sys/storage/raft/remove-peer", body).long_running();
+            let answer = change::send(&session.client()?, request).await?;
+            let nothing = "Nothing was removed: no member has this name";
+            Ok(change::report(&answer, "Peer removed successfully!", nothing))
         }
         Raft::Promote(server) => {
-            set_suffrage(session, "promote", PromotePeerRequest { server_id: server.server_id }.to_body())
-                .await
+            let body = PromotePeerRequest { server_id: server.server_id }.to_body();
+            set_suffrage(session, "promote", body).await
         }
         Raft::Demote { server, spare } => {
-            set_suffrage(
-                session,
-                "demote",
-                DemotePeerRequest { server_id: server.server_id, spare }.to_body(),
-            )
-            .await
+            let body = DemotePeerRequest { server_id: server.server_id, spare }.to_body();
+            set_suffrage(session, "demote", body).await
         }
         Raft::Autopilot(command) => autopilot::run(command, &session.client()?).await,
         Raft::Snapshot(snapshot) => snapshot::run(snapshot, session, local).await,
@@ -100,9 +91,9 @@ pub async fn run(raft: Raft, session: &Session, local: &Local) -> Result<Report,
 /// Promotes or demotes a node. `verb` is both the last segment of the route and the verb of the messages.
 async fn set_suffrage(session: &Session, verb: &str, body: Value) -> Result<Report, Failure> {
     let request = Request::post(format!("sys/storage/raft/{verb}"), body).long_running();
-    let answer = crate::command::common::change::send(&session.client()?, request).await?;
+    let answer = change::send(&session.client()?, request).await?;
     let nothing = format!("Nothing was changed: this node is {verb}d already");
-    Ok(crate::command::common::change::report(&answer, &format!("Server {verb}d successfully!"), &nothing))
+    Ok(change::report(&answer, &format!("Server {verb}d successfully!"), &nothing))
 }
 
 fn peers(servers: &[RaftPeer]) -> String {

@@ -63,7 +63,7 @@ async fn promote(args: Promote, session: &Session, local: &Local) -> Result<Repo
 /// Prompts for key shares until an empty line is entered. Without a keyboard, reads them from standard input.
 fn read_keys() -> io::Result<Vec<String>> {
     if terminal::has_keyboard() {
-        let typed = std::iter::repeat_with(|| terminal::prompt_hidden("Key (none after the last): "));
+        let typed = std::iter::repeat_with(|| terminal::prompt_hidden("Key (empty line to finish): "));
         return typed.take_while(|key| !key.as_ref().is_ok_and(String::is_empty)).collect();
     }
     let text = io::read_to_string(io::stdin())?;
@@ -84,7 +84,7 @@ fn render(promotion: &ZonePromotion) -> String {
     }
     format!(
         "Success! Zone {zone} is promoted, with the voters {voters}.\n{extent}\n\
-         The old site's nodes come back by themselves, as non-voters, and repeat their revocations. 'conclave operator site lost' then lists the rest.\n\
-         The expiry of its leases and scheduled rotations wait for 'conclave operator activate'. Run it after that, or once the old site is surely off.\n"
+         The old site's nodes rejoin automatically, as non-voters, and repeat their revocations. 'conclave operator site lost' then lists their other changes.\n\
+         The expiry of the old site's leases and scheduled rotations wait for 'conclave operator activate'. Run it once those nodes have rejoined, or are certainly shut down.\n"
     )
 }

@@ -104,7 +104,7 @@ async fn wait(
             idle_since = Instant::now();
         } else if idle_since.elapsed() > START_TIMEOUT {
             return Err(Failure::refused(format!(
-                "Error: no node has begun the backup, which stays due. See `conclave status` and `conclave read {path}`"
+                "Error: no node has begun the backup, which is still pending. See `conclave status` and `conclave read {path}`"
             )));
         }
     }

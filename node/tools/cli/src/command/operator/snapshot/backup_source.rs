@@ -52,7 +52,8 @@ impl BackupFile {
         let may_sign = url.query().is_none();
         // Try without a signature first, unless the source is `s3://` or an access key is set. Any other URL
         // may belong to anybody, so its server gets a role's session token only if it demands credentials.
-        if !may_sign || !(text.starts_with("s3:") || variables.get("AWS_ACCESS_KEY_ID").is_some()) {
+        let prefers_signature = text.starts_with("s3:") || variables.get("AWS_ACCESS_KEY_ID").is_some();
+        if !may_sign || !prefers_signature {
             match client.download(&get(url.clone()), &mut file).await.map_err(failed)? {
                 200 => return Ok(Self::Downloaded(file)),
                 401 | 403 if may_sign => {}

@@ -39,8 +39,8 @@ const PATH_UNDO: &str = "sys/storage/raft/snapshot-undo";
 const COMPARING: &str = "Comparing with the present state";
 const HELD: &str = "\n\n\
     This cluster is held. It serves, but revocations of restored leases, scheduled rotations and scheduled\n\
-    backups wait, so that it does no harm to the cluster or site that it comes from. If that one is gone and\n\
-    this one takes its place, run 'conclave operator activate'.\n\n\
+    backups wait, so that it does no harm to the cluster or site that it comes from. If the original is gone and\n\
+    this cluster replaces it, run 'conclave operator activate'.\n\n\
     A backup has no audit devices, backup schedules or alert settings, so they did not come back. In a new\n\
     cluster, set them up again, unless the nodes' configuration files have them.";
 
@@ -166,17 +166,26 @@ fn render(report: VerifiedBackup) -> String {
 
 /// Lists the keys that can open a backup: the static key, the other seals and the key shares.
 fn opened_by(config: &BackupSealConfig) -> String {
-    let made_at = config.shares_made_at.as_deref().unwrap_or_default();
-    let shares = (config.shares > 0)
-        .then(|| format!("{} of {} key shares, made at {made_at}", config.threshold, config.shares));
-    let key = config.static_key.as_ref().map(|name| format!("the static key {name:?}"));
-    let others = config.seals.iter().filter(|other| key.is_none() || other.seal.name != "static");
-    let others = others.map(|BackupSeal { seal, key_name }| {
+    let mut ways = Vec::new();
+    if let Some(name) = &config.static_key {
+        ways.push(format!("the static key {name:?}"));
+    }
+
+    for BackupSeal { seal, key_name } in &config.seals {
+        let is_listed = config.static_key.is_some() && seal.name == "static";
+        if is_listed {
+            continue;
+        }
         let parts = [seal.kind.as_str(), key_name, &seal.key_version];
         let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
-        format!("the seal {} ({})", cell(&seal.name), parts.join(", "))
-    });
-    let ways: Vec<_> = key.clone().into_iter().chain(others).chain(shares).collect();
+        ways.push(format!("the seal {} ({})", cell(&seal.name), parts.join(", ")));
+    }
+
+    if config.shares > 0 {
+        let made_at = config.shares_made_at.as_deref().unwrap_or_default();
+        ways.push(format!("{} of {} key shares, made at {made_at}", config.threshold, config.shares));
+    }
+
     if ways.is_empty() { "the keys of its cluster".to_owned() } else { ways.join(", or ") }
 }
 
