@@ -315,7 +315,7 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
     if !given.contains_key("totp_secret") {
         if given.contains_key("passcode") || !std::io::IsTerminal::is_terminal(&std::io::stderr()) {
             return Err(Failure::usage(format!(
-                "to scan a QR code, use a terminal and omit passcode=. Else {IN_SCRIPTS}"
+                "to scan a QR code, use a terminal and omit passcode=. Otherwise {IN_SCRIPTS}"
             )));
         }
         eprintln!(

@@ -56,7 +56,7 @@ pub enum Project {
         /// Generate its policies and groups again, also those that were edited
         #[arg(long)]
         repair: bool,
-        /// Agree that environments which a list leaves out lose that setting
+        /// Confirm that environments lose a setting if its new list leaves them out
         #[arg(long, short)]
         yes: bool,
     },
@@ -260,8 +260,8 @@ async fn write(
     let typed = args.project.trim_matches('/');
     // Only `adopt` takes a mount before the name: a mistaken "orders/prod" must not enable a mount, or move a
     // project.
-    let (mount, name) =
-        typed.rsplit_once('/').filter(|_| mode == ProjectMode::Adopt && args.mount.is_none()).unzip();
+    let may_have_mount = mode == ProjectMode::Adopt && args.mount.is_none();
+    let (mount, name) = if may_have_mount { typed.rsplit_once('/').unzip() } else { (None, None) };
     let name = api::name(name.unwrap_or(typed)).map_err(Failure::usage)?;
 
     let request = ProjectRequest {
@@ -311,7 +311,9 @@ async fn confirm_losses(path: &str, request: &ProjectRequest, client: &Client) -
             (loses_production, "production", "all members could read its values"),
             (loses_approval, "approve-changes", "its changes would need no approval"),
         ] {
-            losses.extend(is_lost.then(|| format!("-{flag} leaves out {}: {effect}.\n", cell(&old.name))));
+            if is_lost {
+                losses.push(format!("-{flag} leaves out {}: {effect}.\n", cell(&old.name)));
+            }
         }
     }
 

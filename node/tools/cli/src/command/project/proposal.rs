@@ -132,8 +132,12 @@ pub async fn propose(args: Propose, client: &Client) -> Result<Report, Failure> 
         EditAction::Put | EditAction::Patch => Some(input::data(&args.data)?),
         _ => None,
     };
-    let names = args.rename.as_deref().map_or(Some(("", "")), |names| names.split_once('='));
-    let (key, to) = names.ok_or_else(|| Failure::usage("give both names of the key: -rename=OLD=NEW"))?;
+    let (key, to) = match &args.rename {
+        Some(names) => names
+            .split_once('=')
+            .ok_or_else(|| Failure::usage("give both names of the key: -rename=OLD=NEW"))?,
+        None => ("", ""),
+    };
 
     let edit = EditRequest {
         action: action.into(),
@@ -167,7 +171,11 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
     let (project, from, secret) = split(without_mount(client, &args.source).await?)?;
     let to = without_mount(client, &args.to).await?;
     let secret = args.secret.as_deref().or(secret);
-    let to = to.split_once('/').filter(|(named, _)| *named == project).map_or(to, |(_, to)| to);
+    // The target environment may be typed with its project too, as `PROJECT/ENV`.
+    let to = match to.split_once('/') {
+        Some((named, environment)) if named == project => environment,
+        _ => to,
+    };
 
     let promotion = |secret: Option<&str>| EditRequest {
         action: EditAction::Promote.into(),
@@ -177,6 +185,7 @@ pub async fn promote(args: Promote, client: &Client) -> Result<Report, Failure> 
     };
     let is_partial = secret.is_some() || !args.keys.is_empty();
     let selected = is_partial.then(|| Value::Array(vec![promotion(secret).to_body()]));
+
     // A dry run gives the diff to show.
     let change = ChangeRequest {
         environment: to.to_owned(),
@@ -310,8 +319,10 @@ pub fn report(answer: &Answer, change: &ChangeResult, diff: &str) -> Report {
     let mut report = Report::answer(answer, shown.trim_start()).with_fields(fields);
 
     // Only a preview needs warnings about lockouts. After a write, the server sends its own warnings.
-    for lockout in change.lockouts.iter().filter(|_| change.outcome == ChangeOutcome::Preview) {
-        report.warn(format!("This needs -force. {lockout}"));
+    if change.outcome == ChangeOutcome::Preview {
+        for lockout in &change.lockouts {
+            report.warn(format!("This change needs -force. {lockout}"));
+        }
     }
     report
 }
@@ -406,21 +417,25 @@ fn heading(row: &ChangeRow) -> String {
         _ if base == 0 => "new".to_owned(),
         _ => format!("version {base}"),
     }];
-    notes.extend(
-        edit.from
-            .as_ref()
-            .map(|from| format!("from {} version {}", printable(from), cell(&edit.from_version))),
-    );
-    notes.extend(edit.written_version.map(|written| format!("written as version {written}")));
-    let flags = [
-        (edit.references, "with references"),
-        (!edit.compared && !edit.changed.is_empty(), "values not compared"),
-        (edit.stale, "CHANGED SINCE: this cannot be approved"),
-    ];
-    notes.extend(flags.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()));
-    notes.extend(
-        (!edit.conflicts.is_empty()).then(|| format!("conflicts: {}", key_name::list(&edit.conflicts))),
-    );
+
+    if let Some(from) = &edit.from {
+        notes.push(format!("from {} version {}", printable(from), cell(&edit.from_version)));
+    }
+    if let Some(written) = edit.written_version {
+        notes.push(format!("written as version {written}"));
+    }
+    if edit.references {
+        notes.push("with references".to_owned());
+    }
+    if !edit.compared && !edit.changed.is_empty() {
+        notes.push("values not compared".to_owned());
+    }
+    if edit.stale {
+        notes.push("CHANGED SINCE: this cannot be approved".to_owned());
+    }
+    if !edit.conflicts.is_empty() {
+        notes.push(format!("conflicts: {}", key_name::list(&edit.conflicts)));
+    }
 
     let promoted = edit
         .promoted_references
@@ -428,7 +443,7 @@ fn heading(row: &ChangeRow) -> String {
         .map(|one| format!("  {} refers to {}\n", key_name::shown(&one.key), key_name::visible(&one.to)));
     let unguarded = edit.unguarded_targets.iter();
     let warnings: Vec<_> = unguarded
-        .map(|path| format!("! It will follow {}, whose changes need no approval\n", cell(path)))
+        .map(|path| format!("! This secret will follow {}, whose changes need no approval\n", cell(path)))
         .chain(row.warnings.iter().map(|warning| format!("! {}\n", cell(warning))))
         .chain(promoted)
         .collect();

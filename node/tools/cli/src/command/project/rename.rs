@@ -91,7 +91,11 @@ pub async fn rename(args: Rename, client: &Client) -> Result<Report, Failure> {
     let new =
         Place { project: cell(&project.name), environment: old.environment.is_some().then_some(to) }.shown();
     let old = old.shown();
-    let old = previous.filter(|_| old != new).map_or(old, |place| place.shown());
+    let old = match previous {
+        Some(place) if old != new => place.shown(),
+        _ => old,
+    };
+
     let shown = if old == new {
         format!("{new} has that name already\n")
     } else if dry_run {

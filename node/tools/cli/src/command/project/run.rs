@@ -214,7 +214,7 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
     if code == ErrorCode::NotFound {
         let hint = unknown_environment(client, project).await.unwrap_or_else(|| {
             format!(
-                "To fill it: conclave import -project={name} -env={environment} -secret={} .env",
+                "To create the secret: conclave import -project={name} -env={environment} -secret={} .env",
                 quoted(&project.secrets[0])
             )
         });
@@ -234,7 +234,7 @@ pub async fn explain(failure: Failure, client: &Client, project: &Project) -> Fa
             return Failure::refused(format!(
                 "Error: permission denied: your request for {name}/{environment} still waits for approval"
             ))
-            .with_hint(&format!("To see who can give it: conclave access show {}", printable(id)));
+            .with_hint(&format!("To see who can approve it: conclave access show {}", printable(id)));
         }
     } else if code.kind() == ErrorKind::Denied {
         if let Some(own) = ask(client, Request::get(OWN_ENVIRONMENT)).await {

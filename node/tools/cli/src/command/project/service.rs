@@ -152,7 +152,7 @@ impl Named {
         let Self { environment, service } = self;
         match keeps_old {
             true => format!(
-                "Deploy it, and retire the old one when it is idle: conclave project service credential list {environment} {service}"
+                "Deploy the new credential, and retire the old one when it is idle: conclave project service credential list {environment} {service}"
             ),
             false => format!(
                 "To rotate without a gap, use: conclave project service credential add {environment} {service}"
@@ -169,10 +169,16 @@ impl Add {
     fn request(&self, cluster: ClusterAddress) -> AddServiceRequest {
         let (namespace, account) =
             self.kubernetes.as_deref().map(|typed| typed.split_once('/').unwrap_or((typed, ""))).unzip();
-        let method = namespace
-            .and(Some(ServiceMethod::Kubernetes))
-            .or(self.github.as_ref().and(Some(ServiceMethod::GitHub)))
-            .or(self.gitlab.as_ref().and(Some(ServiceMethod::GitLab)));
+        let method = if self.kubernetes.is_some() {
+            Some(ServiceMethod::Kubernetes)
+        } else if self.github.is_some() {
+            Some(ServiceMethod::GitHub)
+        } else if self.gitlab.is_some() {
+            Some(ServiceMethod::GitLab)
+        } else {
+            None
+        };
+
         AddServiceRequest {
             method: method.map(OneOf::from).unwrap_or_default(),
             mount: self.mount.clone().unwrap_or_default(),
@@ -255,9 +261,9 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
         Some(tool) => manifest(&answer, &setup, &tool)?,
         None => with_instructions(&answer, &setup, lead, &hint),
     };
-    if setup.service.method == ServiceMethod::Kubernetes
-        && ["//127.", "//localhost", "//[::1]"].iter().any(|host| address.contains(host))
-    {
+
+    let is_loopback = ["//127.", "//localhost", "//[::1]"].iter().any(|host| address.contains(host));
+    if setup.service.method == ServiceMethod::Kubernetes && is_loopback {
         eprintln!(
             "Warning: no pod reaches {address}. With the chart, add -service-address=https://conclave.conclave.svc:8200"
         );

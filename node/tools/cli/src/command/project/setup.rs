@@ -45,8 +45,8 @@ pub struct Setup {
 }
 
 pub async fn run(args: Setup, session: &Session) -> Result<Report, Failure> {
-    let folder =
-        std::env::current_dir().map_err(|error| Failure::local(format!("the current folder: {error}")))?;
+    let folder = std::env::current_dir()
+        .map_err(|error| Failure::local(format!("cannot determine the current folder: {error}")))?;
     let client = session.client()?;
     let path = folder.join(NAME);
     let before = session.project_files()?.project.as_ref().filter(|(file, _)| *file == path);
@@ -65,7 +65,10 @@ pub async fn run(args: Setup, session: &Session) -> Result<Report, Failure> {
     trust::grant(&cluster)?;
     // The token that has just worked must go on working in this folder, so it is stored for the file's
     // cluster.
-    if let (false, Some(token)) = (Session::has_token_in_environment()?, session.token()?) {
+    let is_from_environment = Session::has_token_in_environment()?;
+    if let Some(token) = session.token()?
+        && !is_from_environment
+    {
         token_file::store_at(&trust::token_path(&cluster)?, token.expose())?;
     }
     std::fs::write(&path, text).map_err(|error| Failure::local(format!("cannot write {NAME}: {error}")))?;
@@ -116,9 +119,10 @@ async fn project(
     })?;
 
     let before = before.filter(|project| has_name(&summary.name, &summary.former_names, &project.name));
-    let secrets = match before {
-        _ if !args.secret.is_empty() => Some(args.secret.clone()),
-        before => before.map(|project| project.secrets.clone()),
+    let secrets = if args.secret.is_empty() {
+        before.map(|project| project.secrets.clone())
+    } else {
+        Some(args.secret.clone())
     };
     complete(client, summary, environment.or(before.map(|project| project.environment.as_str())), secrets)
         .await
@@ -196,7 +200,7 @@ async fn cluster(args: Setup, session: &Session, client: &Client) -> Result<Clus
         ),
         (None, None) if used.ca_path.is_some() => {
             return Err(Failure::usage(
-                "a project file cannot name a folder of CAs: give the one with -ca-cert",
+                "a project file cannot name a folder of CAs: give the cluster's CA certificate with -ca-cert",
             ));
         }
         (None, pem) => pem,
@@ -209,8 +213,9 @@ async fn cluster(args: Setup, session: &Session, client: &Client) -> Result<Clus
     };
 
     if args.login_method.is_some() {
-        (cluster.login_method, cluster.login_path, cluster.login_role) =
-            (args.login_method, args.login_path, args.login_role);
+        cluster.login_method = args.login_method;
+        cluster.login_path = args.login_path;
+        cluster.login_role = args.login_role;
     } else if cluster.login_method.is_none() {
         // Guess the login method from the path at which the caller's token was created: `auth/MOUNT/...`.
         let own = client.send(Request::get("auth/token/lookup-self")).await?;
