@@ -139,6 +139,6 @@ fn ask_for_reason(problem: &str, diff: &str) -> Result<String, Failure> {
             "{problem}, so nothing was written. To propose the change, repeat the command with -propose -reason=TEXT"
         )));
     }
-    eprint!("{diff}\n{problem}. To propose the change, give a reason (none cancels): ");
+    eprint!("{diff}\n{problem}. To propose the change, give a reason (an empty line cancels): ");
     input::line(std::io::stdin().lock()).map_err(|_| Failure::local("Cancelled: nothing was changed"))
 }

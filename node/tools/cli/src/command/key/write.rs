@@ -27,7 +27,7 @@ pub struct Set {
     /// Readers get the value of each ${#KEY} and ${MOUNT/PATH#KEY}; use single quotes in a shell
     #[arg(long)]
     references: bool,
-    /// Replace a reference also by the value that it has now [default: such a key stays as it is]
+    /// Replace a reference even if the new value equals its current value [default: such a key keeps its reference]
     #[arg(long)]
     replace_references: bool,
     #[command(flatten)]
@@ -108,7 +108,7 @@ fn reference_warning(values: &Map<String, Value>, has_flag: bool) -> Option<Stri
     if has_flag {
         let has_any = values.values().filter_map(Value::as_str).any(|text| next_opening(text).is_some());
         return (!has_any).then(|| {
-            "-references is given, and all values stay text: a reference is ${#KEY} or ${MOUNT/PATH#KEY}"
+            "-references is given, but no value has a reference: a reference is ${#KEY} or ${MOUNT/PATH#KEY}"
                 .to_owned()
         });
     }
@@ -216,12 +216,8 @@ pub async fn rollback(args: KeyRollback, session: &Session) -> Result<Report, Fa
                 scope.shown()
             )));
         }
-        change
-            .apply(
-                scope,
-                vec![EditRequest { version, keys: vec![key], ..edit(EditAction::Rollback, secret) }],
-            )
-            .await
+        let roll_back_key = EditRequest { version, keys: vec![key], ..edit(EditAction::Rollback, secret) };
+        change.apply(scope, vec![roll_back_key]).await
     };
     scope.enter(session, roll_back).await
 }
