@@ -188,9 +188,8 @@ impl Folder {
 
         for secrets in self.below.chunks(AT_ONCE).chain(own) {
             let mut stopped = None;
-            for (secret, answer) in
-                secrets.iter().zip(futures::future::join_all(secrets.iter().map(|secret| send(secret))).await)
-            {
+            let answers = futures::future::join_all(secrets.iter().map(|secret| send(secret))).await;
+            for (secret, answer) in secrets.iter().zip(answers) {
                 let is_own = secret.key() == self.location.key();
                 match answer {
                     Ok(answer) => {
@@ -265,9 +264,14 @@ pub async fn unchanged(
 pub async fn describe_folder(location: &Location, command: Option<&str>, client: &Client) -> Option<String> {
     let count = counted_below(location, client).await.filter(|count| *count != counted(0, "secret"))?;
     let shown = location.shown();
-    let how = command.filter(|_| !location.key().is_empty());
-    let folder = quoted(&format!("{shown}/"));
-    let how =
-        how.map(|command| format!("\nTo delete all secrets in it: conclave {command} -recursive {folder}"));
-    Some(format!("{shown}/ is a folder with {count}{}", how.unwrap_or_default()))
+
+    let mut described = format!("{shown}/ is a folder with {count}");
+    // A recursive command needs a folder below the mount, so none is suggested for the mount itself.
+    if let Some(command) = command
+        && !location.key().is_empty()
+    {
+        let folder = quoted(&format!("{shown}/"));
+        described.push_str(&format!("\nTo delete all secrets in it: conclave {command} -recursive {folder}"));
+    }
+    Some(described)
 }

@@ -3,7 +3,7 @@
 
 use clap::Args;
 use conclave_api::kv::VersionedSecret;
-use conclave_client::{Client, Request, is_encrypted};
+use conclave_client::{Client, Error, Request, is_encrypted};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
@@ -62,8 +62,8 @@ pub async fn run(args: Edit, client: &Client) -> Result<Report, Failure> {
 
         // Offer to edit again, because the person's work exists nowhere else. The question is asked on a thread
         // of its own, because a read from the terminal cannot be interrupted.
-        let (question, (sender, answer)) =
-            (format!("{failure}\nEdit again?"), tokio::sync::oneshot::channel());
+        let question = format!("{failure}\nEdit again?");
+        let (sender, answer) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || sender.send(terminal::confirm(&question, false).is_ok()));
         if editor.unless_interrupted(answer).await? != Ok(true) {
             return Err(failure);
@@ -107,13 +107,7 @@ async fn save(
             };
             match change::send(client, Request::put(&path, marked(body, stored.has_references))).await {
                 Ok(answer) => return Ok(written(&path, &answer)),
-                Err(error)
-                    if ["check-and-set", "from_version"]
-                        .iter()
-                        .any(|cause| error.to_string().contains(cause)) =>
-                {
-                    read(location, client).await?
-                }
+                Err(error) if is_version_conflict(&error) => read(location, client).await?,
                 Err(error) => return Err(error.into()),
             }
         }
@@ -126,6 +120,12 @@ async fn save(
         "Error: {} was changed while you edited it, so nothing was written (check-and-set)",
         location.shown()
     )))
+}
+
+/// Whether the server has refused a write because of the version that the write was based on.
+fn is_version_conflict(error: &Error) -> bool {
+    let message = error.to_string();
+    message.contains("check-and-set") || message.contains("from_version")
 }
 
 async fn read(location: &Location, client: &Client) -> Result<Stored, Failure> {
@@ -147,7 +147,8 @@ async fn read(location: &Location, client: &Client) -> Result<Stored, Failure> {
         Version::One => (object(&data).clone(), 0),
     };
 
-    let transit_key = fields.get("transit_key").and_then(Value::as_str).filter(|_| is_encrypted(&fields));
+    let transit_key =
+        if is_encrypted(&fields) { fields.get("transit_key").and_then(Value::as_str) } else { None };
     let opened = client.decrypt_data(location.key(), &fields).await?;
     Ok(Stored {
         fields: opened,

@@ -212,12 +212,9 @@ pub async fn run(kv: Kv, session: &Session) -> Result<Report, Failure> {
             let options = [("version".to_owned(), "2".to_owned())].into();
             let tune = TuneRequest { options, ..TuneRequest::default() };
             let request = Request::post(format!("sys/mounts/{path}/tune"), tune.to_body());
+            let answer = change::send(client, request).await?;
             let done = format!("Success! Tuned the secrets engine at: {path}/");
-            Ok(change::report(
-                &change::send(client, request).await?,
-                &done,
-                &format!("Nothing changed at: {path}/"),
-            ))
+            Ok(change::report(&answer, &done, &format!("Nothing changed at: {path}/")))
         }
         Kv::Rollback(args) => rollback(args, client).await,
         Kv::Metadata(metadata) => metadata::run(metadata, client).await,

@@ -45,13 +45,16 @@ pub async fn run(args: References, client: &Client) -> Result<Report, Failure> {
         targets.iter().map(|target| format!("{path} refers to {}\n", cell(target))).collect();
     lines
         .extend(referrers.iter().map(|row| format!("{} refers to {}\n", cell(&row.path), cell(&row.target))));
+
     let more = total.saturating_sub(referrers.len() as u64);
-    lines.extend((more > 0).then(|| format!("and {more} more\n")));
-    lines.extend(
-        (hidden > 0)
-            .then(|| format!("{} from secrets that you may not list\n", counted(hidden, "reference"))),
-    );
-    lines.extend((referrers.is_empty() && hidden == 0).then(|| format!("No secret refers to {path}\n")));
+    if more > 0 {
+        lines.push(format!("and {more} more\n"));
+    }
+    if hidden > 0 {
+        lines.push(format!("{} from secrets that you may not list\n", counted(hidden, "reference")));
+    } else if referrers.is_empty() {
+        lines.push(format!("No secret refers to {path}\n"));
+    }
     Ok(Report::new(lines.concat(), answer.data()))
 }
 
@@ -143,7 +146,11 @@ pub async fn with_inherited(client: &Client, answer: &Answer) -> Result<Map<Stri
 
 /// Returns the path of the secret that a version inherits from.
 fn parent_of(raw: &Answer) -> Option<String> {
-    let text = raw.data()["data"][ALL_KEYS].as_str().filter(|_| has_references(raw.data()))?;
+    if !has_references(raw.data()) {
+        return None;
+    }
+
+    let text = raw.data()["data"][ALL_KEYS].as_str()?;
     match pieces(text).next()? {
         Piece::Reference(Reference { path, field: ALL_KEYS }) => Some(path.to_owned()),
         _ => None,
@@ -182,7 +189,7 @@ pub fn require_some(fields: &Map<String, Value>) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::usage(
-        "-references is given, and no value has one. In a shell, use single quotes: key='${secret/a#field}'",
+        "-references is given, but no value has a reference. In a shell, use single quotes: key='${secret/a#field}'",
     ))
 }
 
@@ -190,7 +197,7 @@ pub fn require_some(fields: &Map<String, Value>) -> Result<(), Failure> {
 /// releases ignore the option.
 pub fn check_taken(answer: &Answer, is_asked: bool, mut report: Report) -> Report {
     if is_asked && !SecretVersion::from_json(answer.data()).is_ok_and(|version| version.state.references) {
-        report.warn("All values were stored as text: none has the form ${MOUNT/PATH#FIELD}, or the server knows no references");
+        report.warn("All values were stored as text: none has the form ${MOUNT/PATH#FIELD}, or the server does not support references");
     }
     report
 }

@@ -69,7 +69,10 @@ pub async fn search(args: Search, client: &Client) -> Result<Report, Failure> {
     }
 
     let cells = |secret: &SecretMatch| {
-        let mut places = Vec::from_iter(secret.in_name.then(|| "name".to_owned()));
+        let mut places = Vec::new();
+        if secret.in_name {
+            places.push("name".to_owned());
+        }
         places.extend(secret.fields.iter().map(|name| format!("field {}", cell(name))));
         let labels = secret.custom_metadata.iter();
         places.extend(labels.map(|(name, label)| format!("metadata {}={}", printable(name), cell(label))));
@@ -156,7 +159,7 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
     for id in matches.iter().filter_map(|row| row.id.as_deref()) {
         let id = crate::terminal::quoted(id);
         shown.push_str(&format!(
-            "\nIt is a credential. To see its owner, and to revoke it: conclave leaked {}\n",
+            "\nThe value is a credential. To see its owner, and to revoke it: conclave leaked {}\n",
             printable(&id)
         ));
     }

@@ -129,6 +129,8 @@ async fn confirm_audience(dry_run: Request, client: &Client) -> Result<(), Failu
 fn listed(paths: &[String], total: u64) -> String {
     let mut lines: Vec<_> = paths.iter().map(|path| format!("  {}\n", cell(path))).collect();
     let more = total.saturating_sub(paths.len() as u64);
-    lines.extend((more > 0).then(|| format!("  and {more} more\n")));
+    if more > 0 {
+        lines.push(format!("  and {more} more\n"));
+    }
     lines.concat()
 }
