@@ -139,8 +139,11 @@ async fn retention(duration: Option<String>, client: &Client) -> Result<Report, 
         None => retention_s(client).await?,
         Some(duration) => {
             // An empty text would count as 0, and an unset variable must not turn the trash off.
-            let seconds = conclave_proto::duration::parse_s(&duration).ok().filter(|_| !duration.is_empty());
-            let seconds = seconds.ok_or_else(|| Failure::usage("give a duration, such as 7d, 12h or 0"))?;
+            let seconds = match conclave_proto::duration::parse_s(&duration) {
+                Ok(seconds) if !duration.is_empty() => seconds,
+                _ => return Err(Failure::usage("give a duration, such as 7d, 12h or 0")),
+            };
+
             let request =
                 Request::post("sys/trash/config", TrashConfigRequest { retention: Some(seconds) }.to_body());
             let is_same = change::changed_nothing(&change::send(client, request).await?);
@@ -233,7 +236,7 @@ impl Selection {
         } else if in_use > 0 {
             let left = counted(in_use, "secret");
             report.warn(format!(
-                "Left in the trash, because the path is in use: {left}. -to names another folder"
+                "Left in the trash, because the path is in use: {left}. To restore to another folder, add -to"
             ));
         }
         report
