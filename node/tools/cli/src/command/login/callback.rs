@@ -99,8 +99,8 @@ async fn read_request(stream: TcpStream) -> Option<Callback> {
     let mut line = String::new();
     let mut form_bytes = 0;
     while reader.read_line(&mut line).await.ok()? > "\r\n".len() {
-        if let Some((_, value)) =
-            line.split_once(':').filter(|(name, _)| name.eq_ignore_ascii_case("content-length"))
+        if let Some((name, value)) = line.split_once(':')
+            && name.eq_ignore_ascii_case("content-length")
         {
             form_bytes = value.trim().parse().ok()?;
         }
@@ -108,7 +108,8 @@ async fn read_request(stream: TcpStream) -> Option<Callback> {
     }
 
     let mut form = Vec::new();
-    if (&mut reader).take(form_bytes).read_to_end(&mut form).await.ok()? as u64 != form_bytes {
+    let read_bytes = (&mut reader).take(form_bytes).read_to_end(&mut form).await.ok()?;
+    if read_bytes as u64 != form_bytes {
         return None;
     }
 

@@ -15,7 +15,7 @@ use crate::terminal;
 
 const KEPT: &str = "The token is still stored. To forget it without revoking it: conclave logout -no-revoke";
 const IN_ENVIRONMENT: &str = "a token is set in the environment (CONCLAVE_TOKEN, VAULT_TOKEN or BAO_TOKEN), and commands go on using it: unset it";
-const ROOT_QUESTION: &str = "The stored token is a root token. If it is the last one, a new one takes the key shares or the seal. \
+const ROOT_QUESTION: &str = "The stored token is a root token. If it is the last one, you need the key shares or the seal to get a new one. \
     (-no-revoke only forgets it.) Revoke it, with all its child tokens?";
 
 #[derive(Args)]
@@ -63,10 +63,11 @@ async fn revoke(client: &Client, yes: bool) -> Result<Option<&'static str>, Fail
         terminal::confirm(ROOT_QUESTION, yes)?;
     }
 
-    match change::send(client, Request::post("auth/token/revoke-self", json!({})))
-        .await
-        .inspect(lock_out::pass_on_warning)
-    {
+    let revoked = change::send(client, Request::post("auth/token/revoke-self", json!({}))).await;
+    if let Ok(answer) = &revoked {
+        lock_out::pass_on_warning(answer);
+    }
+    match revoked {
         Ok(_) => Ok(None),
         Err(error) if error.code() == Some(ErrorCode::InvalidToken) => {
             Ok(Some("this cluster does not accept it any more"))

@@ -36,8 +36,7 @@ helper. Set CONCLAVE_TOKEN or run the desired command with it.
 
 ";
 pub const OVERRIDDEN: &str = "a token is set in the environment (CONCLAVE_TOKEN, VAULT_TOKEN or BAO_TOKEN), and \
-    takes \
-    precedence over the stored one: unset it";
+    takes precedence over the stored one: unset it";
 /// The options of each method, for the help text.
 const METHODS: &str = "\
 Methods and their data:
@@ -129,10 +128,8 @@ pub async fn run(mut login: Login, session: &Session) -> Result<Report, Failure>
 /// Takes the login method, path and role from the project file, unless the command line has a method or a token.
 fn follow_project_file(login: &mut Login, session: &Session) -> Result<(), Failure> {
     let has = |data: &[String], prefix: &str| data.iter().any(|word| word.starts_with(prefix));
-    if login.method.is_some()
-        || has(&login.data, "token=")
-        || login.data.iter().any(|word| !word.contains('='))
-    {
+    let has_token = has(&login.data, "token=") || login.data.iter().any(|word| !word.contains('='));
+    if login.method.is_some() || has_token {
         return Ok(());
     }
 
@@ -158,7 +155,9 @@ fn follow_project_file(login: &mut Login, session: &Session) -> Result<(), Failu
     }
 
     // A person does not need to see a token that is stored, so keep it off the screen.
-    login.no_print |= !login.no_store && session.shows_tables_to_a_person();
+    if !login.no_store && session.shows_tables_to_a_person() {
+        login.no_print = true;
+    }
     Ok(())
 }
 

@@ -52,7 +52,7 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
     // The device flow needs no port, so a failure to listen is reported only once the flow is known.
     let server = CallbackServer::open(options.text("listenaddress").as_deref().unwrap_or(LISTEN), port).await;
     let port = server.as_ref().map_or(Ok(port), CallbackServer::port)?;
-    let back = format!(
+    let redirect_uri = format!(
         "{}://{}:{}{PATH}",
         options.text("callbackmethod").as_deref().unwrap_or("http"),
         options.text("callbackhost").as_deref().unwrap_or(HOST),
@@ -61,14 +61,19 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
 
     let nonce = random();
     let role = options.text("role").unwrap_or_default();
-    let body =
-        OidcAuthUrlRequest { role: Some(role), redirect_uri: back.clone(), client_nonce: nonce.clone() }
-            .to_body();
+    let body = OidcAuthUrlRequest {
+        role: Some(role),
+        redirect_uri: redirect_uri.clone(),
+        client_nonce: nonce.clone(),
+    }
+    .to_body();
     let answer = client.send(Request::put(format!("auth/{mount}/oidc/auth_url"), body)).await?;
     let begun = OidcAuthUrl::from_json(answer.data())?;
 
     // A state in the response means that the role uses the device flow.
-    if let Some(url) = page(&begun).filter(|_| begun.state.is_some()) {
+    if begun.state.is_some()
+        && let Some(url) = page(&begun)
+    {
         drop(server);
         show(&url, opens);
         return device::wait(mount, begun, &nonce, client).await;
@@ -78,9 +83,8 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
     let (url, state) = provider_url(&begun).ok_or_else(|| match answer.warnings().first() {
         Some(cause) => Failure::refused((*cause).to_owned()),
         None => Failure::refused(format!(
-            "the server returned no login URL for this role and the redirect URI {back}: the role must list \
-             it in \
-             allowed_redirect_uris"
+            "the server returned no login URL for this role and the redirect URI {redirect_uri}: the role must list \
+             it in allowed_redirect_uris"
         )),
     })?;
     show(&url, opens);
@@ -114,16 +118,11 @@ pub async fn login(mount: &str, mut options: Options, client: &Client) -> Result
     }
     let answer = client.send(request).await;
 
-    match &answer {
-        Ok(_) => {
-            callback
-                .respond("200 OK", "You are logged in. Close this page and return to your terminal.")
-                .await
-        }
-        Err(_) => {
-            callback.respond("400 Bad Request", "The login failed. See your terminal for the cause.").await
-        }
-    }
+    let (status, message) = match &answer {
+        Ok(_) => ("200 OK", "You are logged in. Close this page and return to your terminal."),
+        Err(_) => ("400 Bad Request", "The login failed. See your terminal for the cause."),
+    };
+    callback.respond(status, message).await;
     Ok(answer?)
 }
 

@@ -35,7 +35,7 @@ impl Options {
         match self.0.iter().find(|(name, value)| !known.contains(&name.as_str()) || !value.is_string()) {
             None => Ok(()),
             Some((name, _)) => Err(Failure::usage(format!(
-                "invalid option {name}: the method {method} takes {}, passcode and mount, each with one text",
+                "invalid option {name}: the method {method} takes {}, passcode and mount, each with a single string value",
                 known.join(", ")
             ))),
         }
@@ -47,8 +47,12 @@ impl Options {
 
     /// If the option `name` was not given, takes it from the first of the environment `variables` that is not empty.
     pub fn or_environment(&mut self, name: &str, variables: &[&str]) {
+        if self.has(name) {
+            return;
+        }
+
         let mut values = variables.iter().filter_map(|variable| std::env::var(variable).ok());
-        if let Some(value) = values.find(|value| !value.is_empty()).filter(|_| !self.has(name)) {
+        if let Some(value) = values.find(|value| !value.is_empty()) {
             self.0.insert(name.to_owned(), value.into());
         }
     }
