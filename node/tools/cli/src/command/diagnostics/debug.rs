@@ -163,24 +163,23 @@ impl Capture<'_> {
     /// stop the others.
     async fn run(&self, targets: &[Target]) -> io::Result<Vec<&'static str>> {
         if targets.contains(&Target::Pprof) {
-            self.failed(Target::Pprof, "Conclave has no profiles of Go");
+            self.failed(Target::Pprof, "Conclave is not written in Go, and has no pprof profiles");
         }
 
         let wanted = SAMPLES.iter().filter(|(target, ..)| targets.contains(target));
         let mut taken: Vec<_> = wanted.map(|samples| (samples, Vec::new())).collect();
-        let log = targets
-            .contains(&Target::Log)
-            .then(|| platform::create_private_file(&self.folder.join(LOG_FILE)))
-            .transpose()?;
-        let mut log = log.map(tokio::fs::File::from_std);
+        let mut log = if targets.contains(&Target::Log) {
+            let file = platform::create_private_file(&self.folder.join(LOG_FILE))?;
+            Some(tokio::fs::File::from_std(file))
+        } else {
+            None
+        };
 
         let polls = join_all(taken.iter_mut().map(|(samples, taken)| self.poll(samples, taken)));
         let follow = async {
             if let Some(log) = &mut log {
-                self.failed(
-                    Target::Log,
-                    monitor::follow(self.node, "trace", &self.args.log_format, log).await,
-                );
+                let error = monitor::follow(self.node, "trace", &self.args.log_format, log).await;
+                self.failed(Target::Log, error);
             }
         };
         tokio::select! {
@@ -230,9 +229,10 @@ impl Capture<'_> {
             let request =
                 if *path == HEALTH { Request::get(*path).any_status() } else { Request::get(*path) };
             let answer = self.node.client().send(request).await?;
-            match *field {
-                "" => sample.extend(crate::command::kv::object(answer.data()).clone()),
-                _ => drop(sample.insert((*field).to_owned(), answer.data().clone())),
+            if field.is_empty() {
+                sample.extend(crate::command::kv::object(answer.data()).clone());
+            } else {
+                sample.insert((*field).to_owned(), answer.data().clone());
             }
         }
         Ok(sample.into())
@@ -240,7 +240,9 @@ impl Capture<'_> {
 
     /// Records that `target` has failed, unless the same error is recorded already.
     fn failed(&self, target: Target, error: impl ToString) {
-        let (target, error, mut errors) = (json!(target), error.to_string(), self.errors.borrow_mut());
+        let target = json!(target);
+        let error = error.to_string();
+        let mut errors = self.errors.borrow_mut();
         if !errors.iter().any(|known| known["target"] == target && known["error"] == error) {
             errors
                 .push(json!({ "target": target, "error": error, "timestamp": Timestamp::now().to_string() }));

@@ -63,11 +63,13 @@ pub async fn run(args: Doctor, client: &Client) -> Result<Report, Failure> {
 async fn of_outage(client: &Client) -> Option<Value> {
     let health = client.send(Request::get("sys/health").any_status()).await.ok()?;
     let Readiness { reasons, commands, .. } = Readiness::from_json(health.data()).ok()?;
-    reasons.iter().find(|reason| reason.code == "rejoining" || reason.code == "no_majority")?;
+    if !reasons.iter().any(|reason| reason.code == "rejoining" || reason.code == "no_majority") {
+        return None;
+    }
     let reasons: Vec<_> = reasons.into_iter().map(|reason| reason.message).collect();
 
     let remedy = if commands.is_empty() {
-        "Start and unseal the other nodes. At a second site whose first is lost, use 'conclave operator site promote'"
+        "Start and unseal the other nodes. If this is a second site and the first site is lost, use 'conclave operator site promote'"
     } else {
         "Start the other nodes, if any are down. If the node still waits then, run this. Repeat 'operator unseal' for \
          each key share that is needed"
