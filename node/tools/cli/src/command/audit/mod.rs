@@ -111,7 +111,7 @@ async fn enable(args: Enable, client: &Client) -> Result<Report, Failure> {
     if is_file && grows_without_limit(&options) {
         report.warn(
             "This device's files grow until their disk is full, and then requests are refused. Unless logrotate or \
-             another tool deletes them, set a limit: 'conclave doctor' prints the commands, with one that fits the disk",
+             another tool deletes them, set a limit: 'conclave doctor' prints the commands, with a limit that fits the disk",
         );
     }
     if !is_file && enabled_devices(client).await.is_some_and(|all| is_only_required(&all, &path)) {
@@ -135,13 +135,10 @@ fn grows_without_limit(options: &Map<String, Value>) -> bool {
 
 /// Whether the device at `path` is required, and no other device is.
 fn is_only_required(devices: &AuditDevices, path: &str) -> bool {
-    devices
-        .iter()
-        .filter(|(_, device)| {
-            !matches!(device.options.get("required").map(String::as_str), Some("false" | "0"))
-        })
-        .map(|(name, _)| name.trim_end_matches('/'))
-        .eq([path])
+    let required = devices.iter().filter(|(_, device)| {
+        !matches!(device.options.get("required").map(String::as_str), Some("false" | "0"))
+    });
+    required.map(|(name, _)| name.trim_end_matches('/')).eq([path])
 }
 
 /// Lists the audit devices. Returns `None` if that fails, because a change that has succeeded must not fail
@@ -217,6 +214,7 @@ async fn check(args: Verify, verify: AuditVerify) -> Result<Report, Failure> {
 
     // A log in which no change was found still fails if nothing, or none of the given anchors, could be
     // checked.
+    let is_intact = report["whole"] == true;
     let unchecked = match (report["lines"] == 0, has_anchors && report["anchors_met"] == 0) {
         (true, _) => Some("Nothing was verified: these files are empty. Name the rotated files too.\n"),
         (_, true) => Some(
@@ -224,11 +222,11 @@ async fn check(args: Verify, verify: AuditVerify) -> Result<Report, Failure> {
         ),
         _ => None,
     };
-    if let Some(message) = unchecked.filter(|_| report["whole"] == true) {
+    if is_intact && let Some(message) = unchecked {
         return Ok(Report::new(message, &report).with_code(CODE_CHANGED));
     }
 
-    let code = if report["whole"] == true { 0 } else { CODE_CHANGED };
+    let code = if is_intact { 0 } else { CODE_CHANGED };
     Ok(Report::new(render(&report), &report).with_code(code))
 }
 

@@ -25,7 +25,7 @@ const INCONCLUSIVE: &str =
     "Unknown whether there are such requests: the search found none, but is incomplete.\n";
 /// The warnings about an unknown name. Neither repeats the name, which may be a token.
 const UNKNOWN: &str = "the name after -by is unknown: it matches no user, role, entity or credential, in the cluster or in the logs that were searched";
-const UNKNOWN_IN_FILES: &str = "the name after -by is unknown in these files. They have tokens and accessors only as hashes: give the one from sys/audit-hash";
+const UNKNOWN_IN_FILES: &str = "the name after -by is unknown in these files. They have tokens and accessors only as hashes: give the hash from sys/audit-hash";
 
 #[derive(Args)]
 pub struct Query {
@@ -181,9 +181,14 @@ fn of_cluster(data: &Value, since: Option<Timestamp>) -> Result<Report, Failure>
         warnings.pop();
         warnings.push(TRUNCATED.to_owned());
     }
-    warnings.extend(is_unknown.then(|| UNKNOWN.to_owned()));
+    if is_unknown {
+        warnings.push(UNKNOWN.to_owned());
+    }
+
     let begin = answer.nodes.iter().filter_map(|node| node.from.as_ref()?.parse::<Timestamp>().ok()).min();
-    if let Some(begin) = begin.filter(|begin| since.is_some_and(|since| since < *begin)) {
+    if let Some(begin) = begin
+        && since.is_some_and(|since| since < begin)
+    {
         warnings.push(format!(
             "the logs begin at {begin:.0}, which is after -since: earlier requests are unknown"
         ));
@@ -304,8 +309,8 @@ pub fn parse_since(text: &str, now: Timestamp) -> Result<Timestamp, Failure> {
             "d" => 86_400,
             _ => return None,
         };
-        let seconds = number.parse::<u32>().ok()?;
-        now.checked_sub(SignedDuration::from_secs(i64::from(seconds) * unit_s)).ok()
+        let count = number.parse::<u32>().ok()?;
+        now.checked_sub(SignedDuration::from_secs(i64::from(count) * unit_s)).ok()
     };
     let day = || text.parse::<jiff::civil::Date>().ok()?.to_zoned_datetime(jiff::tz::TimeZone::UTC).ok();
 
