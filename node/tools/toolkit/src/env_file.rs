@@ -116,7 +116,7 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
                 let line = begun.split_once('\n').map_or(begun, |(line, _)| line);
                 // Only the spaces of this line were skipped, so an empty value does not take the next line.
                 // After a space, `#` begins a comment.
-                let value = if is_spaced && line.starts_with('#') { "" } else { plain(line) };
+                let value = if is_spaced && line.starts_with('#') { "" } else { without_comment(line) };
                 // All loaders agree only on a comment that follows a value and a space.
                 let written = line.split_once(" #").map_or(line, |(before, _)| before);
                 (value.to_owned(), written.trim_end_matches([' ', '\t']))
@@ -126,8 +126,11 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
         let is_literal = matches!(quote, Some('\'' | '`')) || written.contains("\\${");
         let dispute = dialects::dispute(&written.replace('\n', line_break));
         file.definitions.insert(name.to_owned(), Definition { line: number, is_literal, dispute });
-        file.optional.remove(name);
-        file.optional.extend((quote.is_some() && value.is_empty()).then(|| name.to_owned()));
+        if quote.is_some() && value.is_empty() {
+            file.optional.insert(name.to_owned());
+        } else {
+            file.optional.remove(name);
+        }
         file.values.insert(name.to_owned(), Value::String(value));
     }
     Ok(file)
@@ -135,12 +138,9 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
 
 /// Whether the first line of `rest` has nothing but white space and a comment.
 fn ends_line(rest: &str) -> bool {
-    matches!(
-        rest.trim_start_matches(|character: char| character != '\n' && character.is_whitespace())
-            .chars()
-            .next(),
-        None | Some('#' | '\n')
-    )
+    let is_space = |character: char| character != '\n' && character.is_whitespace();
+    let next = rest.trim_start_matches(is_space).chars().next();
+    matches!(next, None | Some('#' | '\n'))
 }
 
 /// Whether a shell can have a variable of this name. A shell would run `a-b=c` as a command, and reveal the
@@ -155,8 +155,8 @@ fn is_name(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') && name.chars().all(is_allowed)
 }
 
-/// Removes a trailing comment.
-fn plain(line: &str) -> &str {
+/// Returns an unquoted value without its trailing comment and white space.
+fn without_comment(line: &str) -> &str {
     let end = [" #", "\t#"].iter().filter_map(|mark| line.find(mark)).min().unwrap_or(line.len());
     line[..end].trim_end()
 }
@@ -201,12 +201,14 @@ pub fn print(fields: &Map<String, Value>) -> Result<String, Failure> {
 pub fn portability_warning(fields: &Map<String, Value>) -> Option<String> {
     let misread = fields.iter().filter(|(name, value)| !is_portable(name, &variable_text(value)));
     let names = Vec::from_iter(misread.map(|(name, _)| name.as_str())).join(", ");
-    (!names.is_empty()).then(|| {
-        format!(
-            "shells and .env loaders disagree on how to read {names}. Check what yours gets, or use \
-             'conclave run' or -format=json"
-        )
-    })
+    if names.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "shells and .env loaders disagree on how to read {names}. Check what yours gets, or use \
+         'conclave run' or -format=json"
+    ))
 }
 
 fn is_portable(name: &str, value: &str) -> bool {

@@ -67,7 +67,11 @@ fn structured(text: &str) -> Result<Map<String, Value>, String> {
 
     let mut values: Map<String, Value> = deserialize(text)?;
     // Null becomes an empty string, because null in a patch of a secret would remove the key.
-    values.values_mut().filter(|value| value.is_null()).for_each(|value| *value = "".into());
+    for value in values.values_mut() {
+        if value.is_null() {
+            *value = "".into();
+        }
+    }
     Ok(values)
 }
 

@@ -74,9 +74,9 @@ impl Location {
     fn from_answer(data: &Value, requested: &str, below_mount: Option<&str>) -> Result<Self, Failure> {
         let serving = ServingMount::from_json(data)?;
         let mount = trimmed(&serving.path);
-        let below = requested.strip_prefix(mount).filter(|rest| rest.is_empty() || rest.starts_with('/'));
-        let Some(below) = below.filter(|_| !mount.is_empty()) else {
-            return Err(Failure::refused("the server did not report the mount of the path"));
+        let below = match requested.strip_prefix(mount) {
+            Some(rest) if !mount.is_empty() && (rest.is_empty() || rest.starts_with('/')) => rest,
+            _ => return Err(Failure::refused("the server did not report the mount of the path")),
         };
 
         let version = match serving.mount.version() {

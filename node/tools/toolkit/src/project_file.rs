@@ -58,7 +58,10 @@ pub struct Nearest {
 
 /// Returns `folder` and its ancestors, up to the top of its git repository.
 pub fn folders(folder: &Path) -> impl Iterator<Item = &Path> {
-    std::iter::successors(Some(folder), |folder| folder.parent().filter(|_| !folder.join(".git").exists()))
+    std::iter::successors(Some(folder), |folder| {
+        let is_top = folder.join(".git").exists();
+        if is_top { None } else { folder.parent() }
+    })
 }
 
 /// Returns `CONCLAVE_ENV`, which takes precedence over the file.
@@ -109,11 +112,17 @@ impl ProjectFile {
     pub fn parse(text: &str) -> Result<Self, String> {
         let file: Self = toml::from_str(text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-            format!("line {}: {}", before.filter(|byte| *byte == b'\n').count() + 1, error.message())
+            let line = before.filter(|byte| *byte == b'\n').count() + 1;
+            format!("line {line}: {}", error.message())
         })?;
 
-        file.project.iter().try_for_each(|project| project.paths(&project.environment).map(drop))?;
-        file.cluster.iter().try_for_each(Cluster::check)?;
+        if let Some(project) = &file.project {
+            // Building the paths validates the project's names.
+            project.paths(&project.environment)?;
+        }
+        if let Some(cluster) = &file.cluster {
+            cluster.check()?;
+        }
         Ok(file)
     }
 

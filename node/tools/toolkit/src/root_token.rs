@@ -10,7 +10,12 @@ pub fn decode(encoded: &str, otp: &str) -> Result<String, &'static str> {
         .decode(encoded.trim_end_matches('='))
         .map_err(|_| "the encoded token is not base64")?;
     let token: String = mixed.iter().zip(otp.bytes()).map(|(mixed, otp)| char::from(mixed ^ otp)).collect();
+
+    // A wrong password gives random bytes, which are most unlikely to be all printable.
     let fits =
         !otp.is_empty() && mixed.len() == otp.len() && token.bytes().all(|byte| byte.is_ascii_graphic());
-    fits.then_some(token).ok_or("the one-time password does not match the encoded token")
+    if !fits {
+        return Err("the one-time password does not match the encoded token");
+    }
+    Ok(token)
 }

@@ -23,7 +23,10 @@ pub enum State {
 
 /// Notifies the service manager, if there is one.
 pub fn notify(state: State) -> io::Result<()> {
-    env::var_os(SOCKET).filter(|socket| !socket.is_empty()).map_or(Ok(()), |socket| send(&socket, state))
+    match env::var_os(SOCKET) {
+        Some(socket) if !socket.is_empty() => send(&socket, state),
+        _ => Ok(()),
+    }
 }
 
 fn send(socket: &OsStr, state: State) -> io::Result<()> {

@@ -14,7 +14,8 @@ pub fn read(path: &Path) -> Result<String, String> {
 pub fn read_with_line_ends(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes));
-    if read.map_err(|error| format!("it cannot be read: {error}"))? as u64 > BYTES_MAX {
+    let length = read.map_err(|error| format!("it cannot be read: {error}"))?;
+    if length as u64 > BYTES_MAX {
         return Err(format!("it is larger than {BYTES_MAX} bytes"));
     }
     decode_with_line_ends(&bytes)

@@ -92,7 +92,7 @@ fn scalar(text: &str, depth: usize) -> String {
     }
 
     let is_padded = text.starts_with(char::is_whitespace) || text.ends_with("\n\n");
-    if text.contains('\n') && is_padded || text.contains(OTHER_LINE_BREAKS) {
+    if (text.contains('\n') && is_padded) || text.contains(OTHER_LINE_BREAKS) {
         // As a block scalar, its white space would depend on the surrounding text.
         return escaped(text);
     }
@@ -117,8 +117,8 @@ fn escaped(text: &str) -> String {
 /// Whether YAML would read the string as a number, a time or a keyword.
 fn needs_quotes(text: &str) -> bool {
     let digits = text.replace('_', "");
-    let is_time = text.len() >= 8 && text.as_bytes()[4] == b'-' && text.parse::<jiff::civil::Date>().is_ok()
-        || text.parse::<jiff::Timestamp>().is_ok();
+    let is_date = text.len() >= 8 && text.as_bytes()[4] == b'-' && text.parse::<jiff::civil::Date>().is_ok();
+    let is_time = is_date || text.parse::<jiff::Timestamp>().is_ok();
 
     // 1:30 is a number in base 60.
     let is_sexagesimal = digits.rsplit_once(':').is_some_and(|(whole, last)| {
@@ -127,12 +127,13 @@ fn needs_quotes(text: &str) -> bool {
             && is_digits(&last.replacen('.', "", 1))
     });
 
-    let is_number = digits.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first))
-        && (digits.parse::<f64>().is_ok()
-            || ["0x", "0o", "0b"].iter().any(|prefix| {
-                let rest = digits.trim_start_matches(['+', '-']).strip_prefix(prefix);
-                rest.is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
-            }));
+    let begins_like_number =
+        digits.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first));
+    let is_in_other_base = ["0x", "0o", "0b"].iter().any(|prefix| {
+        let rest = digits.trim_start_matches(['+', '-']).strip_prefix(prefix);
+        rest.is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    });
+    let is_number = begins_like_number && (digits.parse::<f64>().is_ok() || is_in_other_base);
 
     WORDS.contains(&text.to_lowercase().as_str()) || is_number || is_sexagesimal || is_time
 }
