@@ -105,11 +105,12 @@ async fn deliver(args: Delivery, environment: Environment, is_for_kubernetes: bo
         return Err(Failure::usage("the configuration has no kubernetes_secret"));
     }
     let exits = args.exit_after_auth || config.exit_after_auth;
-    let contents = config.templates.iter().map(|template| &template.content);
-    for content in
-        contents.chain(config.process.iter().flat_map(|process| process.variables.iter().map(|(_, one)| one)))
-    {
-        // A broken template ends the agent now, and not only after a login.
+
+    // A broken template ends the agent now, and not only after a login.
+    let of_files = config.templates.iter().map(|template| &template.content);
+    let variables = config.process.iter().flat_map(|process| &process.variables);
+    let of_variables = variables.map(|(_, content)| content);
+    for content in of_files.chain(of_variables) {
         template::check(content).map_err(|reason| Failure::usage(format!("{}: {reason}", content.name)))?;
     }
 
@@ -135,7 +136,9 @@ async fn deliver(args: Delivery, environment: Environment, is_for_kubernetes: bo
     };
 
     reports.withdraw().await;
-    // The file may have been removed already.
-    let _gone = pid_file.map(std::fs::remove_file);
+    if let Some(path) = pid_file {
+        // An error is ignored, because the file may have been removed already.
+        let _gone = std::fs::remove_file(path);
+    }
     ended
 }

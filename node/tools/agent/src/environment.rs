@@ -44,10 +44,9 @@ pub fn unfit(variables: &[(String, String)], is_required: impl Fn(&str) -> bool)
                 continue;
             }
         };
-        unfit.push((
-            name.clone(),
-            format!("{} cannot be an environment variable: {reason}", key_name::quoted(name)),
-        ));
+
+        let problem = format!("{} cannot be an environment variable: {reason}", key_name::quoted(name));
+        unfit.push((name.clone(), problem));
     }
     unfit
 }

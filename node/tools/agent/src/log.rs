@@ -23,6 +23,8 @@ macro_rules! warn {
 /// The file name, if the configuration names a folder.
 const NAME: &str = "agent.log";
 const MODE: u32 = 0o640;
+/// The number of digits of a present Unix time in nanoseconds, which the name of a rotated file contains.
+const TIMESTAMP_DIGITS: usize = 19;
 
 #[derive(Default)]
 pub struct Settings {
@@ -96,11 +98,16 @@ impl Log {
     /// Appends a line to the log file, if there is one. Only the first of consecutive failures is reported.
     fn keep(&mut self, level: &str, message: &str) {
         let Some(file) = &mut self.file else { return };
-        let written = file.append(&match self.is_json {
-            true => as_json(level, message),
-            false => format!("{:.3} [{}] {message}", Timestamp::now(), level.to_uppercase()),
-        });
-        if let Some(error) = written.as_ref().err().filter(|_| !file.has_failed) {
+        let line = if self.is_json {
+            as_json(level, message)
+        } else {
+            format!("{:.3} [{}] {message}", Timestamp::now(), level.to_uppercase())
+        };
+
+        let written = file.append(&line);
+        if !file.has_failed
+            && let Err(error) = &written
+        {
             let _unread = writeln!(io::stderr(), "cannot write the log to {}: {error}", file.path.display());
         }
         file.has_failed = written.is_err();
@@ -165,8 +172,12 @@ impl LogFile {
             let name = entry.file_name();
             let time = name.to_str()?.strip_prefix(&begin)?.strip_suffix(&end)?;
             // A shorter number is not a timestamp: `agent-2.log` may be the log of another agent.
-            Some((time.parse::<u128>().ok().filter(|_| time.len() > 18)?, entry.path()))
+            if time.len() < TIMESTAMP_DIGITS {
+                return None;
+            }
+            Some((time.parse::<u128>().ok()?, entry.path()))
         });
+
         let mut earlier: Vec<_> = earlier.collect();
         earlier.sort_unstable();
         earlier.iter().rev().skip(files_max).try_for_each(|(_, path)| std::fs::remove_file(path))

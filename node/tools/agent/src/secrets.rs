@@ -145,7 +145,8 @@ impl Secrets {
         };
         let outer = data(&found.value, "Data").unwrap_or(Value::Nil);
         // KV version 2 nests the fields one level deeper.
-        let inner = data(&outer, "data").filter(|_| data(&outer, "metadata").is_some());
+        let is_versioned = data(&outer, "metadata").is_some();
+        let inner = if is_versioned { data(&outer, "data") } else { None };
         let Value::Map(fields) = inner.unwrap_or(outer) else {
             return Err(Failure::refused(format!("{path} has no fields")));
         };
@@ -163,11 +164,8 @@ impl Secrets {
 
     /// Reports the versions in use. A report that fails in an outage is repeated by the next call.
     pub async fn report(&self, reports: &UsageReports) {
-        let Some(Ok(client)) =
-            self.upstream.token.token().map(|token| self.upstream.client.with_token(&token))
-        else {
-            return;
-        };
+        let Some(token) = self.upstream.token.token() else { return };
+        let Ok(client) = self.upstream.client.with_token(&token) else { return };
 
         let mut used: Vec<_> = self.origins.values().flat_map(|origin| origin.versions.clone()).collect();
         // If a secret is read in several ways, the oldest version in use counts.

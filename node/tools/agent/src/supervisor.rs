@@ -28,7 +28,7 @@ pub async fn run(
     reports: &UsageReports,
     exits: bool,
 ) -> Result<i32, Failure> {
-    let fixed_token = environment.token.clone().filter(|_| config.method.is_none());
+    let fixed_token = if config.method.is_none() { environment.token.clone() } else { None };
     if config.method.is_none() && fixed_token.is_none() && config.proxy.listeners.is_empty() {
         return Err(Failure::usage("there is no token: configure auto_auth, or set CONCLAVE_TOKEN"));
     }
@@ -49,21 +49,21 @@ pub async fn run(
         }
         (None, _) => Persistence::default(),
     };
-    let (mut persistence, undelivered) = (on_disk.clone(), Undelivered::default());
+
+    let mut persistence = on_disk.clone();
+    let undelivered = Undelivered::default();
     let sync = SecretSync::open(&config.kubernetes, &undelivered).await?;
     if let Some(sync) = &sync {
         sync.keep_state(&mut persistence, &identity.unwrap_or_default());
     }
 
-    let login = config
-        .method
-        .as_ref()
-        .map(|method| {
+    let login = match &config.method {
+        Some(method) => {
             let proof = sync.as_ref().and_then(|sync| sync.proof(method.options.get("role")?));
-            Login::new(method, &upstream, environment, persistence.clone())
-                .map(|login| login.with_proof(proof))
-        })
-        .transpose()?;
+            Some(Login::new(method, &upstream, environment, persistence.clone())?.with_proof(proof))
+        }
+        None => None,
+    };
 
     // With response wrapping the agent has no token itself, so it only writes the sinks.
     let ttl = config.method.as_ref().and_then(|method| method.wrap_ttl.as_ref());
@@ -92,8 +92,8 @@ pub async fn run(
         match login {
             Some(login) => login.keep_logged_in().await,
             None => {
-                Ok(keep_given_token(&upstream, CHECK_INTERVAL, "with auto_auth, the agent logs in again")
-                    .await)
+                let remedy = "with auto_auth, the agent logs in again";
+                Ok(keep_given_token(&upstream, CHECK_INTERVAL, remedy).await)
             }
         }
     };

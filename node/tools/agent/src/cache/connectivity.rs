@@ -89,7 +89,7 @@ impl Connectivity {
     /// Records that the cluster has responded, which ends any outage.
     pub fn record_response(&self) {
         *self.responded_at.lock() = Some(Instant::now());
-        self.end();
+        self.end_outage();
     }
 
     /// Triggers a health check, but starts no outage: the request may have failed because of a database behind the cluster.
@@ -100,7 +100,7 @@ impl Connectivity {
 
     /// Starts an outage, so that other requests do not wait for the same timeout.
     pub fn timed_out(&self) {
-        self.begin("no node has answered in time".to_owned(), HEALTH_LAG);
+        self.begin_outage("no node has answered in time".to_owned(), HEALTH_LAG);
         self.record_failure();
     }
 
@@ -123,7 +123,7 @@ impl Connectivity {
         let _open = self.outage.subscribe().wait_for(Option::is_none).await.is_ok();
     }
 
-    fn begin(&self, reason: String, duration_min: Duration) {
+    fn begin_outage(&self, reason: String, duration_min: Duration) {
         if self.is_up() {
             warn!("The cluster does not respond: {reason}");
             let since = Instant::now();
@@ -131,7 +131,7 @@ impl Connectivity {
         }
     }
 
-    fn end(&self) {
+    fn end_outage(&self) {
         if !self.is_up()
             && let Some(outage) = self.outage.send_replace(None)
         {
@@ -150,7 +150,7 @@ impl Connectivity {
                 Ok(()) => {
                     failing_since = None;
                     if self.outage.borrow().as_ref().is_some_and(|outage| began >= outage.ends_not_before) {
-                        self.end();
+                        self.end_outage();
                     }
                 }
                 Err(error) => {
@@ -160,7 +160,7 @@ impl Connectivity {
                         .lock()
                         .is_some_and(|at| at > since && at.elapsed() < RESPONSE_GRACE);
                     if since.elapsed() >= OUTAGE_MIN && !has_responded {
-                        self.begin(error.to_string(), Duration::ZERO);
+                        self.begin_outage(error.to_string(), Duration::ZERO);
                     }
                 }
             }

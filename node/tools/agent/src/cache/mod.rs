@@ -250,7 +250,9 @@ impl<Q: Query> Cache<Q> {
 
     /// Makes the next [`Cache::get`] wait until the cluster has confirmed or replaced the answer.
     pub fn confirm(&self, query: &Q) {
-        if let Some(entry) = self.store.entries.lock().get_mut(query).filter(|entry| entry.can_be_checked()) {
+        if let Some(entry) = self.store.entries.lock().get_mut(query)
+            && entry.can_be_checked()
+        {
             entry.is_settled = false;
             entry.invalidate(Instant::now());
             self.store.due.notify_one();
@@ -302,7 +304,9 @@ impl<Q: Query> Cache<Q> {
         if store.token.is_refused() {
             return Err(fault.unwrap_or_else(|| store.token.refusal()));
         }
-        if let Some(answer) = answer.filter(|answer| is_confirmed || store.may_serve(answer)) {
+        if let Some(answer) = answer
+            && (is_confirmed || store.may_serve(answer))
+        {
             return Ok(CacheHit::of(answer, !is_confirmed));
         }
 
@@ -313,7 +317,8 @@ impl<Q: Query> Cache<Q> {
             Fault::new(Cause::Outage, format!("{} cannot be read: {reason}", query.path()))
         });
         if let Some(answer) = answer {
-            let (age, limit) = (format_duration(answer.age()), format_duration(store.offline_max(answer)));
+            let age = format_duration(answer.age());
+            let limit = format_duration(store.offline_max(answer));
             fault.message +=
                 &format!("\n  The last values are {age} old, and their limit (offline max) is {limit}");
             fault.is_too_old = true;
@@ -337,12 +342,17 @@ impl<Q: Query> Cache<Q> {
         entry.used_at = Instant::now();
 
         // Changes of policies cause no event, so even a watched answer is trusted for a limited time.
-        let is_fresh =
-            |read_at: Instant| read_at >= watched_since && read_at.elapsed() < PROXY_CHECK_INTERVAL;
-        let is_fresh =
-            entry.read_at.is_some_and(is_fresh) && !entry.is_invalidated && self.store.connectivity.is_up();
-        let answer = entry.answer.as_ref().filter(|answer| is_fresh && answer.is_read())?;
-        (!answer.has_ended()).then(|| CacheHit::of(answer, false))
+        let read_at = entry.read_at?;
+        let is_recent = read_at >= watched_since && read_at.elapsed() < PROXY_CHECK_INTERVAL;
+        if !is_recent || entry.is_invalidated || !self.store.connectivity.is_up() {
+            return None;
+        }
+
+        let answer = entry.answer.as_ref()?;
+        if !answer.is_read() || answer.has_ended() {
+            return None;
+        }
+        Some(CacheHit::of(answer, false))
     }
 
     /// Returns an answer with a lease, once the cluster has confirmed the lease. If the confirmation takes

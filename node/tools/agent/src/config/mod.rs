@@ -85,12 +85,20 @@ pub struct Recipient {
 impl Config {
     /// Reads a file, or all `.hcl` and `.json` files of a folder, as one configuration.
     pub fn read(paths: &[PathBuf], flags: &LogFlags) -> Result<Self, Failure> {
-        let (mut all, mut warnings) = (Map::new(), Vec::new());
-        for path in paths.iter().map(|path| files(path)).collect::<Result<Vec<_>, _>>()?.concat() {
+        let mut all_files = Vec::new();
+        for path in paths {
+            all_files.extend(files(path)?);
+        }
+
+        let mut all = Map::new();
+        let mut warnings = Vec::new();
+        for path in all_files {
             let fault = |reason: String| Failure::usage(format!("{}: {reason}", path.display()));
             let text = text_file::read(&path).map_err(fault)?;
             let fields = conclave_hcl::config::parse(&text).map_err(|error| fault(error.to_string()))?;
-            warnings.extend(fields.is_empty().then(|| format!("{} is empty", path.display())));
+            if fields.is_empty() {
+                warnings.push(format!("{} is empty", path.display()));
+            }
             merge(&mut all, fields);
         }
 
@@ -300,7 +308,8 @@ fn sink(kind: &str, mut section: Section) -> Result<Sink, Failure> {
 
 /// Reads the encryption settings of a sink. Returns `None` if the sink is not encrypted.
 fn recipient(section: &mut Section) -> Result<Option<Recipient>, Failure> {
-    let (kind, path) = (section.text("dh_type")?, section.path("dh_path")?);
+    let kind = section.text("dh_type")?;
+    let path = section.path("dh_path")?;
     let derives_key = section.boolean("derive_key")?.unwrap_or(false);
     let variable = section.text("aad_env_var")?;
     let aad = section.text("aad")?.or_else(|| std::env::var(variable?).ok());

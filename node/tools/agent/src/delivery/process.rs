@@ -66,7 +66,10 @@ async fn changed(
         delivery.wait(None).await;
         let newest = render_all(delivery, process, false).await?;
         has_newest = newest.as_ref() == Some(present);
-        if let Some(newest) = newest.filter(|_| process.restarts && !has_newest) {
+        if process.restarts
+            && !has_newest
+            && let Some(newest) = newest
+        {
             return Ok(newest);
         }
     }
@@ -88,7 +91,9 @@ async fn render_all(
             Err(fault) => delivery.failed(name, fault, may_end)?,
         }
     }
-    Ok(Some(variables).filter(|variables| variables.len() == process.variables.len()))
+
+    let is_complete = variables.len() == process.variables.len();
+    Ok(is_complete.then_some(variables))
 }
 
 async fn render(

@@ -80,7 +80,9 @@ impl<'c> Credentials<'c> {
 
         let is_known =
             |name: &str| matches!(name, "role" | "token_path") || keys.split(' ').any(|key| key == name);
-        if let Some(unknown) = method.options.keys().find(|name| !is_known(name) && kind != "token_file") {
+        if kind != "token_file"
+            && let Some(unknown) = method.options.keys().find(|name| !is_known(name))
+        {
             return Err(Failure::usage(format!(
                 "auto_auth.method.config.{unknown} is not a key that {kind} knows"
             )));
@@ -116,11 +118,15 @@ impl<'c> Credentials<'c> {
     /// Returns the connection settings for logins if the method is `cert`, which may have a certificate of
     /// its own.
     pub fn connection(&self, mut environment: Environment) -> Option<Environment> {
+        if self.method.kind != "cert" {
+            return None;
+        }
+
         let file = |name: &str| self.option(name).filter(|path| !path.is_empty()).map(Into::into);
         environment.ca_cert = file("ca_cert").or(environment.ca_cert);
         environment.client_cert = file("client_cert").or(environment.client_cert);
         environment.client_key = file("client_key").or(environment.client_key);
-        (self.method.kind == "cert").then_some(environment)
+        Some(environment)
     }
 
     /// Reads the token of the method `token_file`. Returns `None` for any other method.
@@ -134,7 +140,9 @@ impl<'c> Credentials<'c> {
         let is_pod = self.method.kind == "kubernetes";
         let names = FILES.iter().filter(|name| is_pod || **name != "token_path");
         let mut files: Vec<&str> = names.filter_map(|name| self.option(name)).collect();
-        files.extend((is_pod && files.is_empty()).then_some(POD_TOKEN));
+        if is_pod && files.is_empty() {
+            files.push(POD_TOKEN);
+        }
 
         let content = |file: &str| read(file).ok().map(Secret::new);
         let before: Vec<_> = files.into_iter().map(|file| (file, content(file))).collect();
@@ -232,7 +240,8 @@ impl<'c> Credentials<'c> {
             };
 
             // After an outage the file is kept: its wrapping token has yet to be unwrapped.
-            if removes && unwrapped.as_ref().err().is_none_or(|fault| fault.cause != Cause::Outage) {
+            let is_outage = unwrapped.as_ref().is_err_and(|fault| fault.cause == Cause::Outage);
+            if removes && !is_outage {
                 info!("Removing {file}, since {REMOVE_SECRET_ID} is not false: a restart needs a new file");
                 remove(Path::new(file));
             }
@@ -283,7 +292,7 @@ impl<'c> Credentials<'c> {
     fn azure(&self) -> Result<platform_login::Azure, Failure> {
         let option = |name: &str| self.option(name).filter(|text| !text.is_empty()).map(str::to_owned);
         let from_environment = self.is_true("authenticate_from_environment", false)?;
-        let scope = option("scope").filter(|_| from_environment);
+        let scope = if from_environment { option("scope") } else { None };
         Ok(platform_login::Azure {
             role: self.required("role")?.to_owned(),
             resource: scope

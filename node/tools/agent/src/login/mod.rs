@@ -163,24 +163,21 @@ impl<'l> Login<'l> {
             }
 
             let is_refused = matches!(end, TokenEnd::Refused);
-            warn!(
-                "{}: logging in again",
-                if is_refused { "The cluster refuses the token" } else { "The token has expired" }
-            );
+            let reason = if is_refused { "The cluster refuses the token" } else { "The token has expired" };
+            warn!("{reason}: logging in again");
             self.saved_login.token = None;
             self.save();
+
             // During an outage nothing revokes the token's leases, so their secrets stay in use.
-            self.publish(if is_refused || self.upstream.connectivity.is_up() {
-                Access::Revoked
-            } else {
-                Access::Pending
-            });
+            let is_revoked = is_refused || self.upstream.connectivity.is_up();
+            self.publish(if is_revoked { Access::Revoked } else { Access::Pending });
 
             // Back off if the cluster refuses one new token after another.
             if began.elapsed() >= TOKEN_AGE_MIN {
                 after_refusals.reset();
             }
-            sleep_until(began + if is_refused { after_refusals.pause() } else { LOGIN_INTERVAL_MIN }).await;
+            let pause = if is_refused { after_refusals.pause() } else { LOGIN_INTERVAL_MIN };
+            sleep_until(began + pause).await;
         }
     }
 
@@ -209,11 +206,8 @@ impl<'l> Login<'l> {
     async fn resume(&mut self) -> Option<Token> {
         let secret = Secret::new(self.saved_login.token.take()?);
         // The token file may name another token by now.
-        if self
-            .credentials
-            .token()
-            .and_then(Result::ok)
-            .is_some_and(|given| !given.matches(secret.expose().as_ref()))
+        if let Some(Ok(given)) = self.credentials.token()
+            && !given.matches(secret.expose().as_ref())
         {
             return None;
         }
@@ -249,7 +243,9 @@ impl<'l> Login<'l> {
 
     /// Publishes a token, and renews and checks it until it is replaced or has ended.
     async fn hold(&mut self, token: Token) -> Result<TokenEnd, Failure> {
-        let (upstream, check_interval, began) = (self.upstream, self.check_interval, Instant::now());
+        let upstream = self.upstream;
+        let check_interval = self.check_interval;
+        let began = Instant::now();
         self.is_quiet = false;
         let client =
             self.client(false).unwrap_or_else(|_| upstream.client.clone()).with_token(&token.secret)?;
@@ -257,8 +253,10 @@ impl<'l> Login<'l> {
         let mut role_check = RoleCheck::of(&token);
         let threshold = self.method.renewal_threshold.unwrap_or(THRESHOLD);
 
-        (self.saved_login.token, self.saved_login.lease) = (Some(token.secret.expose().clone()), token.lease);
+        self.saved_login.token = Some(token.secret.expose().clone());
+        self.saved_login.lease = token.lease;
         self.save();
+
         upstream.token.set_expiry(token.lease.expiry(Some(threshold)));
         let is_published = upstream.token.access.borrow().has_token(&token.secret);
         if !is_published {
@@ -375,8 +373,9 @@ impl<'l> Login<'l> {
     fn client(&mut self, is_for_login: bool) -> Result<Client, Fault> {
         let Some(connection) = &self.connection else { return Ok(self.upstream.client.clone()) };
         let reloads = self.credentials.is_true("reload", false)?;
-        if let Some(client) = self.client.clone().filter(|_| !(is_for_login && reloads)) {
-            return Ok(client);
+        let needs_reload = is_for_login && reloads;
+        if !needs_reload && let Some(client) = &self.client {
+            return Ok(client.clone());
         }
 
         // A failure is not fatal: the certificate files may appear later, or be in the middle of a

@@ -112,12 +112,11 @@ impl Credential {
 
     pub(super) fn into_login(self) -> (Method, Proof) {
         let method = Method::at(self.kind, &self.mount);
-        (
-            method,
-            Box::new(move || {
-                Box::pin(std::future::ready(self.body().map_err(|reason| Fault::new(Cause::Other, reason))))
-            }),
-        )
+        let proof: Proof = Box::new(move || {
+            let body = self.body().map_err(|reason| Fault::new(Cause::Other, reason));
+            Box::pin(std::future::ready(body))
+        });
+        (method, proof)
     }
 }
 

@@ -66,12 +66,8 @@ impl Run {
     pub fn open(&self, client: &Client, identity: Identity) -> Result<RunSession, Failure> {
         let offline_max = conclave_proto::duration::parse(&self.offline_max)
             .map_err(|_| Failure::usage("--offline-max must be a duration, such as 24h, or 0"))?;
-        Ok(RunSession::open(
-            client,
-            identity,
-            offline_max,
-            if self.watch { Purpose::Delivery } else { Purpose::Once },
-        ))
+        let purpose = if self.watch { Purpose::Delivery } else { Purpose::Once };
+        Ok(RunSession::open(client, identity, offline_max, purpose))
     }
 }
 
@@ -100,10 +96,14 @@ pub async fn run_command(
     let mut command = Command::new(&args.command[0]);
     command.args(&args.command[1..]);
     if session.credential.is_some() {
-        credential::VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
+        for name in credential::VARIABLES {
+            command.env_remove(name);
+        }
     }
     if args.without_token || session.credential.is_some() {
-        TOKEN_VARIABLES.iter().for_each(|name| _ = command.env_remove(name));
+        for name in TOKEN_VARIABLES {
+            command.env_remove(name);
+        }
     } else if is_from_the_cluster
         && Environment::read()?.token.is_some()
         && is_root(&session.upstream.client).await
@@ -176,7 +176,7 @@ async fn changed_variables(
     fitting: &mut Fitting<'_>,
     variables: impl Fn(&Map<String, Value>) -> Result<Vec<(String, String)>, Failure>,
 ) -> Vec<(String, String)> {
-    let mut last_warning = None;
+    let mut last_warning: Option<String> = None;
     loop {
         values.changed().await;
         tokio::time::sleep(CHANGES_SETTLE).await;
@@ -186,8 +186,9 @@ async fn changed_variables(
             Ok(_) => last_warning = None,
             Err(failure) => {
                 let message = failure.to_string();
-                if last_warning.replace(message.clone()).is_none_or(|last| last != message) {
+                if last_warning.as_ref() != Some(&message) {
                     eprintln!("{message}\n  The command goes on with the values that it has");
+                    last_warning = Some(message);
                 }
             }
         }
@@ -197,8 +198,8 @@ async fn changed_variables(
 fn not_started(program: &OsString, error: &std::io::Error) -> Failure {
     let name = program.to_string_lossy();
     let failure = Failure::local(format!("cannot run {name}: {error}"));
-    if error.kind() == std::io::ErrorKind::NotFound && name.contains([' ', '|', ';', '&', '$', '=', '<', '>'])
-    {
+    let looks_like_shell_line = name.contains([' ', '|', ';', '&', '$', '=', '<', '>']);
+    if error.kind() == std::io::ErrorKind::NotFound && looks_like_shell_line {
         return failure.with_hint(&format!(
             "No shell reads the command. For a shell line: conclave run -- {SHELL_LINE_EXAMPLE}"
         ));
@@ -275,9 +276,15 @@ fn secrets(variables: &[(String, String)], template: Option<&EnvFile>) -> Vec<(S
 /// Returns the field with this name, or else the only field whose name differs just in case and dashes, such
 /// as `db-password` for `DB_PASSWORD`.
 fn find<'f>(fields: &'f Map<String, Value>, name: &str) -> Option<&'f Value> {
+    if let Some(value) = fields.get(name) {
+        return Some(value);
+    }
+
     let plain = |name: &str| name.replace('-', "_").to_ascii_lowercase();
     let mut alike = fields.iter().filter(|(field, _)| plain(field) == plain(name)).map(|(_, value)| value);
-    fields.get(name).or_else(|| alike.next().filter(|_| alike.next().is_none()))
+    let first = alike.next()?;
+    let is_ambiguous = alike.next().is_some();
+    if is_ambiguous { None } else { Some(first) }
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use futures::future::BoxFuture;
 
 use super::credential::Credential;
 use crate::cache::{
-    Answer, CHECK_INTERVAL, Cache, CacheHit, Caller, Cause, Fault, PROXY_CHECK_INTERVAL, Partition,
-    Persistence, Purpose, Query, Refresh, Settings, Task, Upstream,
+    Answer, CHECK_INTERVAL, Cache, CacheHit, Caller, Cause, Fault, PROXY_CHECK_INTERVAL, Persistence,
+    Purpose, Query, Refresh, Settings, Task, Upstream,
 };
 use crate::login;
 
@@ -52,7 +52,7 @@ impl RunSession {
     pub(super) fn open(client: &Client, identity: Identity, offline_max: Duration, purpose: Purpose) -> Self {
         let client = client.with_fast_failover().without_stale_fallback();
         let folder = if offline_max.is_zero() { None } else { folder() };
-        let stays = purpose == Purpose::Delivery;
+        let keeps_running = purpose == Purpose::Delivery;
         let credential =
             if let Identity::Service(credential) = &identity { Some(credential.clone()) } else { None };
 
@@ -64,11 +64,12 @@ impl RunSession {
                     .map(|(folder, token)| OfflineCache::new(folder, Duration::MAX).for_owner(token));
                 let upstream =
                     Upstream::new(client, Some(token.unwrap_or_else(|| Secret::new(String::new()))));
-                let (own, remedy) =
-                    (upstream.clone(), "with CONCLAVE_ROLE_ID and CONCLAVE_SECRET_ID, run logs in by itself");
+
+                let own = upstream.clone();
+                let remedy = "with CONCLAVE_ROLE_ID and CONCLAVE_SECRET_ID, run logs in by itself";
                 let renewal =
                     async move { login::keep_given_token(&own, PROXY_CHECK_INTERVAL, remedy).await };
-                (upstream, Persistence::of_answers(disk), owner, stays.then(|| Task::spawn(renewal)))
+                (upstream, Persistence::of_answers(disk), owner, keeps_running.then(|| Task::spawn(renewal)))
             }
             Identity::Service(credential) => {
                 let kept = match folder {
@@ -80,8 +81,12 @@ impl RunSession {
                     .inspect_err(|failure| warn!("The values cannot be kept for an outage: {failure}"))
                     .unwrap_or_default();
                 // Leases expire with their token, so a run that renews nothing must not reuse a saved token.
-                persistence.login.take_if(|_| !stays);
-                let (upstream, (method, proof)) = (Upstream::new(client, None), credential.into_login());
+                if !keeps_running {
+                    persistence.login = None;
+                }
+
+                let upstream = Upstream::new(client, None);
+                let (method, proof) = credential.into_login();
                 let renewal =
                     login::spawn(method, proof, upstream.clone(), persistence.clone(), CHECK_INTERVAL);
                 (upstream, persistence, None, Some(renewal))
@@ -134,7 +139,9 @@ impl RunSession {
     /// Deletes the cached answers and the saved login that this session's credential could open.
     pub(super) fn forget(self) {
         self.persistence.forget_answers();
-        self.persistence.login.inspect(Partition::forget_all);
+        if let Some(login) = &self.persistence.login {
+            login.forget_all();
+        }
     }
 
     /// Opens a cache that watches the path `scope`.
@@ -198,23 +205,16 @@ impl Query for OwnEnvironment {
         refresh: Refresh,
     ) -> BoxFuture<'a, Result<Answer, Fault>> {
         Box::pin(async move {
-            let answer =
-                caller.client.send(Request::get(OWN_ENVIRONMENT)).await.map_err(Fault::from).map_err(
-                    |mut fault| {
-                        if fault.cause != Cause::Outage {
-                            fault.message +=
-                                "\n  The service's environment is not known: name its secret with -path";
-                        }
-                        fault
-                    },
-                )?;
-            Ok(Answer::new(
-                OWN_ENVIRONMENT,
-                answer.data().to_string().into(),
-                answer.body(),
-                SystemTime::now(),
-                refresh,
-            ))
+            let answer = caller.client.send(Request::get(OWN_ENVIRONMENT)).await.map_err(|error| {
+                let mut fault = Fault::from(error);
+                if fault.cause != Cause::Outage {
+                    fault.message += "\n  The service's environment is not known: name its secret with -path";
+                }
+                fault
+            })?;
+
+            let body = answer.data().to_string().into();
+            Ok(Answer::new(OWN_ENVIRONMENT, body, answer.body(), SystemTime::now(), refresh))
         })
     }
 }

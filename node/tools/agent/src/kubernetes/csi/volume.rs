@@ -71,7 +71,8 @@ impl Volume {
         let newest = Arc::clone(&mount);
         let own_api = Arc::clone(&api);
         let proof: login::Proof = Box::new(move || {
-            let (mount, api) = (Arc::clone(&newest.lock()), Arc::clone(&own_api));
+            let mount = Arc::clone(&newest.lock());
+            let api = Arc::clone(&own_api);
             Box::pin(async move {
                 let token = token_of_pod(&mount.parameters, &api)
                     .await
@@ -101,7 +102,9 @@ impl Volume {
 
     /// Resumes the renewals from before a restart.
     pub fn resume(&self) {
-        self.last_mount().objects.iter().for_each(|(_, query)| self.cache.resume(query));
+        for (_, query) in &self.last_mount().objects {
+            self.cache.resume(query);
+        }
         self.note_delivery(false);
     }
 
@@ -209,11 +212,9 @@ impl Volume {
         }
 
         let has_credentials = !self.delivered.lock().is_empty();
-        if let Some(failure) = self
-            .upstream
-            .token
-            .login_failure()
-            .filter(|_| has_credentials && self.upstream.connectivity.is_up())
+        if has_credentials
+            && self.upstream.connectivity.is_up()
+            && let Some(failure) = self.upstream.token.login_failure()
         {
             self.warn("LoginFailed", &format!("The volume's secrets cannot be renewed: {failure}")).await;
         }
@@ -238,7 +239,11 @@ impl Volume {
     async fn is_copied_to_secret(&self) -> bool {
         let mount = self.last_mount();
         let Parameters { namespace, class, .. } = &mount.parameters;
-        let (Ok(api), false) = (&*self.api, class.is_empty()) else { return false };
+        let Ok(api) = &*self.api else { return false };
+        if class.is_empty() {
+            return false;
+        }
+
         let path = format!(
             "/apis/secrets-store.csi.x-k8s.io/v1/namespaces/{namespace}/secretproviderclasses/{class}"
         );
@@ -277,16 +282,15 @@ impl Volume {
     /// Revokes the volume's token, and with it the leases. Returns false if the revocation must be retried.
     pub async fn revoke(&self) -> bool {
         self.login.stop();
-        let Some(Ok(client)) =
-            self.upstream.token.token().map(|token| self.upstream.client.with_token(&token))
-        else {
-            return true;
-        };
+        let Some(token) = self.upstream.token.token() else { return true };
+        let Ok(client) = self.upstream.client.with_token(&token) else { return true };
+        if !self.upstream.connectivity.is_up() {
+            return false;
+        }
 
         // If the cluster refuses the revocation, the token and its leases expire with their TTLs.
         let revocation = client.send(Request::post("auth/token/revoke-self", json!({})));
-        self.upstream.connectivity.is_up()
-            && !revocation.await.is_err_and(|error| Failure::from(error).is_outage())
+        !revocation.await.is_err_and(|error| Failure::from(error).is_outage())
     }
 
     /// Deletes the stored login and credentials. The cached reads stay for the account's next pod.
