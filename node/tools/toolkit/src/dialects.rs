@@ -3,10 +3,10 @@
 //! Imports and exports both call [`dispute`] with a value as it is written in the file. The console has a copy of these rules,
 //! and `team_dotenv.py` checks the rules against the real loaders.
 
-const DOLLAR: &str = "some take $ for a variable or a command, and \\$ or $$ for one $";
-const HASH: &str = "some take # for the start of a comment, unless the value is in quotes";
-const BACKSLASH: &str = "each knows other escapes with a backslash";
-const BACKTICK: &str = "only some take backticks for quotes";
+const DOLLAR: &str = "some read $ as the start of a variable or a command, and \\$ or $$ as a single $";
+const HASH: &str = "some read # as the start of a comment, unless the value is in quotes";
+const BACKSLASH: &str = "they support different backslash escapes";
+const BACKTICK: &str = "only some read backticks as quotes";
 const BLANK: &str = "some remove an invisible character at the start or end of a value";
 const CARRIAGE_RETURN: &str = "only Docker Compose keeps the carriage returns in a value of several lines";
 

@@ -59,7 +59,7 @@ pub fn read(path: &Path) -> Result<EnvFile, Failure> {
 
     for name in file.unexpanded() {
         eprintln!(
-            "Warning: {}: ${{...}} in the value of {name} is not expanded; if that is meant, put the value between ' and '",
+            "Warning: {}: ${{...}} in the value of {name} is not expanded; if that is intended, put the value in single quotes",
             path.display()
         );
     }

@@ -98,7 +98,7 @@ impl Location {
     pub fn with_key(self) -> Result<Self, Failure> {
         if self.key.is_empty() {
             return Err(Failure::usage(format!(
-                "the path is that of the mount {}/ itself: add the secret's key",
+                "the path names only the mount {}/: add the secret's key",
                 self.mount
             )));
         }

@@ -210,7 +210,8 @@ impl Cluster {
         let mut names = [&self.login_path, &self.login_role, &self.tls_server_name].into_iter().flatten();
         if !names.all(|name| name.len() < 256 && consists_of(name, "-_./")) {
             return Err(
-                "login_path, login_role and tls_server_name can have letters, digits and - _ . /".into()
+                "login_path, login_role and tls_server_name may contain only letters, digits and - _ . /"
+                    .into(),
             );
         }
         Ok(())

@@ -38,7 +38,7 @@ impl Group {
 
         let child = command.spawn()?;
         let leader = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        let leader = leader.ok_or_else(|| io::Error::other("it has no process id"))?;
+        let leader = leader.ok_or_else(|| io::Error::other("the child has no process ID"))?;
         let seen = Process::read(leader).into_iter().collect();
         Ok((child, Self { leader, is_own_group, seen }))
     }
