@@ -81,7 +81,7 @@ async fn answer_service_manager(mut hangups: Signal) -> Infallible {
     notify(State::Ready);
     while hangups.recv().await.is_some() {
         notify(State::Reloading);
-        info!("SIGHUP: the agent goes on. A changed configuration needs a restart");
+        info!("SIGHUP: the agent keeps running. A changed configuration needs a restart");
         notify(State::Ready);
     }
     std::future::pending().await

@@ -85,7 +85,7 @@ pub fn load_list(partition: Option<&OfflineCache>, name: &[u8]) -> Vec<String> {
 pub fn save_list(partition: Option<OfflineCache>, name: &[u8], items: impl IntoIterator<Item = String>) {
     let Some(partition) = partition else { return };
     if let Err(error) = partition.keep(name, serde_json::Value::from_iter(items).to_string().as_bytes()) {
-        warn!("Renewals would not go on after a restart: {error}");
+        warn!("Renewals would not resume after a restart: {error}");
     }
 }
 

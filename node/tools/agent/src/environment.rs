@@ -36,7 +36,7 @@ pub fn unfit(variables: &[(String, String)], is_required: impl Fn(&str) -> bool)
                 "another name differs from it only in case, which this system ignores".to_owned()
             }
             Ok(()) if total + size > all_max => {
-                format!("it brings all of them to more than {} KiB", all_max / 1024)
+                format!("with it, the variables would total more than {} KiB", all_max / 1024)
             }
             Ok(()) => {
                 total += size;

@@ -80,7 +80,7 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
         // A symbolic link is replaced, not followed, because it may point anywhere.
         Ok(found) if found.is_symlink() => None,
         Ok(_) if is_null(path) => return Ok(false),
-        Ok(_) => return Err(io::Error::other("what is there is no file")),
+        Ok(_) => return Err(io::Error::other("the path exists, but is not a regular file")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(error),
     };
@@ -117,7 +117,7 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
             let loses_owner = uid.is_none() && fchown(file, Some(Uid::from_raw(before.uid())), None).is_err();
             if loses_group || loses_owner {
                 warn!(
-                    "{} cannot keep its owner and group: the agent may not give it to them",
+                    "{} cannot keep its owner and group: the agent lacks the permission to set them",
                     path.display()
                 );
             }

@@ -157,7 +157,7 @@ fn encrypt(recipient: &Recipient, text: &str) -> Result<String, String> {
     let theirs = published["curve25519_public_key"].as_str().and_then(|key| STANDARD.decode(key).ok());
     let theirs = theirs.ok_or_else(|| format!("{path} has no curve25519_public_key in Base64"))?;
 
-    let broken = |_| "no key can be agreed on".to_owned();
+    let broken = |_| "the key exchange has failed".to_owned();
     let random = SystemRandom::new();
     let private = EphemeralPrivateKey::generate(&X25519, &random).map_err(broken)?;
     let ours = private.compute_public_key().map_err(broken)?.as_ref().to_vec();
@@ -175,7 +175,7 @@ fn encrypt(recipient: &Recipient, text: &str) -> Result<String, String> {
             Ok(())
         }
     })
-    .map_err(|_| format!("{path} has a curve25519_public_key that is none"))?;
+    .map_err(|_| format!("{path} has an invalid curve25519_public_key"))?;
 
     let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &key).map_err(broken)?);
     let nonce: [u8; NONCE_LEN] = rand::random();

@@ -51,7 +51,7 @@ impl<'s> Source<'s> {
                 }
             }
         }
-        Err(RenderError::Invalid(fault(&"it asks for more and more secrets")))
+        Err(RenderError::Invalid(fault(&"the template asks for further secrets each time it is rendered")))
     }
 
     /// Returns all fields of a secret as strings.

@@ -119,8 +119,7 @@ impl TokenState {
 
     /// Returns the fault that all queries get while the token or the login is refused.
     pub fn refusal(&self) -> Fault {
-        let unexplained =
-            "the cluster refuses the token or the login, so nothing that was read before is used";
+        let unexplained = "the cluster refuses the token or the login, so no cached secret is used";
         let message = self.login_failure().unwrap_or_else(|| unexplained.to_owned());
 
         // A login that is not found must not look like a secret that is gone.

@@ -245,7 +245,7 @@ fn auto_auth(mut section: Section) -> Result<(Option<Method>, Vec<Sink>), Failur
     section.end()?;
 
     if methods.len() > 1 {
-        return Err(Failure::usage("there can be one auto_auth.method"));
+        return Err(Failure::usage("there can be only one auto_auth.method"));
     }
     let method = methods.pop().map(|(kind, section)| method(kind.to_lowercase(), section, reauthenticates));
     let sinks = sinks.into_iter().map(|(kind, section)| sink(&kind, section));

@@ -131,7 +131,9 @@ fn listener(kind: &str, mut section: Section) -> Result<Listener, Failure> {
         "tcp" => Socket::Tcp(address.unwrap_or_else(|| ADDRESS.to_owned())),
         "unix" => Socket::Unix {
             path: address
-                .ok_or_else(|| Failure::usage("listener.address is missing: the path of the socket"))?
+                .ok_or_else(|| {
+                    Failure::usage("listener.address is missing: set it to the path of the socket")
+                })?
                 .into(),
             mode: mode(&mut section, "socket_mode")?.unwrap_or(SOCKET_MODE),
             user: section.text("socket_user")?,
@@ -146,7 +148,7 @@ fn listener(kind: &str, mut section: Section) -> Result<Listener, Failure> {
     let is_plain = section.boolean("tls_disable")?.unwrap_or(false);
     if !is_plain && files.is_none() {
         return Err(Failure::usage(
-            "a listener needs tls_cert_file and tls_key_file, or tls_disable = true, which is for this machine alone",
+            "a listener needs tls_cert_file and tls_key_file, or tls_disable = true, which is meant only for clients on this machine",
         ));
     }
     let tls = if is_plain { None } else { files };

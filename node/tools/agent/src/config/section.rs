@@ -110,7 +110,7 @@ impl Section {
         };
         let texts = items.iter().map(|item| item.as_str().map(str::to_owned)).collect::<Option<Vec<_>>>();
         self.fields.remove(field);
-        texts.map(Some).ok_or_else(|| self.type_error(field, "a list of texts"))
+        texts.map(Some).ok_or_else(|| self.type_error(field, "a list of strings"))
     }
 
     /// Consumes all blocks with this name.
@@ -135,7 +135,7 @@ impl Section {
     pub fn section(&mut self, field: &str) -> Result<Option<Self>, Failure> {
         let mut sections = self.sections(field)?;
         if sections.len() > 1 {
-            return Err(Failure::usage(format!("there can be one block {}", self.name(field))));
+            return Err(Failure::usage(format!("there can be only one block {}", self.name(field))));
         }
         Ok(sections.pop())
     }

@@ -103,7 +103,7 @@ async fn render(
 ) -> Result<(String, String), DeliveryError> {
     let wrong = |failure| DeliveryError::Render(RenderError::Invalid(failure));
     let value = String::from_utf8(delivery.render(name, content).await?.content)
-        .map_err(|_| wrong(Failure::refused(format!("{name}: it prints something that is no text"))))?;
+        .map_err(|_| wrong(Failure::refused(format!("{name}: the template's output is not valid UTF-8"))))?;
     let variable = (name.to_owned(), value);
     environment::check(std::slice::from_ref(&variable)).map_err(wrong)?;
     Ok(variable)

@@ -41,7 +41,7 @@ impl Api {
         let host = match &settings.host {
             Some(host) => host.trim_end_matches('/').to_owned(),
             None => kubernetes::in_cluster_url(&Variables::of_process()).ok_or_else(|| {
-                Failure::usage("this is no pod of Kubernetes: set kubernetes.host, ca_cert and token_path")
+                Failure::usage("the agent is not running in a Kubernetes pod: set kubernetes.host, ca_cert and token_path")
             })?,
         };
 

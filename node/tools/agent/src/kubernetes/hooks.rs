@@ -74,7 +74,9 @@ async fn ensure_seal_key(api: &Api, secret: &str, config_map: &str) -> Result<St
     }
 
     let mut key = [0; 32];
-    SystemRandom::new().fill(&mut key).map_err(|_| Failure::local("the system gives no random bytes"))?;
+    SystemRandom::new()
+        .fill(&mut key)
+        .map_err(|_| Failure::local("the system's random number generator has failed"))?;
     // The Secret has no owner and none of a release's labels, so that neither Helm nor Argo CD deletes it.
     let object = json!({
         "apiVersion": "v1",
@@ -84,5 +86,7 @@ async fn ensure_seal_key(api: &Api, secret: &str, config_map: &str) -> Result<St
         "data": { "key": STANDARD.encode(key) },
     });
     api.send(Method::POST, &format!("{namespace}/secrets"), Some(&object)).await?;
-    Ok(format!("Created the Secret {secret}. Keep a copy: the data and the backups open only with it."))
+    Ok(format!(
+        "Created the Secret {secret}. Keep a copy: the data and the backups cannot be decrypted without it."
+    ))
 }

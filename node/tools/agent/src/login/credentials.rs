@@ -191,7 +191,7 @@ impl<'c> Credentials<'c> {
             _ => {
                 return Err(Fault::new(
                     Cause::Local,
-                    "the method token_file makes no login that could be wrapped",
+                    "the method token_file does not log in, so there is no response to wrap: remove wrap_ttl from the method",
                 ));
             }
         };

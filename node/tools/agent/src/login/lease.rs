@@ -114,7 +114,7 @@ pub async fn renew(client: &Client, upstream: &Upstream, lease: &watch::Sender<T
             Err(fault) => {
                 if fault.cause == Cause::Forbidden {
                     warn!(
-                        "Warning: the token cannot be renewed, so it ends at its TTL, and all its leases with it: \
+                        "Warning: the token cannot be renewed, so it expires at the end of its TTL, with all its leases: \
                          give it the policy default, or \"update\" at auth/token/renew-self"
                     );
                 }

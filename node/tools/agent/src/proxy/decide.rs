@@ -167,7 +167,7 @@ impl Proxy {
         }
 
         count(&self.counters.failed);
-        let reason = if is_outage { "no node responds" } else { "its log says why" };
+        let reason = if is_outage { "no node responds" } else { "see the agent's log for the cause" };
         refusal(StatusCode::SERVICE_UNAVAILABLE, &format!("the agent has not logged in yet: {reason}"))
     }
 
@@ -281,7 +281,7 @@ impl Proxy {
             && length.is_some_and(|length| length <= ANSWER_BYTES_MAX);
         if !is_cacheable && cause.is_none() {
             if let Some(((read, _), _)) = cacheable {
-                read.answers.fail(read.query, Fault::new(Cause::Other, "its answer is not kept"));
+                read.answers.fail(read.query, Fault::new(Cause::Other, "the response is not cached"));
             }
             return Some((response.map(Either::Right), None));
         }
@@ -294,7 +294,7 @@ impl Proxy {
 
         match (cacheable, cause, &self.caches) {
             (Some(((read, _), _)), Some(cause), _) => {
-                read.answers.fail(read.query, Fault::new(cause, "it is refused"))
+                read.answers.fail(read.query, Fault::new(cause, "the cluster has refused the request"))
             }
             (Some(((read, token), mark)), None, Some(caches)) if is_proven(answer.headers(), &body) => {
                 let settings = &caches.settings;
@@ -308,7 +308,7 @@ impl Proxy {
                 } else {
                     // An earlier answer is dropped too. It may have been cached before a rename or a new
                     // reference made the age limit zero.
-                    read.answers.fail(read.query, Fault::new(Cause::Other, "its answer is not kept"));
+                    read.answers.fail(read.query, Fault::new(Cause::Other, "the response is not cached"));
                 }
                 if has_lease {
                     caches.record_lease(&read.answers, token);

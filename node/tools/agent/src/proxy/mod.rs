@@ -132,7 +132,10 @@ impl Proxy {
             _ => match Limited::new(body, BODY_BYTES_MAX).collect().await {
                 Ok(body) => body.to_bytes(),
                 Err(_) => {
-                    return refusal(StatusCode::PAYLOAD_TOO_LARGE, "the body is too large, or broke off");
+                    return refusal(
+                        StatusCode::PAYLOAD_TOO_LARGE,
+                        "the request body is too large or incomplete",
+                    );
                 }
             },
         };

@@ -26,13 +26,15 @@ pub async fn answer(
         ("GET", "metrics") => Response::new(Either::Left(Full::new(metrics(proxy).into()))),
         // Probes get only the status, without the names of files and Secrets.
         ("GET", "health") if listener.is_metrics_only => json_answer(health(proxy).status(), &json!({})),
-        _ if listener.is_metrics_only => refusal(StatusCode::NOT_FOUND, "this listener has metrics alone"),
+        _ if listener.is_metrics_only => {
+            refusal(StatusCode::NOT_FOUND, "this listener serves only metrics and health")
+        }
         ("GET", "health") => health(proxy),
         ("POST" | "PUT", "quit") if listener.allows_quit => {
             // The agent signals itself, so that it shuts down as it does for a signal from outside.
             match kill_process(getpid(), Signal::TERM) {
                 Ok(()) => json_answer(StatusCode::OK, &json!({})),
-                Err(_) => refusal(StatusCode::INTERNAL_SERVER_ERROR, "the agent cannot be ended"),
+                Err(_) => refusal(StatusCode::INTERNAL_SERVER_ERROR, "the agent cannot be stopped"),
             }
         }
         ("POST" | "PUT", "cache-clear") => {

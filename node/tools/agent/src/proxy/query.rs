@@ -61,7 +61,7 @@ impl Query {
         if let Some(namespace) = &self.namespace {
             request = request.header(HEADER_NAMESPACE, namespace);
         }
-        request.body(Bytes::new()).expect("it was a request before")
+        request.body(Bytes::new()).expect("the parts come from a valid request")
     }
 
     /// Builds the cached answer from a response body. `asked_at` is the time before the request, so that a
@@ -112,11 +112,11 @@ impl cache::Query for Query {
             let response = caller.client.forward(request).await?;
             if response.status() != StatusCode::OK {
                 let cause = error_code(&response).map_or(Cause::Refused, Cause::from_code);
-                return Err(Fault::new(cause, "it is refused"));
+                return Err(Fault::new(cause, "the cluster has refused the request"));
             }
 
             let body = collect_body(response).await;
-            let body = body.ok_or_else(|| Fault::new(Cause::Outage, "the answer broke off"))?;
+            let body = body.ok_or_else(|| Fault::new(Cause::Outage, "the response was cut off"))?;
             Ok(self.answer(body, asked_at, refresh))
         })
     }

@@ -109,7 +109,7 @@ pub async fn run_command(
         && is_root(&session.upstream.client).await
     {
         eprintln!(
-            "Warning: the command inherits a root token from the environment: -without-token keeps it back"
+            "Warning: the command inherits a root token from the environment: use -without-token to withhold it"
         );
     }
 
@@ -187,7 +187,7 @@ async fn changed_variables(
             Err(failure) => {
                 let message = failure.to_string();
                 if last_warning.as_ref() != Some(&message) {
-                    eprintln!("{message}\n  The command goes on with the values that it has");
+                    eprintln!("{message}\n  The command keeps running with its current values");
                     last_warning = Some(message);
                 }
             }
@@ -201,7 +201,7 @@ fn not_started(program: &OsString, error: &std::io::Error) -> Failure {
     let looks_like_shell_line = name.contains([' ', '|', ';', '&', '$', '=', '<', '>']);
     if error.kind() == std::io::ErrorKind::NotFound && looks_like_shell_line {
         return failure.with_hint(&format!(
-            "No shell reads the command. For a shell line: conclave run -- {SHELL_LINE_EXAMPLE}"
+            "The command is not run by a shell. To use one: conclave run -- {SHELL_LINE_EXAMPLE}"
         ));
     }
     failure

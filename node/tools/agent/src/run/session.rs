@@ -20,8 +20,8 @@ use crate::login;
 
 /// How long the command's start waits for the cluster before it falls back to cached values.
 const FALLBACK_DELAY: Duration = Duration::from_millis(2_300);
-const NOTHING_KEPT: &str = "\n  There are no earlier values to start with: these come from a run with the same login and \
-    secrets, within -offline-max. Check the connection: conclave status";
+const NOTHING_KEPT: &str = "\n  There are no earlier values to start with: that needs a run with the same login and \
+    secrets within -offline-max. Check the connection: conclave status";
 /// The API path that tells a service which environment it was added to.
 pub const OWN_ENVIRONMENT: &str = "sys/environment";
 

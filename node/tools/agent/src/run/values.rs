@@ -145,7 +145,7 @@ impl Values {
         }
         if !self.overrides.is_empty() && hits.iter().any(|hit| hit.templates.is_none()) {
             eprintln!(
-                "Warning: the cluster has not said which values refer to your overrides. If one does, override it too"
+                "Warning: the cluster has not said which values refer to your overrides. If a value refers to one, override that value too"
             );
         }
 

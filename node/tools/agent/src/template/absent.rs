@@ -50,7 +50,9 @@ impl Absent {
                 None if matches!(value, Value::Map(_)) => {
                     Value::Map(Arc::clone(self.0.lock().entry(name.to_owned()).or_default()))
                 }
-                None => return Err(exec_error("it asks for a field of something that has none")),
+                None => {
+                    return Err(exec_error("the template asks for a field of a value that has no fields"));
+                }
             };
         }
         Ok(value)

@@ -16,7 +16,7 @@ pub const BUILTINS: [(&str, Function); 4] = [
     ("len", |args| {
         let value = one(args)?;
         let length = value.as_str().map(|text| bytes::from_text(text).len()).or_else(|| value.len());
-        let length = length.ok_or_else(|| exec_error("len needs a text, a list or a map"))?;
+        let length = length.ok_or_else(|| exec_error("len needs a string, a list or a map"))?;
         Ok(Value::Int(length.try_into().unwrap_or(i64::MAX)))
     }),
     ("slice", slice),
@@ -28,7 +28,7 @@ pub const BUILTINS: [(&str, Function); 4] = [
 ];
 
 fn slice(args: &[Value]) -> FuncResult {
-    let (value, limits) = args.split_first().ok_or_else(|| exec_error("slice needs a text or a list"))?;
+    let (value, limits) = args.split_first().ok_or_else(|| exec_error("slice needs a string or a list"))?;
     let from = limits.first().map(integer).transpose()?;
     let to = limits.get(1).map(integer).transpose()?;
     let Some(all) = value.as_str().map(bytes::from_text) else { return value.slice(from, to) };
@@ -36,7 +36,8 @@ fn slice(args: &[Value]) -> FuncResult {
     let index =
         |limit: Option<i64>, default| limit.map_or(Some(default), |index| usize::try_from(index).ok());
     let part = index(from, 0).zip(index(to, all.len())).and_then(|(from, to)| all.get(from..to));
-    part.map(|part| text(bytes::to_text(part))).ok_or_else(|| exec_error("a text has no such part"))
+    part.map(|part| text(bytes::to_text(part)))
+        .ok_or_else(|| exec_error("the range is outside of the string"))
 }
 
 /// Calls the library's `printf`, after encoding any binary arguments of `%x` and `%X` itself.
@@ -63,7 +64,7 @@ fn printf(args: &[Value]) -> FuncResult {
         });
         *form = plain.into_owned().into();
         if !is_possible {
-            return Err(exec_error("printf takes bytes that are no text only for %s, %v, %x and %X"));
+            return Err(exec_error("printf accepts binary data only for %s, %v, %x and %X"));
         }
     }
 

@@ -45,7 +45,7 @@ pub fn unknown_function(name: &str) -> String {
         "plugin" => "templates run no programs: use the template's command",
         "scratch" => "call one of its methods, such as scratch.Get",
         _ if name.starts_with("sprig_") => {
-            "not all of Sprig's are here: see the manual's page about the agent"
+            "not all of Sprig's functions are supported: see the manual's page about the agent"
         }
         _ if name.starts_with("spew_") => "use toJSONPretty",
         _ if name.starts_with("nomad") || OF_CONSUL.split(' ').any(|known| known == name) => {
@@ -74,7 +74,8 @@ pub fn all(
         ("toUnescapedJSONPretty", |value| Ok(format!("{value:#}"))),
         ("toYAML", |value| Ok(conclave_toolkit::yaml::write(value))),
         ("toTOML", |value| {
-            toml::to_string(&NativeNumbers(value)).map_err(|_| exec_error("it does not become TOML"))
+            toml::to_string(&NativeNumbers(value))
+                .map_err(|_| exec_error("the value cannot be converted to TOML"))
         }),
     ];
     for (name, encode) in encoders {
@@ -157,7 +158,9 @@ pub fn all(
         // Denying `scratch` denies all its methods.
         let name = name.split('.').next().unwrap_or_default();
         if content.denied.iter().any(|denied| matches_glob(denied, name)) {
-            *function = Arc::new(|_| Err(exec_error("it calls a function of its function_denylist")));
+            *function = Arc::new(|_| {
+                Err(exec_error("the template calls a function that is in its function_denylist"))
+            });
         }
     }
 

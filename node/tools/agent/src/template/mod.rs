@@ -183,7 +183,7 @@ fn describe(error: &TemplateError) -> String {
     match error {
         TemplateError::Exec(text) => {
             let own = text.split_once(ERROR_PREFIX).map(|(_, own)| own);
-            own.unwrap_or("a function was given something that it cannot take").to_owned()
+            own.unwrap_or("a function was called with an invalid argument").to_owned()
         }
         TemplateError::UndefinedFunction(name) => functions::unknown_function(name),
         other => other.to_string(),

@@ -30,7 +30,9 @@ pub const PLAIN: [(&str, Function); 49] = [
     }),
     ("mustEnv", |args| {
         let [name] = texts(args)?;
-        std::env::var(name).map(text).map_err(|_| exec_error("a variable is not set"))
+        std::env::var(name)
+            .map(text)
+            .map_err(|_| exec_error("an environment variable that mustEnv requires is not set"))
     }),
     ("envOrDefault", |args| {
         let [name, default] = texts(args)?;
@@ -61,7 +63,7 @@ pub const PLAIN: [(&str, Function); 49] = [
         Ok(text(items.join(&separator.to_string())))
     }),
     ("indent", |args| {
-        let [spaces, value] = args else { return Err(exec_error("indent needs a number and a text")) };
+        let [spaces, value] = args else { return Err(exec_error("indent needs a number and a string")) };
         let spaces = usize::try_from(integer(spaces)?).map_err(|_| exec_error("indent needs a number"))?;
         let space = " ".repeat(spaces.min(1_000));
         let value = value.to_string();
@@ -95,7 +97,7 @@ pub const PLAIN: [(&str, Function); 49] = [
         }
         yaml_serde::from_str(&bytes::to_lossy(&value))
             .map(|value: Json| from_parsed_json(&value))
-            .map_err(|_| exec_error("it is not YAML"))
+            .map_err(|_| exec_error("the value is not YAML"))
     }),
     ("splitToMap", |args| {
         let [items, parts, value] = texts(args)?;
@@ -138,21 +140,21 @@ pub const PLAIN: [(&str, Function); 49] = [
         }
         serde_json::from_str(&bytes::to_lossy(&value))
             .map(|json: Json| from_parsed_json(&json))
-            .map_err(|_| exec_error("it is not JSON"))
+            .map_err(|_| exec_error("the value is not JSON"))
     }),
     ("parseInt", parse_integer),
     ("parseUint", parse_integer),
     ("parseFloat", |args| {
         let [value] = texts(args)?;
         let value = if value.is_empty() { "0" } else { &value };
-        value.parse().map(Value::Float).map_err(|_| exec_error("it is no number"))
+        value.parse().map(Value::Float).map_err(|_| exec_error("the value is not a number"))
     }),
     ("parseBool", |args| match texts(args)? {
         [value] if matches!(&*value, "1" | "t" | "T" | "true" | "TRUE" | "True") => Ok(Value::Bool(true)),
         [value] if matches!(&*value, "" | "0" | "f" | "F" | "false" | "FALSE" | "False") => {
             Ok(Value::Bool(false))
         }
-        [_] => Err(exec_error("it is neither true nor false")),
+        [_] => Err(exec_error("the value is neither true nor false")),
     }),
     ("contains", |args| {
         let [wanted, list] = args else { return Err(exec_error("contains needs a value and a list")) };
@@ -234,7 +236,7 @@ fn decode_base64(args: &[Value], alphabet: &Alphabet) -> FuncResult {
     let [value] = texts(args)?;
     let forgiving = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
     let decoded = GeneralPurpose::new(alphabet, forgiving).decode(value.trim().replace(['\r', '\n'], ""));
-    decoded.map(|decoded| text(bytes::to_text(&decoded))).map_err(|_| exec_error("it is not Base64"))
+    decoded.map(|decoded| text(bytes::to_text(&decoded))).map_err(|_| exec_error("the value is not Base64"))
 }
 
 fn to_title_case(value: &str) -> String {
@@ -248,7 +250,7 @@ fn to_title_case(value: &str) -> String {
 }
 
 pub fn regex(pattern: &str) -> Result<Regex, TemplateError> {
-    Regex::new(pattern).map_err(|_| exec_error("the pattern is no regular expression"))
+    Regex::new(pattern).map_err(|_| exec_error("the pattern is not a valid regular expression"))
 }
 
 /// Whether `wanted` is an item of a list, or a part of a string.
@@ -277,5 +279,7 @@ fn arithmetic(args: &[Value], exact: fn(i64, i64) -> Option<i64>, real: fn(f64, 
         };
         return Ok(Value::Float(real(float(by)?, float(value)?)));
     }
-    exact(integer(by)?, integer(value)?).map(Value::Int).ok_or_else(|| exec_error("the result is no number"))
+    exact(integer(by)?, integer(value)?)
+        .map(Value::Int)
+        .ok_or_else(|| exec_error("the calculation overflows or divides by zero"))
 }

@@ -56,7 +56,7 @@ fn set(values: &mut Values, args: &[Value], replaces: bool) -> FuncResult {
 fn set_in_map(values: &mut Values, args: &[Value], replaces: bool) -> FuncResult {
     let (name, rest) = args.split_first().ok_or_else(|| exec_error("the name of a map is needed"))?;
     let Value::Map(fields) = values.entry(key(name)).or_insert_with(|| Value::Map(Arc::default())) else {
-        return Err(exec_error("scratch has something else than a map under that name"));
+        return Err(exec_error("the scratch value of that name is not a map"));
     };
     set(Arc::make_mut(fields), rest, replaces)
 }

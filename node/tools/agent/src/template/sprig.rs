@@ -82,7 +82,7 @@ pub const SPRIG: [(&str, Function); 68] = [
         }))
     }),
     ("sprig_substr", |args| {
-        let [from, to, value] = args else { return Err(exec_error("substr needs two numbers and a text")) };
+        let [from, to, value] = args else { return Err(exec_error("substr needs two numbers and a string")) };
         let value = bytes::from_text(&value.to_string());
         let from = usize::try_from(integer(from)?).unwrap_or(0);
         let to = usize::try_from(integer(to)?).unwrap_or(usize::MAX).min(value.len());
@@ -93,7 +93,7 @@ pub const SPRIG: [(&str, Function); 68] = [
         let count = usize::try_from(integer(count)?).unwrap_or(0);
         let value = value.to_string();
         if value.len().saturating_mul(count) > REPEATED_BYTES_MAX {
-            return Err(exec_error("repeat gives too long a text"));
+            return Err(exec_error("the result of repeat is too long"));
         }
         Ok(text(value.repeat(count)))
     }),
@@ -306,13 +306,13 @@ fn arithmetic(args: &[Value], next: fn(i64, i64) -> Option<i64>) -> FuncResult {
     let mut numbers = args.iter().map(integer);
     let first = numbers.next().unwrap_or(Ok(0))?;
     let result = numbers.try_fold(first, |result, number| {
-        next(result, number?).ok_or_else(|| exec_error("the result is no number"))
+        next(result, number?).ok_or_else(|| exec_error("the calculation overflows or divides by zero"))
     });
     result.map(Value::Int)
 }
 
 fn substring(value: &[u8], from: usize, to: usize) -> Result<String, TemplateError> {
-    value.get(from..to).map(bytes::to_text).ok_or_else(|| exec_error("a text has no such part"))
+    value.get(from..to).map(bytes::to_text).ok_or_else(|| exec_error("the range is outside of the string"))
 }
 
 fn indent(args: &[Value]) -> Result<String, TemplateError> {

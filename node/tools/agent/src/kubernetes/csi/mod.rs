@@ -136,7 +136,7 @@ impl CsiDriverProvider for Provider {
             Mount::parse(request.attributes, request.target_path).map_err(Status::invalid_argument)?,
         );
         let mode: i32 = serde_json::from_str(&request.permission)
-            .map_err(|_| Status::invalid_argument("the permission is no number"))?;
+            .map_err(|_| Status::invalid_argument("the permission is not a number"))?;
 
         self.files(&mount, mode).await.map(Response::new).map_err(|fault| {
             let reason =

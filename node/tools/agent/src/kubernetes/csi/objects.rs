@@ -106,7 +106,7 @@ fn check_pairs(objects: &[(Object, Query)]) -> Result<(), String> {
                 issued("certificate").find(|(_, query)| query.path() == key_query.path())
         {
             return Err(format!(
-                "{} would not be the key of {}: give both the same secretArgs",
+                "{} would not be the private key of {}: give both the same secretArgs",
                 key.object_name, certificate.object_name
             ));
         }

@@ -129,7 +129,7 @@ impl Volume {
             let mut fault = self.upstream.token.refusal();
             if fault.refusal == Some(ErrorCode::InvalidAudience) {
                 fault.message +=
-                    "\n  Give the SecretProviderClass the parameter audience, with that of the role";
+                    "\n  Set the parameter audience of the SecretProviderClass to the role's audience";
             }
             return Err(fault);
         }
@@ -230,7 +230,7 @@ impl Volume {
             .await;
         }
         if self.is_copied_to_secret().await {
-            let problem = "secretObjects gives all pods the lease of one, which is revoked when that pod stops: use Conclave's sync for it";
+            let problem = "secretObjects shares one pod's lease with all pods, and the lease is revoked when that pod stops: use Conclave's sync for this secret";
             self.warn("LeaseShared", problem).await;
         }
     }

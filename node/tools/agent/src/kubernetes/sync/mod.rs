@@ -180,7 +180,8 @@ impl<'s> SecretSync<'s> {
 
         if !values.refused_keys.is_subset(&before.refused_keys) {
             let keys = Vec::from_iter(values.refused_keys.iter().map(|key| key_name::quoted(key))).join(", ");
-            let message = format!("{}. Rename these, which are left out: {keys}", key_name::KUBERNETES_RULE);
+            let message =
+                format!("{}. Rename these keys, which are left out: {keys}", key_name::KUBERNETES_RULE);
             self.warn(&name, "KeysLeftOut", &message).await;
         }
         Ok(())
@@ -325,7 +326,7 @@ impl<'s> SecretSync<'s> {
                 continue;
             }
             if let Err(failure) = deleted {
-                let message = format!("It is no longer kept current. Delete it yourself: {failure}");
+                let message = format!("The Secret is no longer kept current. Delete it yourself: {failure}");
                 self.warn(&name, "Abandoned", &message).await;
             }
             self.inventory.remove(&name);
@@ -357,7 +358,7 @@ fn restart_obstacle(spec: &Value) -> Option<&'static str> {
     } else if strategy["type"] == "OnDelete" {
         Some("its update strategy is OnDelete. Delete its pods")
     } else if strategy["rollingUpdate"]["partition"].as_u64().is_some_and(|partition| partition > 0) {
-        Some("those below its partition are not replaced. Delete them, or lower the partition")
+        Some("pods below its partition are not replaced. Delete them, or lower the partition")
     } else {
         None
     }
