@@ -1,5 +1,5 @@
-//! Times in which nothing is done to a cluster. Its leader is not lost then, so every election is a
-//! false one.
+//! Counts the elections during the rests between episodes, when no fault is injected. The leader is healthy then, so
+//! every such election is unnecessary.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -50,7 +50,7 @@ impl Calm {
         }
     }
 
-    /// Notes how busy the machine was at each election.
+    /// Records how busy the machine was during each rest that had an election.
     pub fn explain(&mut self, pressure: &[Sample]) {
         for rest in &mut self.disturbed {
             rest.waited = pressure::around(pressure, rest.times_us);

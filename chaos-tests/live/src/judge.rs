@@ -1,12 +1,12 @@
-//! The only way to the verdict on a history: the oracle's findings, as messages for the report.
+//! Runs the oracle on a history, and turns its findings into messages for the report.
 
 use conclave_oracle::history::Operation;
 
 /// The most findings of one checker that are reported. Further findings add nothing new.
 const FINDINGS_MAX: usize = 20;
 
-/// Returns a message for each answer that no correct server could give, and for each undecided case, which is
-/// no better.
+/// Returns a message for each answer that no correct server could give. Undecided cases are included, because they
+/// must not count as a pass.
 pub fn judge(operations: &[Operation]) -> Vec<String> {
     let report = conclave_oracle::judge::judge(operations);
     let findings = report.verdicts.iter().flat_map(|verdict| {

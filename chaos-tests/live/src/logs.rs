@@ -23,7 +23,7 @@ pub fn search(log: &Path, excused: &[Range<u64>]) -> anyhow::Result<Vec<String>>
     search_except(log, excused, &[])
 }
 
-/// As [`search`], for a run that causes the `expected` alarms on purpose.
+/// Like [`search`], but ignores the `expected` alarms, which the run causes on purpose.
 pub fn search_except(log: &Path, excused: &[Range<u64>], expected: &[&str]) -> anyhow::Result<Vec<String>> {
     let name = log.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let mut found = Vec::new();

@@ -1,4 +1,5 @@
-//! The clusters that are checked, and how much may happen in each. Messages, ticks and lost messages are not counted.
+//! The clusters that are checked, and how many events of each kind may happen in them. Ticks, messages and lost
+//! messages are unlimited.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub struct Budget {
     pub precedences: u8,
     pub writes: u8,
     pub promotions: u8,
-    /// Surveys that find a leader. A node withdraws from a promotion after two.
+    /// Surveys of the other nodes that find a leader. After two such surveys, a node withdraws from a promotion.
     pub sightings: u8,
 }
 
@@ -45,11 +46,12 @@ impl Budget {
     };
 }
 
+/// One cluster to check: its nodes, their settings, and the budget of events.
 pub struct Bounds {
     pub name: &'static str,
     /// A letter for the zone of each node, or `-` for none.
     pub zones: &'static str,
-    /// The number of voters, which are the first nodes.
+    /// The initial number of voters. The nodes with the lowest ids are the voters.
     pub voters: u64,
     /// The length of a tick on a leader's clock.
     pub tick: Duration,
@@ -61,6 +63,7 @@ pub struct Bounds {
     members: HashMap<Membership, Arc<Members>>,
 }
 
+/// Returns the bounds that are checked by default.
 pub fn small() -> Vec<Bounds> {
     let none = Budget::NONE;
     vec![
@@ -91,6 +94,7 @@ pub fn small() -> Vec<Bounds> {
     ]
 }
 
+/// Returns the bounds that `--large` adds.
 pub fn large() -> Vec<Bounds> {
     let none = Budget::NONE;
     vec![

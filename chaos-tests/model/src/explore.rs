@@ -86,7 +86,7 @@ impl Bounds {
 }
 
 /// Returns the possible changes of the voters: another member gains its vote, loses it, or is removed. A
-/// leader leaves a change of itself to its successor.
+/// leader never changes its own membership, but leaves that to its successor.
 fn changes(now: Membership, leader: u64) -> impl Iterator<Item = Membership> {
     let all = now.members.without(leader).iter().flat_map(move |id| {
         [

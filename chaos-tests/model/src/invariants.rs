@@ -1,4 +1,4 @@
-//! What must hold in every state. The machine's own assertions are checked too.
+//! The properties that must hold in every state. Exploring the states also runs the consensus machine's own assertions.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub fn all(bounds: &Bounds) -> Vec<Property<Bounds>> {
         Property::always("the later of two promotions prevails", later_promotion_prevails),
     ];
 
-    // An interrupted promotion may need an operator.
+    // Recovery is only demanded without promotions, because an interrupted promotion may need an operator.
     if bounds.budget.promotions == 0 {
         all.push(Property::always(
             "a connected majority comes to serve, under a leader that votes",
@@ -49,6 +49,7 @@ pub fn all(bounds: &Bounds) -> Vec<Property<Bounds>> {
     all
 }
 
+/// Returns whether no node holds a lease although a later leader has been elected.
 fn no_lease_overlaps(bounds: &Bounds, cluster: &Cluster) -> bool {
     !cluster
         .nodes
@@ -56,6 +57,8 @@ fn no_lease_overlaps(bounds: &Bounds, cluster: &Cluster) -> bool {
         .any(|node| node.raft.vote.leader < cluster.past.last_elected && node.has_lease(bounds))
 }
 
+/// Returns whether each node, if it restarted now with any settings, would be bound by a promise for at least as
+/// long as it is now.
 fn restart_keeps_promises(bounds: &Bounds, cluster: &Cluster) -> bool {
     cluster.nodes.iter().all(|node| {
         let restarted = |settings: &Settings| {
@@ -80,6 +83,7 @@ fn commits_agree(_: &Bounds, cluster: &Cluster) -> bool {
     })
 }
 
+/// Returns whether no two nodes of one zone have both appended entries in the first term of the same epoch number.
 fn one_founder_appends(bounds: &Bounds, cluster: &Cluster) -> bool {
     let are_rivals = |one: LogId, other: LogId| {
         one.term == other.term && one != other && bounds.zone(one.node_id) == bounds.zone(other.node_id)
@@ -91,6 +95,7 @@ fn one_founder_appends(bounds: &Bounds, cluster: &Cluster) -> bool {
     })
 }
 
+/// Returns whether no node goes back from an epoch in which it has an acknowledged write.
 fn no_write_is_withdrawn(_: &Bounds, cluster: &Cluster) -> bool {
     cluster.nodes.iter().all(|node| {
         let own = node.epoch.epoch();
@@ -103,6 +108,7 @@ fn no_write_is_withdrawn(_: &Bounds, cluster: &Cluster) -> bool {
     })
 }
 
+/// Returns whether no node leaves a committed epoch for an epoch that was founded earlier.
 fn later_promotion_prevails(_: &Bounds, cluster: &Cluster) -> bool {
     let founded = |epoch: Epoch| {
         cluster.past.foundings.iter().rposition(|founding| *founding == (epoch.founder, epoch.number))

@@ -50,7 +50,7 @@ fn main() -> ExitCode {
 /// Explores all states within the bounds and prints the result. Returns whether every property holds.
 fn holds(bounds: Bounds, threads: usize) -> bool {
     let began = Instant::now();
-    // Breadth first, so that a trace is short.
+    // Search breadth first, so that the trace of a violation is short.
     let checker =
         bounds.checker().threads(threads).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let Bounds { name, zones, budget, .. } = checker.model();

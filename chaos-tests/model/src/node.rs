@@ -89,7 +89,8 @@ impl Node {
         }
     }
 
-    /// Takes steps until the machine has no action, or one that takes time.
+    /// Steps the machine until it has nothing to do, or decides on an action, which is then pending. `Canvass` is
+    /// skipped, because pre-votes are moves of their own. Does nothing while an action is pending.
     pub fn step(&mut self, bounds: &Bounds, is_leader_lost: bool) {
         if self.action.is_none() {
             let situation = self.situation(bounds, is_leader_lost);
@@ -98,6 +99,7 @@ impl Node {
         }
     }
 
+    /// Applies the machine's action to Raft and to the stored epoch, as the server's driver would.
     pub fn carry_out(&mut self, action: Action) {
         let nobody = |term| LeaderId { term, node_id: NOBODY };
         match action {
@@ -120,8 +122,8 @@ impl Node {
         }
     }
 
-    /// Advances the node's clock. Clocks drift in the worst way: every other node's runs a third faster than
-    /// a leader's.
+    /// Advances the node's clock. Clocks drift in the way that is worst for leases: the clock of a node that
+    /// does not lead runs a third faster than a leader's, so its promise ends early.
     pub fn tick(&mut self, tick: Duration) {
         if let Role::Leader { ages, .. } = &mut self.raft.role {
             ages.iter_mut().for_each(|age| *age = older(*age, tick));

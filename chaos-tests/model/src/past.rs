@@ -9,10 +9,13 @@ use crate::raft::{Entry, Payload};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Past {
+    /// The highest leader that was ever elected. It is only tracked if leases are on.
     pub last_elected: LeaderId,
+    /// The writes that any node has seen committed, sorted.
     pub acknowledged: Vec<LogId>,
-    /// Founders and their ballots, in the order of time.
+    /// The founder's id and the ballot of each attempt to found an epoch, the earliest first.
     pub foundings: Vec<(u64, u64)>,
+    /// Whether a node has ever removed a committed entry or an acknowledged write from its log.
     pub has_truncated_commit: bool,
 }
 

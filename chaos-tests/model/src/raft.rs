@@ -6,7 +6,7 @@ use conclave_proto::log::LogId;
 
 pub const NODES_MAX: usize = 4;
 
-/// A set of node ids.
+/// A set of node ids, as one bit for each id.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Nodes(u8);
 
@@ -48,7 +48,8 @@ impl std::fmt::Debug for Nodes {
     }
 }
 
-/// Voters change one at a time, for which openraft needs no joint configuration.
+/// The members of the cluster, and which of them vote. There are no joint configurations, because voters change
+/// one at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Membership {
     pub voters: Nodes,
@@ -74,6 +75,7 @@ pub struct Raft {
     pub vote: Vote,
     /// The first entry is always a membership.
     pub log: Vec<Entry>,
+    /// The index of the last entry that this node knows to be committed.
     pub commit: usize,
     pub role: Role,
 }
@@ -109,10 +111,12 @@ impl Raft {
         })
     }
 
+    /// Returns the newest membership in the log, which is in effect even before it is committed.
     pub fn effective(&self) -> Membership {
         self.memberships().next().expect("the first entry is one").1
     }
 
+    /// Returns the newest membership up to the commit index.
     pub fn applied(&self) -> (LogId, Membership) {
         self.memberships().find(|(id, _)| id.index <= self.commit as u64).expect("the first entry is one")
     }
@@ -219,7 +223,8 @@ impl Raft {
         ages.into_iter().flatten().filter(is_enough).min()
     }
 
-    /// Restarts as after a power cut: only the log and the vote's candidate were synced.
+    /// Restarts as after a power cut. The node keeps its log and the leader that it voted for, but forgets that
+    /// the vote and the entries were committed.
     pub fn restart(&mut self) {
         self.vote.is_committed = false;
         self.commit = 0;

@@ -1,4 +1,4 @@
-//! Liveness: when the faults end, in whatever state, the cluster comes to serve without an operator.
+//! Liveness: whatever state the faults leave behind, the cluster serves again without an operator once they end.
 
 use crate::bounds::Bounds;
 use crate::cluster::message::Kind;
@@ -50,6 +50,8 @@ struct Calm<'a> {
 }
 
 impl Calm<'_> {
+    /// Lets each living node finish its work, send its messages, and stand for election if it hears no leader.
+    /// Returns whether a node serves then. If none does, a tick passes.
     fn serves_in_this_round(&mut self) -> bool {
         for id in self.living.iter() {
             self.make(Move::At(id, Event::EndChange));
@@ -78,6 +80,7 @@ impl Calm<'_> {
         }
     }
 
+    /// Delivers every message that the node would send to a living node, and collects the votes that it is granted.
     fn send_all(&mut self, id: u64) {
         for kind in [Kind::VoteRequest, Kind::Append, Kind::Transfer] {
             for to in self.living.without(id).iter() {
@@ -112,6 +115,7 @@ impl Calm<'_> {
             && self.cluster.node(id).raft.vote == leader.vote
     }
 
+    /// Returns whether the node is an established leader that votes, means to stay, and is followed by a majority.
     fn serves(&self, id: u64) -> bool {
         let node = self.cluster.node(id);
         let voters = node.raft.effective().voters;

@@ -30,9 +30,9 @@ pub enum Access {
     RevokeToken { token: String, way: Way },
     /// Revokes all leases below the path of this role, and with them the tokens that it has made.
     RevokeLeases { role: String },
-    /// Adds the rule to the policy.
+    /// Adds the rule that allows [`Use::Secret`] to the policy. The checkers call this "the policy's rule".
     Grant { policy: String },
-    /// Removes the rule from the policy.
+    /// Removes the rule that allows [`Use::Secret`] from the policy.
     Withdraw { policy: String },
     /// A login with the user's password if `right` is set, or else with a wrong one. The user's name states
     /// the lockout's rules: see [`crate::lockout`].
@@ -57,9 +57,9 @@ pub enum Use {
     Secret,
     /// A lookup of the token itself, which every token may do.
     Itself,
-    /// A lookup of its lease by root.
+    /// A lookup of the token's lease by root.
     Lease,
-    /// A renewal of its lease by root. It is always refused, but the error message tells whether
+    /// A renewal of the token's lease by root. It is always refused, but the error message tells whether
     /// the lease exists.
     LeaseRenewal,
 }

@@ -18,6 +18,7 @@ use crate::verdict::Verdict;
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     let mut verdict = Verdict::new(Checker::LostWrites.name());
     for register in registers.values() {
+        // Find the time at which the last change of the key was answered or given up.
         let attempts = register.writes.iter().flat_map(|write| &write.attempts).copied();
         let marks = register.marks.iter().map(|mark| mark.operation);
         let ended_us = attempts.chain(marks).map(|change| change.returned_us).max().unwrap_or(0);

@@ -20,10 +20,8 @@ const SYNCS: u32 = 4;
 pub enum Effect {
     /// The node cannot be counted on: it is dead, stopped, sealed or no member, or its disk hangs.
     Down(usize),
-    Cut {
-        from: usize,
-        to: usize,
-    },
+    /// Nothing passes from one node to the other. The opposite direction may still work.
+    Cut { from: usize, to: usize },
     /// Everything that the node sends or receives is delayed by up to this duration.
     Delay(usize, Duration),
     /// Each sync of the node's data takes this long.
@@ -44,7 +42,7 @@ pub fn bound(nodes: usize, node: usize, faults: &[&[Effect]]) -> Option<Duration
         .map(|majority| delays(&majority, &effects))
         .min()?;
 
-    // Any node may lead when a fault begins, also the slowest.
+    // Any node may lead when a fault begins, even the slowest, so the delays of all nodes count for a takeover.
     let takeovers = TAKEOVER * u32::try_from(faults.len().max(1)).ok()? + delays(&all, &effects);
     Some(WORK + request + takeovers)
 }

@@ -9,8 +9,8 @@ use crate::history::Operation;
 use crate::register::{Register, Write};
 use crate::verdict::Verdict;
 
-/// Checks that each check-and-set write that took effect made the next version, and was the only one to do
-/// so.
+/// Checks that each check-and-set write that took effect made the next version, and that no other write
+/// against the same version took effect.
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     let mut verdict = Verdict::new(Checker::CasOnce.name());

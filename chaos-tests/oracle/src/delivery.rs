@@ -4,10 +4,10 @@
 //!
 //! - While the cluster serves, the application has a credential that works. After a revocation, a restore or a new
 //!   version, the agent has [`GRACE_US`] to deliver one; time in which the cluster does not serve is not counted.
-//! - While the agent's cache may serve, the application is never without. After a restart that has lost the files, the agent
-//!   has [`CACHE_GRACE_US`] to write them, with or without a cluster.
+//! - While the agent's cache may serve a credential, the credential's file exists. After a restart that has lost the files,
+//!   the agent has [`CACHE_GRACE_US`] to write them, with or without a cluster.
 //!
-//! Both times are for machines that are busy with chaos, and several times what an agent should need.
+//! Both grace periods are several times what an agent should need, because a chaos run keeps the machine busy.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +16,7 @@ use serde::Serialize;
 
 pub const GRACE_US: u64 = 20_000_000;
 pub const CACHE_GRACE_US: u64 = 10_000_000;
-/// The most that a pause between two samples counts for, because the whole machine may have stood still.
+/// A gap between two samples counts for at most this time, because the whole machine may have stalled.
 const STEP_MAX_US: u64 = 2_000_000;
 const US_PER_S: u64 = 1_000_000;
 
@@ -52,7 +52,9 @@ pub struct Sample {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
+    /// While the cluster serves, the credential must work.
     Works,
+    /// While the agent's cache may serve the credential, its file must exist.
     FromCache,
 }
 
@@ -88,7 +90,9 @@ struct State {
     last: Option<Sample>,
     /// Whether the credential was alive in the last sample whose validity was known.
     was_alive: bool,
+    /// The current outage under [`Rule::Works`].
     unusable: Option<Outage>,
+    /// The current outage under [`Rule::FromCache`].
     missing: Option<Outage>,
 }
 
@@ -174,11 +178,12 @@ mod tests {
     use super::Validity::{Alive, Dead, Unknown};
     use super::*;
 
-    /// Seconds; then whether the file is there, its validity, and whether the cluster serves.
+    /// A length in seconds, whether the file exists, its validity, and whether the cluster serves.
     type Phase = (u64, bool, Validity, bool);
     const GOOD: Phase = (3, true, Alive, true);
 
-    /// A sample a second, beside those of a token that is as `token` says from second 3 on.
+    /// Returns one sample of `credential` for each second of the phases. Unless the credential is the agent's
+    /// token, samples of that token are added: it is alive at first, and has the validity `token` from second 3 on.
     fn history(credential: Credential, token: Validity, phases: &[Phase]) -> Vec<Sample> {
         let seconds = phases.iter().flat_map(|phase| (0..phase.0).map(move |_| phase));
         let mut samples = Vec::new();

@@ -1,5 +1,5 @@
-//! A version that expires is there until its time, and gone afterwards, whichever node leads and
-//! whatever its clock says.
+//! A version of a secret can be read until it expires, and not afterwards, whichever node leads and
+//! whatever that node's clock says.
 
 use std::collections::BTreeMap;
 
@@ -63,6 +63,7 @@ impl Span {
 
     /// Returns a reason and evidence if the read found nothing although a version cannot have expired yet.
     fn vanished<'h>(&self, register: &Register<'h>, read: &Read<'h>) -> Option<(String, Vec<&'h Operation>)> {
+        // Find a write that had taken effect before the read, and whose version cannot have expired yet.
         let safe_us = read.operation.returned_us.saturating_add(self.slack_us);
         let write = register.writes.iter().find(|write| {
             write.effective_by_us().is_some_and(|us| us < read.operation.invoked_us)

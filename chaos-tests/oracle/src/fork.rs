@@ -1,7 +1,8 @@
-//! A history in which a second site was promoted: two branches with a common beginning, each that of one correct server.
+//! Judges a history in which a second site was promoted. Such a history has two branches with a common beginning, and each
+//! branch must be a history that one correct server could have produced.
 //!
-//! An answer's index says which branch gave it. The promoted branch must have all that the promotion said it has, and neither
-//! branch may show what was written to the other once they were apart.
+//! An answer's index says which branch gave it. The promoted branch must have every write that the promotion claims to have,
+//! and neither branch may show a write that the other branch received after the sites had parted.
 
 use conclave_faults::Checker;
 
@@ -40,7 +41,7 @@ impl Fork {
             )
         });
 
-        // The old branch ends without final reads.
+        // The old branch ends without final reads, so it cannot be expected to prove that no write was lost.
         for verdict in old.verdicts.iter_mut().filter(|verdict| verdict.checker == Checker::LostWrites.name())
         {
             verdict.undecided.clear();
@@ -50,6 +51,7 @@ impl Fork {
 
     /// Returns the operation as it counts in one branch's history, or `None` if it has no place there.
     fn seen_by(&self, promoted: bool, operation: &Operation) -> Option<Operation> {
+        // An answer without an index is attributed to the old branch, after any cut.
         let (epoch, index) = position(operation).unwrap_or((self.old_epoch, u64::MAX));
         if !matches!(operation.outcome, Outcome::Ok(_)) || (epoch > self.old_epoch) == promoted {
             return Some(operation.clone());

@@ -3,7 +3,7 @@
 //! A history is a list of operations in any order, kept as one JSON object a line. Times are
 //! microseconds of the harness's own monotonic clock since the run began, taken before a request
 //! was sent and after its answer was read. An operation without a certain answer stays unknown for
-//! ever: it may take effect at any time after it was asked, or never.
+//! ever: it may take effect at any time after it was sent, or never.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,8 @@ pub struct Operation {
     pub outcome: Outcome,
 }
 
-/// The request. Keys are names within the run; every value that is written is written once.
+/// A request. A key names a secret within the run. No two writes have the same value, so the value that a read
+/// returns identifies its write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
@@ -34,9 +35,9 @@ pub enum Action {
     Write {
         key: String,
         value: u64,
-        /// KV v2's check-and-set: the version that must be the current one, 0 for none.
+        /// KV v2's check-and-set: the version that must be current, or 0 if the secret must not exist yet.
         cas: Option<u64>,
-        /// The same for each repeat of one write, which must take effect at most once.
+        /// All repeats of one write carry the same idempotency key, and together take effect at most once.
         idempotency_key: Option<String>,
     },
     /// Deletes the newest version (KV v2), or the secret (KV v1).
@@ -83,7 +84,7 @@ impl Action {
     }
 }
 
-/// How new an answer had to be.
+/// The consistency that the client demanded of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Freshness {

@@ -13,6 +13,7 @@ use crate::history::{Operation, Outcome};
 use crate::register::{Read, Register, Write};
 use crate::verdict::Verdict;
 
+/// Checks that no write took effect twice, and that no idempotency key was accepted for two different writes.
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     let mut verdict = Verdict::new(Checker::IdempotentOnce.name());
@@ -36,6 +37,7 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
         }
 
         two_versions(register, &mut verdict);
+        // A value that two writes wrote may rightly come back.
         if register.ambiguous.is_none() {
             came_back(register, &mut verdict);
         }
@@ -44,7 +46,7 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     verdict
 }
 
-/// Finds values with two versions, by acknowledgements and reads of every freshness.
+/// Reports each value that appears with two different versions, in acknowledgements or in reads of any freshness.
 fn two_versions(register: &Register<'_>, verdict: &mut Verdict) {
     let acknowledged = register.writes.iter().flat_map(|write| {
         write.attempts.iter().filter_map(|attempt| match &attempt.outcome {
@@ -83,6 +85,7 @@ fn came_back(register: &Register<'_>, verdict: &mut Verdict) {
         *last = read.operation;
     }
 
+    // Look for a read of something else that lies wholly between those two reads.
     for (value, (first, last)) in spans {
         let from = reads.partition_point(|read| read.operation.invoked_us <= first.returned_us);
         let between = reads[from..].iter().take_while(|read| read.operation.invoked_us < last.invoked_us);

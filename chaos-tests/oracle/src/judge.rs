@@ -1,4 +1,4 @@
-//! All checkers on one history, and one report.
+//! Runs all checkers on a history, and collects their verdicts in one report.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -103,6 +103,7 @@ fn evidence(history: &[Operation]) -> Verdict {
 }
 
 impl Report {
+    /// Sums up the verdicts. An empty history is undecided, because it proves nothing.
     #[must_use]
     pub fn judgement(&self) -> Judgement {
         if self.verdicts.iter().any(|verdict| !verdict.violations.is_empty()) {

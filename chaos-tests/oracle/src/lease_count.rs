@@ -17,6 +17,7 @@ pub const MOST: &str = "most-";
 /// The status that refuses a token because the quota is used up.
 pub const STATUS_FULL: u16 = 429;
 
+/// Checks each role whose name states a quota.
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
     let mut verdict = Verdict::new(Checker::LeaseCount.name());
@@ -52,12 +53,14 @@ fn most(role: &str) -> Option<usize> {
     role.strip_prefix(MOST)?.split_once('-')?.0.parse().ok()
 }
 
+/// A role with a quota, and the parts of the history that it is judged by.
 struct Role<'t, 'h> {
     name: &'h str,
     most: usize,
     /// All requests for tokens, whatever their outcome.
     asked: Vec<&'h Operation>,
     tokens: &'t Tokens<'h>,
+    /// The operations of the whole history that certainly added an entry to the log.
     commits: &'t [&'h Operation],
 }
 
@@ -101,7 +104,8 @@ impl<'h> Role<'_, 'h> {
     /// Returns the creations of the tokens that may have existed before `refused` was answered, and had not
     /// certainly ended when it was sent.
     fn perhaps_there(&self, refused: &Operation) -> Vec<&'h Operation> {
-        // An expired lease counts until the next entry deletes it, which takes as long as the disks do.
+        // An expired lease counts until the next log entry deletes it, and slow disks can delay that entry. So an
+        // expiry only makes room for certain if a later commit was acknowledged.
         let before = self.commits.iter().filter(|commit| commit.returned_us < refused.invoked_us);
         let last_commit = before.max_by_key(|commit| commit.invoked_us);
         let ended: Vec<&Operation> = self
@@ -165,7 +169,7 @@ mod tests {
     fn there_are_never_more_than_it_allows() {
         expect(&[], 0);
         expect(&[made(20..30, "c")], 1);
-        // All at once, at as many nodes.
+        // The three requests overlap.
         expect(&[made(6..14, "c")], 1);
         expect(&[refused(20..30)], 0);
     }
@@ -178,7 +182,7 @@ mod tests {
         }
         expect(&[refused_with(503, 20..30, revoking("a")), made(40..50, "c")], 1);
         expect(&[access(20..30, revoking_all()), made(40..50, "c"), made(45..55, "d")], 0);
-        // Their time is over, or may be.
+        // The first tokens make room once they may have expired.
         expect(&[made(2_990..2_995, "c")], 1);
         expect(&[made(3_010..3_020, "c")], 0);
     }

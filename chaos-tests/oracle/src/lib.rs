@@ -8,13 +8,13 @@
 //!   control [`revocation`], [`token_life`], [`lockout`], [`wrapping`], [`lease_count`],
 //!   [`second_factor`], [`signed_login`]. [`order`] and [`tokens`] hold the certain facts that some
 //!   of them build on.
-//! - [`judge`] runs them all; [`verdict`] is how they report. The program `conclave-oracle` does it
-//!   to a file.
+//! - [`judge`] runs all checkers, and [`verdict`] has the types in which they report. The program
+//!   `conclave-oracle` judges a history in a file.
 //! - [`fork`] judges the two branches of a history in which a site was promoted.
-//! - [`delivery`] judges something else: the files that agents have written for applications.
+//! - [`delivery`] judges no history, but the files that agents have written for applications.
 //! - [`availability`] says which requests must be served during faults, and how soon.
 //!
-//! Nothing here knows a server: it can judge any history, also one made by hand or by a simulation.
+//! This crate never talks to a server, so it can also judge a history that was made by hand or by a simulation.
 
 pub mod access;
 pub mod acknowledged;

@@ -1,8 +1,8 @@
-//! A list holds every name that was surely there, and none that was surely not.
+//! A list shows every name that certainly existed, and no name that certainly did not.
 //!
-//! A name is there from its first write on: of data or, in KV v2, of metadata. In KV v1 a delete
-//! takes it away; a soft delete of KV v2 does not. What overlaps the list, or has an unknown
-//! outcome, may go either way.
+//! A name exists from the first write of its secret's data or, in KV v2, metadata. A delete in KV v1 removes
+//! the name, but a soft delete in KV v2 does not. A change that overlaps the list in time, or whose outcome is
+//! unknown, may or may not be visible in the list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +17,8 @@ use crate::verdict::Verdict;
 #[must_use]
 pub fn check(history: &[Operation], registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     let mut verdict = Verdict::new(Checker::List.name());
+
+    // Group the changes by folder and name. A write of metadata counts for the secret that it belongs to.
     let mut folders: BTreeMap<&str, BTreeMap<&str, Presence<'_>>> = BTreeMap::new();
     for (key, register) in registers {
         let secret = match Location::of(key) {
@@ -61,7 +63,7 @@ pub fn check(history: &[Operation], registers: &BTreeMap<&str, Register<'_>>) ->
     verdict
 }
 
-/// When a name came and went.
+/// The changes that create and remove one name.
 #[derive(Default)]
 struct Presence<'h> {
     writes: Vec<Change<'h>>,
@@ -71,7 +73,7 @@ struct Presence<'h> {
 #[derive(Clone, Copy)]
 struct Change<'h> {
     invoked_us: u64,
-    /// When it had taken effect at the latest, if anything proves that it did.
+    /// The time by which the change had taken effect, or `None` if nothing proves that it did.
     effective_by_us: Option<u64>,
     operation: &'h Operation,
 }

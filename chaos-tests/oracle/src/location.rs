@@ -1,5 +1,5 @@
-//! A key's name tells its secret's engine and path: the engine decides the effect of a delete, and
-//! which versions expire.
+//! Derives a secret's engine and path from the name of its key. The engine decides what a delete does, and
+//! whether versions expire.
 
 /// First segment of the keys of a KV v1 mount.
 pub const PLAIN: &str = "plain";
@@ -12,7 +12,7 @@ pub const FLEETING: &str = "lasts-";
 pub enum Location<'k> {
     /// KV v2: a delete hides the newest version, and the name stays.
     Versioned { path: &'k str },
-    /// KV v1: a delete takes the secret away, name and all.
+    /// KV v1: a delete removes the secret, including its name.
     Plain { path: &'k str },
     /// A note in the custom metadata of the versioned secret at `path`.
     Metadata { path: &'k str },

@@ -1,6 +1,6 @@
-//! Wrong passwords lock a user out: from then on and for the lockout's time even the right one is
-//! refused, whichever node leads. A user with fewer wrong ones is never locked out, and no lockout
-//! lasts longer.
+//! Enough wrong passwords lock a user out: for the lockout's duration even the right password is refused,
+//! whichever node leads. A user with fewer wrong passwords than the threshold is never locked out, and no
+//! lockout outlasts its duration.
 //!
 //! A user's name states the rules: `locks-3-12000/ann` is locked out by 3 wrong passwords for
 //! 12,000 ms. The server must count wrong passwords for longer than the history lasts.
@@ -22,6 +22,7 @@ const SLACK_US: u64 = SLACK_MS * US_PER_MS;
 const STATUS_WRONG: u16 = 400;
 const STATUS_LOCKED: u16 = 403;
 
+/// Checks every password login against the lockout rules in its user's name.
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
     let mut verdict = Verdict::new(Checker::Lockout.name());
@@ -130,8 +131,8 @@ impl<'h> User<'h> {
         }
     }
 
-    /// Returns the wrong passwords that certainly kept the user locked out for the whole time of `login`, if
-    /// there are such.
+    /// Returns the wrong passwords that certainly kept the user locked out for the whole time of `login`, or
+    /// `None` if the user may not have been locked out.
     fn surely_locked(&self, login: &Login<'h>) -> Option<Vec<&'h Operation>> {
         let at = login.operation;
         let counted = self.logins.iter().filter(|other| {
@@ -240,7 +241,7 @@ mod tests {
         expect(&then(came_in(40..50)), 1);
         expect(&[&guesses[..], &[came_in(40..50), came_in(45..55)]].concat(), 2);
         expect(&then(came_in(6_000..7_010)), 1);
-        // It may be over, if time is taken with its slack.
+        // Within the tolerance for clocks, the lockout may already be over.
         expect(&then(came_in(6_000..7_030)), 0);
         expect(&then(locked(6_000..7_030, true)), 0);
     }
@@ -249,7 +250,7 @@ mod tests {
     fn a_further_wrong_one_is_not_even_looked_at() {
         expect(&[wrong(0..10), wrong(20..30), locked(40..50, false)], 0);
         expect(&[wrong(0..10), wrong(20..30), wrong(40..50)], 1);
-        // At the same time, it may have been one of the two.
+        // The third guess overlaps the second, so it may have been counted before the lockout.
         expect(&[wrong(0..10), wrong(20..30), wrong(25..50)], 0);
     }
 
@@ -269,7 +270,7 @@ mod tests {
         expect(&[&before[..], &[came_in(60..70)]].concat(), 0);
         expect(&[&before[..], &[locked(60..70, true)]].concat(), 1);
         expect(&[&before[..], &[wrong(60..70), came_in(80..90)]].concat(), 1);
-        // The user may have logged in between the two.
+        // The user may have logged in between the two wrong passwords.
         let unsure = unknown_access(12..15, login(true));
         expect(&[wrong(0..10), unsure, wrong(20..30), came_in(40..50)], 0);
     }
@@ -284,7 +285,7 @@ mod tests {
 
     #[test]
     fn guesses_that_lie_far_apart_prove_nothing() {
-        // The first two locked the user out, and that was over before the third.
+        // The first two guesses locked the user out, and the lockout was over before the third.
         expect(&[wrong(0..10), wrong(20..30), wrong(9_500..9_510), came_in(9_600..9_610)], 0);
     }
 

@@ -1,5 +1,5 @@
-//! `conclave-oracle [FILE...]`: judges published histories, one operation as JSON a line; without a
-//! file, standard input.
+//! `conclave-oracle [FILE...]` judges a recorded history, which has one operation as JSON on each line.
+//! Without a file, the program reads standard input.
 //!
 //! Several files are parts of one history. Exit status: 0 clean, 1 violated, 2 undecided or not readable.
 

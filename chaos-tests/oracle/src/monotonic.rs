@@ -1,11 +1,13 @@
 //! Nothing runs backwards: a request that began after an answer had returned is not answered from
 //! an older state.
 //!
-//! For linearizable answers this holds across all clients, nodes and keys (`X-Conclave-Index`) and
-//! across all clients and nodes for each key (versions). A node's own state does not go back
-//! either, so it holds for what one client reads of a key at one node, stale or not. The time that
-//! writes are given is the cluster's: it may differ a little between nodes, and never goes back by
-//! more.
+//! Four numbers must not fall:
+//!
+//! - `X-Conclave-Index` in linearizable answers, across all clients, nodes and keys.
+//! - A key's version in linearizable answers, across all clients and nodes.
+//! - A key's version as one client reads it at one node. This includes stale reads, because a node's own state
+//!   never goes back.
+//! - The cluster's time that writes are stamped with. It may differ a little between nodes, so it may fall by that much.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +16,7 @@ use conclave_faults::Checker;
 use crate::history::{Action, Freshness, Operation, Outcome};
 use crate::verdict::Verdict;
 
-/// How far the times of two nodes may be apart.
+/// How far two nodes may disagree about the cluster's time.
 const TIME_SLACK_MS: u64 = 2_000;
 
 #[must_use]
@@ -28,7 +30,7 @@ pub fn check(history: &[Operation]) -> Verdict {
     for operation in history {
         let Outcome::Ok(answer) = &operation.outcome else { continue };
         let stale = matches!(operation.action, Action::Read { freshness: Freshness::Stale { .. }, .. });
-        // A repeat gets the first answer again, with its version.
+        // A write with an idempotency key may be a repeat, which gets the first answer again, with its old version.
         let repeat = matches!(operation.action, Action::Write { idempotency_key: Some(_), .. });
         if let (Some(number), false) = (answer.index, stale) {
             indexes.push(Numbered { number, operation });
@@ -61,6 +63,7 @@ pub fn check(history: &[Operation]) -> Verdict {
     verdict
 }
 
+/// An operation, and the index, version or time in its answer.
 #[derive(Debug, Clone, Copy)]
 struct Numbered<'h> {
     number: u64,

@@ -1,4 +1,4 @@
-//! Which of two things surely came first, and whether an answer is older than it may be.
+//! Decides whether a read shows a state that had certainly been replaced before a given moment.
 //!
 //! Only what real time or version numbers prove counts as certain. Everything else gets the benefit of the
 //! doubt. So the rules here are weaker than linearizability, but they need no search, they hold for stale
@@ -16,13 +16,14 @@ pub struct Order<'r, 'h> {
     /// The send times of writes, sorted by the time when each had certainly taken effect. Every entry holds
     /// the latest send time so far.
     writes: Vec<HighWaterMark<'h>>,
-    /// Like `writes`, but for deletes. Empty if an undelete may have brought back what they hid.
+    /// Like `writes`, but for deletes. Empty if the register has an undelete, which may have undone any delete.
     deletes: Vec<HighWaterMark<'h>>,
     /// For each delete and destroy, its send time and the latest time at which it, or one sent earlier, can
     /// have taken effect. Sorted by send time.
     hidden_until: Vec<(u64, u64)>,
 }
 
+/// The greatest version or send time that is proven from a moment on, with the operation that proves it.
 #[derive(Debug, Clone, Copy)]
 struct HighWaterMark<'h> {
     since_us: u64,
@@ -35,7 +36,7 @@ struct HighWaterMark<'h> {
 #[derive(Debug)]
 pub struct Outdated<'h> {
     pub reason: String,
-    /// The operation that it should have shown, and the source of the value that it did show.
+    /// The operation whose effect the answer should have shown, and the source of the value that it did show.
     pub operations: Vec<&'h Operation>,
 }
 
@@ -99,6 +100,7 @@ impl<'r, 'h> Order<'r, 'h> {
         let replaced = [&self.writes, &self.deletes].into_iter();
         let later =
             replaced.filter_map(|known| before(known, moment_us)).find(|by| by.number > effective_us)?;
+
         let mut operations = vec![later.operation];
         operations.extend(writer.seen.map(|seen| seen.operation));
         operations.extend(&writer.attempts);
@@ -114,6 +116,7 @@ impl<'r, 'h> Order<'r, 'h> {
         if hidden_until.is_some_and(|until| until >= newest.number) {
             return None;
         }
+
         let reason = "shows nothing, though a value was there before and no later delete hid it".to_owned();
         Some(Outdated { reason, operations: vec![newest.operation] })
     }
@@ -137,6 +140,7 @@ fn greatest_so_far<'h>(known: impl Iterator<Item = (u64, u64, &'h Operation)>) -
     let known = known.map(|(since_us, number, operation)| HighWaterMark { since_us, number, operation });
     let mut known: Vec<HighWaterMark<'h>> = known.collect();
     known.sort_by_key(|known| (known.since_us, known.number));
+
     for at in 1..known.len() {
         if known[at - 1].number > known[at].number {
             known[at] = HighWaterMark { since_us: known[at].since_us, ..known[at - 1] };

@@ -2,8 +2,8 @@
 //!
 //! Repeats under one idempotency key are one write here: it took effect at most once, after the
 //! first of them was sent and before the first acknowledgement returned. Requests that were
-//! certainly refused are left out. A value that was read proves that its write took effect,
-//! whatever the writer's answer, and when at the latest: before that read returned.
+//! certainly refused are left out. A linearizable read of a value proves that the value's write took
+//! effect before the read returned, even if the writer got no answer.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -21,7 +21,7 @@ pub struct Register<'h> {
     pub version_reads: Vec<Read<'h>>,
     /// For each value, the index in `writes` of the write that wrote it.
     source: HashMap<u64, usize>,
-    /// A value that more than one write wrote: nothing can be said about its readers.
+    /// A value that more than one write wrote, if there is one. A read of that value does not identify its write.
     pub ambiguous: Option<u64>,
 }
 
@@ -35,6 +35,7 @@ pub struct Write<'h> {
     /// When the first acknowledgement returned.
     pub acknowledged_us: Option<u64>,
     pub acknowledged_version: Option<u64>,
+    /// The first linearizable read that returned this write's value.
     pub seen: Option<FirstRead<'h>>,
     /// The requests that sent this write, except those that were refused.
     pub attempts: Vec<&'h Operation>,
@@ -48,7 +49,7 @@ pub struct FirstRead<'h> {
     pub operation: &'h Operation,
 }
 
-/// A soft delete of the newest version, its undoing, or the destruction of a version.
+/// A delete, an undelete or a destroy: a change that makes no new version.
 #[derive(Debug, Clone)]
 pub struct Mark<'h> {
     pub act: Act,
@@ -128,8 +129,8 @@ impl<'h> Register<'h> {
             || self.marks.iter().any(|mark| mark.act != Act::Delete)
     }
 
-    /// Connects values with the operations that wrote and read them. Must be called again after facts were
-    /// removed.
+    /// Finds each value's write, and each write's first read. Must be called again after reads were removed from
+    /// the register.
     pub(crate) fn connect(&mut self) {
         self.source.clear();
         for (at, write) in self.writes.iter_mut().enumerate() {
@@ -157,6 +158,7 @@ impl<'h> Register<'h> {
 #[must_use]
 pub fn registers(history: &[Operation]) -> BTreeMap<&str, Register<'_>> {
     let mut registers: BTreeMap<&str, Register<'_>> = BTreeMap::new();
+    // Maps a write's key, idempotency key, value and check-and-set to its index in the register's `writes`.
     let mut once: HashMap<(&str, &str, u64, Option<u64>), usize> = HashMap::new();
     for operation in history {
         let Some(key) = operation.action.key() else { continue };

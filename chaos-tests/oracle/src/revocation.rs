@@ -1,5 +1,5 @@
-//! A revocation holds at every node from its acknowledgement on: for a token, its descendants, and
-//! a rule that a policy lost. Rights that were not revoked, or were given back, are not refused.
+//! Once a revocation is acknowledged, every node refuses the token and its descendants. The same holds for a rule
+//! that was removed from a policy. Rights that were not revoked, or were granted again, are not refused.
 //!
 //! A refusal of a token without any revocation is not judged here: its lifetime decides
 //! ([`crate::token_life`]).
@@ -12,6 +12,7 @@ use crate::verdict::Verdict;
 
 const US_PER_MS: u64 = 1_000;
 
+/// Checks every use of a token against the revocations and policy changes before it.
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
     let mut verdict = Verdict::new(Checker::Revocation.name());
@@ -92,7 +93,7 @@ mod tests {
         Access::Withdraw { policy: "p".to_owned() }
     }
 
-    /// A policy with its rule, a token, and one that was made by it.
+    /// Returns the creation of a policy with its rule, of a token, and of that token's child.
     fn begun() -> Vec<Operation> {
         vec![access(0..5, granting()), made(10..20, "t", None), made(30..40, "child", Some("t"))]
     }
@@ -112,11 +113,11 @@ mod tests {
         let revoked = access(50..60, revoking("t"));
         expect(&[revoked.clone(), refused_with(403, 70..80, reading("t"))], 0);
         expect(&[revoked.clone(), access(70..80, reading("t"))], 1);
-        // Asked before it was acknowledged, it may have come first.
+        // A read that was sent before the revocation was acknowledged may have come first.
         expect(&[revoked.clone(), access(55..80, reading("t"))], 0);
         // Without an acknowledgement, the revocation need not hold.
         expect(&[unknown_access(50..60, revoking("t")), access(70..80, reading("t"))], 0);
-        // It may not renew itself either, nor make others.
+        // A revoked token can neither renew itself nor create other tokens.
         expect(&[revoked.clone(), access(70..80, Access::RenewToken { token: "t".to_owned() })], 1);
         expect(&[revoked, made(70..80, "late", Some("t"))], 1);
     }

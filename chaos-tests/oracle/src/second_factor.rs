@@ -12,6 +12,7 @@ use crate::history::{Action, Operation, Outcome};
 use crate::tokens::{TokenOutcome, is_ok, treated};
 use crate::verdict::Verdict;
 
+/// Checks each person's logins with one-time codes.
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
     let mut verdict = Verdict::new(Checker::SecondFactor.name());

@@ -1,5 +1,5 @@
-//! A mount for tokens of another signer accepts the tokens that were signed with its trusted key,
-//! and no others: at every node, from the moment that a change of the key was acknowledged.
+//! A JWT login mount accepts the tokens that were signed with its trusted key, and no others. Once a change of
+//! the key is acknowledged, this holds for the new key at every node.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +14,11 @@ use crate::verdict::Verdict;
 struct Mount<'h> {
     /// The keys that the mount was told to trust, without the changes that certainly had no effect.
     told: Vec<(u64, &'h Operation)>,
+    /// The logins, each with the key that signed its token.
     logins: Vec<(u64, &'h Operation)>,
 }
 
+/// Checks every login with a signed token against the keys that its mount was told to trust.
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
     let mut verdict = Verdict::new(Checker::SignedLogin.name());

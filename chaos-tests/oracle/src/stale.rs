@@ -1,4 +1,4 @@
-//! A stale answer states its age, is no older than that, and shows a state that existed.
+//! The answer to a stale read states its age, is no older than it states, and shows a state that existed.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,7 +9,7 @@ use crate::order::Order;
 use crate::register::{Read, Register};
 use crate::verdict::Verdict;
 
-/// Nodes state whole milliseconds and round down.
+/// An answer may be this much older than it states, because nodes round the age down to whole milliseconds.
 const ROUNDING_US: u64 = 1000;
 
 #[must_use]
@@ -27,6 +27,7 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     verdict
 }
 
+/// Judges one stale read, whose client allowed an age of `bound_ms`.
 fn judge<'h>(
     register: &Register<'h>,
     order: &Order<'_, 'h>,

@@ -1,4 +1,5 @@
-//! Short words for histories made by hand: of one key, each operation by a client of its own, at node 1.
+//! Helpers for hand-made histories. By default, all operations are on one key at node 1, and an operation's client
+//! number is its start time.
 
 use std::ops::Range;
 
@@ -27,7 +28,7 @@ pub fn undelete(version: u64) -> Action {
     Action::Undelete { key: KEY.to_owned(), version }
 }
 
-/// Times are milliseconds.
+/// Builds an operation that is in flight during `ms`, in milliseconds.
 fn operation(ms: Range<u64>, action: Action, outcome: Outcome) -> Operation {
     let (invoked_us, returned_us) = (ms.start * 1000, ms.end * 1000);
     let client = u32::try_from(ms.start).expect("short histories");
@@ -104,7 +105,7 @@ pub fn list(ms: Range<u64>, folder: &str, names: &[&str]) -> Operation {
     operation(ms, Action::List { folder: folder.to_owned() }, Outcome::Ok(answer))
 }
 
-/// The same of another key.
+/// Returns the operation with its key replaced by `other`.
 pub fn on(other: &str, mut operation: Operation) -> Operation {
     match &mut operation.action {
         Action::Read { key, .. }

@@ -1,4 +1,4 @@
-//! A token lasts for its TTL since it was made or renewed last, and no longer; its ancestors likewise.
+//! A token is valid for its TTL after its creation or its last renewal, and no longer. It also expires with any ancestor.
 //!
 //! [`crate::tokens`] says which clock counts. The rule holds however the nodes' clocks are changed, with a
 //! tolerance of [`SLACK_MS`](crate::tokens::SLACK_MS).
@@ -9,6 +9,7 @@ use crate::history::Operation;
 use crate::tokens::{TokenOutcome, Tokens};
 use crate::verdict::Verdict;
 
+/// Checks that no token is honoured after it has expired, or refused before.
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
     let mut verdict = Verdict::new(Checker::TokenLife.name());
@@ -62,7 +63,7 @@ mod tests {
         Access::RenewToken { token: "t".to_owned() }
     }
 
-    /// A token of five seconds, and one of a minute that was made by it.
+    /// Judges `more` after the creation of a token with a TTL of five seconds, and of its child with a TTL of a minute.
     #[track_caller]
     fn expect(more: &[Operation], violations: usize) {
         let begun = [made(0..10, "t", None, 5_000), made(20..30, "child", Some("t"), 60_000)];

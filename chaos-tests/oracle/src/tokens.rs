@@ -1,4 +1,5 @@
-//! Certain facts about the tokens and policies of a history, from acknowledged and possible operations.
+//! Derives what is certain about the tokens and policies of a history, from the operations that were acknowledged
+//! and the operations whose outcome is unknown.
 //!
 //! The cluster's time is kept by its leader and advances at a true clock's pace. Wrong wall clocks do not
 //! affect it as long as a node that knows the time is alive. The error from changes of leader and from delays
@@ -12,7 +13,7 @@ use crate::history::{Action, Operation, Outcome};
 
 const US_PER_MS: u64 = 1_000;
 const SLACK_US: u64 = SLACK_MS * US_PER_MS;
-/// More ancestors than a token can have.
+/// More ancestors than a token can have. The limit ends the walk through a history whose parents form a cycle.
 const ANCESTORS_MAX: usize = 64;
 
 /// All tokens and policies of a history.
@@ -33,9 +34,10 @@ pub struct Token<'h> {
     pub made: &'h Operation,
     /// Acknowledged renewals, and those with an unknown outcome.
     renewals: Vec<&'h Operation>,
+    /// Acknowledged revocations that cover the token, and those with an unknown outcome.
     revocations: Vec<&'h Operation>,
-    /// Revocations of all tokens of its role that may have missed this token, because it was created
-    /// meanwhile.
+    /// Revocations of all tokens of this token's role that may or may not cover it, because they were sent before
+    /// the token's creation returned.
     passing: Vec<&'h Operation>,
 }
 
@@ -66,6 +68,7 @@ pub enum TokenOutcome {
 pub struct Ended<'h> {
     /// The token that ended: the request's own or an ancestor. `None` for a policy's rule.
     pub of: Option<&'h str>,
+    /// The operation that revoked the token or removed the rule.
     pub by: &'h Operation,
 }
 
@@ -141,7 +144,7 @@ impl<'h> Tokens<'h> {
         Some(line)
     }
 
-    /// The tokens of a role, as far as the history tells.
+    /// Returns the tokens of a role whose creation was acknowledged.
     pub fn of_role(&self, role: &str) -> impl Iterator<Item = &Token<'h>> {
         self.tokens.values().filter(move |token| token.role == Some(role))
     }
@@ -160,7 +163,8 @@ impl<'h> Tokens<'h> {
         revoked.or_else(withdrawn)
     }
 
-    /// Whether no request can have ended the token, or removed its rule, when `usage` was in flight.
+    /// Returns whether, while `usage` was in flight, no request can have revoked the token or an ancestor, and the
+    /// policy certainly had its rule if `usage` needs it.
     #[must_use]
     pub fn is_surely_granted(&self, usage: &Usage<'h>, line: &[&Token<'h>]) -> bool {
         let untouched = !line.iter().any(|token| token.may_be_revoked_by(usage.operation.returned_us));
@@ -200,7 +204,7 @@ impl<'h> Token<'h> {
         self.revocations.iter().chain(&self.passing).any(|by| by.invoked_us <= at_us)
     }
 
-    /// Whether the token was certainly valid at this moment, if its ancestors were.
+    /// Returns whether the token was certainly valid at `at_us`, provided that its ancestors were.
     #[must_use]
     pub fn surely_holds_at(&self, at_us: u64) -> bool {
         let extended = std::iter::once(&self.made).chain(&self.renewals);
@@ -244,7 +248,7 @@ impl<'h> Token<'h> {
         Some(late_us / US_PER_MS + SLACK_MS)
     }
 
-    /// The token's creation and renewals, except `but`.
+    /// Returns the token's creation and renewals, except `but`, because a renewal must not justify itself.
     fn extended<'t>(&'t self, but: &'t Operation) -> impl Iterator<Item = &'h Operation> + 't {
         std::iter::once(self.made)
             .chain(self.renewals.iter().copied())
@@ -265,7 +269,7 @@ pub(crate) fn surely<'h>(
     (!undone).then_some(last)
 }
 
-/// The operations that may have taken effect before `at` was answered.
+/// Returns the operations in `of` that were sent before `at` was answered, and so may have taken effect by then.
 fn asked_by<'o, 'h>(of: &'o [&'h Operation], at: &'o Operation) -> impl Iterator<Item = &'h Operation> + 'o {
     of.iter().copied().filter(|one| one.invoked_us <= at.returned_us)
 }

@@ -26,7 +26,7 @@ pub struct Violation {
     pub operations: Vec<Operation>,
 }
 
-/// An undecided case: never a pass.
+/// A case that a checker could not decide. It never counts as a pass.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Undecided {
     pub key: String,

@@ -18,6 +18,7 @@ pub const KEPT_MOST: u64 = 10;
 /// Versions that a secret keeps after clients have written its metadata: they set this as `max_versions`.
 pub const KEPT_LEAST: u64 = 4;
 
+/// Checks every read of a version by its number.
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     let mut verdict = Verdict::new(Checker::Versions.name());
@@ -38,6 +39,7 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     verdict
 }
 
+/// The reason why a read is wrong, and the other operations that prove it.
 type Finding<'h> = (String, Vec<&'h Operation>);
 
 /// Returns a finding if the read should not have returned `value` for this version.
@@ -107,6 +109,7 @@ fn missing<'h>(
             && write.effective_by_us().is_some_and(|us| us < read.operation.invoked_us)
     })?;
 
+    // A delete or a destroy explains the empty read, unless it was acknowledged before the write began.
     let hidden = register.marks.iter().any(|mark| {
         let may_hit = match mark.act {
             Act::Delete => true,

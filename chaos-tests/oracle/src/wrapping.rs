@@ -22,6 +22,7 @@ struct Wrapped<'h> {
     refused: Vec<&'h Operation>,
 }
 
+/// Checks every request to unwrap an answer.
 #[must_use]
 pub fn check(history: &[Operation]) -> Verdict {
     let mut verdict = Verdict::new(Checker::Wrapping.name());
@@ -71,6 +72,7 @@ impl<'h> Wrapped<'h> {
             }
         }
 
+        // A refusal is wrong if the answer was wrapped, had not expired, and cannot have been unwrapped yet.
         for refused in &self.refused {
             let taken = self.asked.iter().any(|other| other.invoked_us <= refused.returned_us);
             let lasts = refused.returned_us + SLACK_US < wrap.invoked_us + ttl_us;

@@ -19,7 +19,7 @@ const TIMEOUT_US: u64 = 30_000_000;
 /// The range of pauses between two requests of a client.
 const PAUSE_US: (u64, u64) = (50_000, 1_500_000);
 
-/// Clients that ask for users, and sometimes give them back.
+/// Clients that request database users, and sometimes revoke their leases.
 pub struct Borrowers {
     borrowers: Vec<Borrower>,
     database: Arc<SimDatabase>,
@@ -30,13 +30,14 @@ pub struct Borrowers {
 enum RequestKind {
     User,
     Revoke,
-    /// The password of one of two users that take turns.
+    /// A read of the password of the static role that rotates between two users.
     Password,
 }
 
 struct Borrower {
     dice: Dice,
     free_at_us: u64,
+    /// The current request: the slot for its answer, the time when it was sent, and its kind.
     in_flight: Option<(Slot, u64, RequestKind)>,
     /// The client's last lease, which it may revoke with its next request.
     lease: Option<String>,
@@ -62,8 +63,8 @@ impl Borrowers {
                     continue;
                 };
 
-                // Only quick answers are judged, because a password may be rotated while a slow answer is
-                // under way.
+                // Only answers within half a rotation period are judged, because a password may be rotated while a
+                // slower answer is under way.
                 if kind == RequestKind::Password
                     && answer.status == 200
                     && now_us < sent_us + TWO_USERS.1 * 500_000

@@ -8,14 +8,14 @@ use conclave_faults::Checker;
 use crate::host::Host;
 use crate::random::Trace;
 
-/// Compares votes as Raft does: by term, then by node.
+/// A term and a Raft id. The tuple compares as Raft's votes do: by term, then by id.
 type Vote = (u64, u64);
 
 #[derive(Default)]
 pub struct Invariants {
     /// All leaders so far. One term may have several, each with its own vote.
     leaders: BTreeSet<Vote>,
-    /// By index, the state's hash after some node applied that entry.
+    /// For each log index, the state's hash at the first node that was seen to have applied the log that far.
     hashes: BTreeMap<u64, [u8; 32]>,
     /// The encoding of each applied log entry, as first seen at any node, by index.
     entries: BTreeMap<u64, Vec<u8>>,
@@ -35,13 +35,16 @@ pub struct Checked {
     pub leases: u64,
 }
 
+/// A node's state at its last check.
 #[derive(Default)]
 struct LastObserved {
     raft_id: u64,
+    /// How often the node's server had been started.
     life: u64,
     vote: Vote,
     applied: u64,
     time_ms: u64,
+    /// The index up to which the node's log was compared with the other logs.
     checked_entries: u64,
 }
 
@@ -66,9 +69,11 @@ impl Invariants {
     pub fn check_node(&mut self, now_us: u64, host: &Host) -> Result<()> {
         let Some(cluster) = host.cluster() else { return Ok(()) };
         let node_id = host.node_id;
+        // A node that the cluster has rejected is not judged, because it will rejoin under a new Raft id.
         if host.rejoins && cluster.raft().roster().incarnations.rejection().is_some() {
             return Ok(());
         }
+
         let raft = cluster.raft_metrics();
         if let Err(fatal) = &raft.running_state {
             bail!("node {node_id} has stopped: {fatal}");
@@ -136,6 +141,7 @@ impl Invariants {
             );
             self.checked.hashes += 1;
             self.check_log(host, applied)?;
+
             self.trace.note(&[now_us, node_id, vote.0, vote.1, applied]);
             tracing::trace!(
                 now_us,

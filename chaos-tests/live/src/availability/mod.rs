@@ -1,5 +1,5 @@
-//! Availability during faults: a modest client at each node reads, writes and logs in without retries, and each of its
-//! requests is held against the bound that the faults of its time give.
+//! Judges availability during faults. At each node, *modest clients* read, write and log in at a low rate and never retry.
+//! Each request must succeed within a time limit that depends on the faults that were in effect meanwhile.
 
 pub mod stalls;
 mod verdict;
@@ -30,6 +30,7 @@ impl ModestClients {
     pub fn start(shared: &Arc<Shared>, folder: &Path) -> anyhow::Result<Self> {
         let all_answered = Arc::default();
         let stalls = tokio::spawn(stalls::watch(folder.join("stalls"), Arc::clone(&all_answered)));
+
         let mut clients = Vec::new();
         for (node, url) in shared.urls.iter().enumerate() {
             for request in Request::ALL {
@@ -58,6 +59,7 @@ impl ModestClients {
     }
 }
 
+/// Repeats one kind of request at one node until the run stops, and returns all attempts.
 async fn ask(client: Client, request: Request, node: usize, shared: Arc<Shared>) -> Vec<Attempt> {
     let mut attempts = Vec::new();
     while !shared.stop.load(Ordering::Relaxed) {

@@ -1,4 +1,5 @@
-//! How much time the machine itself has taken from a request. No fault touches what is measured here.
+//! Measures stalls of the machine that runs the test, so that the servers are not blamed for them. No injected fault
+//! affects these measurements.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -9,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 
-/// Half of the time for which a server lets a request wait. If the machine took as much, no outcome says anything about the server.
+/// A request is not judged if the machine may have delayed it by this much, because its outcome then says nothing
+/// about the server. This is half of the time for which a server lets a request wait.
 pub const STARVED: Duration = Duration::from_millis(2500);
 const PAUSE: Duration = Duration::from_millis(50);
-/// A pause and a sync that take longer than this together have met a stall.
+/// The time that one pause and one sync may take together. Any more counts as a stall.
 const USUAL: Duration = Duration::from_millis(100);
 /// A stall leaves queues and elections behind, so its length is multiplied by this weight. It also counts if
 /// it ended at most `AFTERMATH` before the request.
@@ -24,6 +26,7 @@ const PER_WAITING: Duration = Duration::from_millis(300);
 #[derive(Debug, Clone, Copy)]
 pub struct Sample {
     pub began: Instant,
+    /// How long the pause and the sync took together.
     pub took: Duration,
     /// The number of runnable threads on the machine, per processor.
     pub runnable: f64,
@@ -54,10 +57,11 @@ pub async fn watch(path: PathBuf, stop: Arc<AtomicBool>) -> anyhow::Result<Vec<S
     Ok(samples)
 }
 
-/// How much longer a request between these moments may have taken because of the machine.
+/// Returns how much the machine may have delayed a request that was in flight from `from` until `until`.
 pub fn allowance(samples: &[Sample], from: Instant, until: Instant) -> Duration {
     let first = samples.partition_point(|sample| sample.began + sample.took + AFTERMATH < from);
     let near = &samples[first..samples.partition_point(|sample| sample.began <= until)];
+
     let stalled: Duration = near.iter().map(|sample| sample.took.saturating_sub(USUAL)).sum();
     let waiting: f64 = near.iter().map(|sample| (sample.runnable - 1.0).max(0.0)).sum();
     STALL_WEIGHT * stalled + PER_WAITING.mul_f64(waiting / near.len().max(1) as f64)

@@ -36,7 +36,9 @@ struct Counts {
     /// The number of judged requests that failed or were late.
     missed: u64,
     longest_ms: u128,
+    /// The number of requests that were not judged because their node was in no working majority.
     without_majority: u64,
+    /// The number of requests that were not judged because the machine stalled for too long.
     starved: u64,
 }
 
@@ -48,8 +50,8 @@ impl Seen {
         let mut misses: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         let at = |us| self.began + Duration::from_micros(us);
 
-        // Later faults are unknown, because an episode that broke off, or crashes at fail points, leave no
-        // events.
+        // Requests after the last recorded fault are not judged. They may have met faults that leave no event: an
+        // episode that broke off, or crashes at fail points.
         let known = at(events.last().map_or(0, |event| event.healed_us));
         for (node, attempt) in
             self.attempts.iter().filter(|(_, attempt)| attempt.sent + attempt.waited <= known)
@@ -62,7 +64,8 @@ impl Seen {
             let effects: Vec<&[Effect]> = met.iter().map(|event| event.effects.as_slice()).collect();
             let bound = bound(self.nodes, *node, &effects);
 
-            // Stalls after a request was overdue explain nothing: else the longest waits would find the most excuses.
+            // Stalls after the request was overdue do not count. Otherwise, the longer a request hung, the more
+            // stalls would excuse it.
             let overdue = attempt.sent + bound.unwrap_or_default() + STARVED;
             let machine = allowance(&self.stalls, attempt.sent, answered.min(overdue));
 
@@ -100,6 +103,7 @@ impl Seen {
         (availability, violations.collect())
     }
 
+    /// Describes a request that failed or was late. The times of the faults are relative to when it was sent.
     fn describe(
         &self,
         node: usize,
@@ -179,7 +183,7 @@ mod tests {
     use super::*;
     use crate::fault::Kind;
 
-    /// One write in the 20th second, while n1 is dead. A stall has its second and its milliseconds.
+    /// Judges one write that is sent at second 20, while n1 is dead. `stall` is a start in seconds and a length in milliseconds.
     /// Returns the numbers of violations, and of judged and starved requests.
     fn judge(
         node: usize,

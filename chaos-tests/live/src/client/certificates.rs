@@ -1,6 +1,6 @@
-//! Clients that get certificates from one issuer and revoke them, at all nodes. Each judges the answers itself: a revocation
-//! that was answered is in OCSP at once and in the CRL soon, and stays in both, also in a restore. A CRL number has one
-//! content, and never falls.
+//! Clients that get certificates from one issuer and revoke them, at all nodes. Each judges the answers itself: an
+//! acknowledged revocation appears in OCSP at once and in the CRL soon, and stays in both, even after a restore. The CRL's
+//! number never falls, and no two different CRLs have the same number.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub struct Subscriber {
 
 #[derive(Default)]
 struct Known {
-    /// The hashes of the issuer's name and key, as OCSP has them.
+    /// The hashes of the issuer's name and key, encoded as in an OCSP request.
     issuer: Vec<u8>,
     certificates: VecDeque<Certificate>,
     /// The number and the bytes of the newest CRL.
@@ -57,9 +57,11 @@ struct Certificate {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Good,
+    /// A revocation was sent, but not acknowledged.
     MaybeRevoked,
     /// The certificate is revoked, and has been missing from this many CRLs since.
     Revoked(u32),
+    /// The certificate has appeared in a CRL.
     Listed,
 }
 
@@ -178,10 +180,11 @@ impl Subscriber {
 
         let serial = element(2, &self.known.certificates[place].serial);
         let id = element(0x30, &[HASH, &self.known.issuer, &serial].concat());
+        // The ID is nested in four sequences: Request, the list of requests, TBSRequest and OCSPRequest.
         let request = (0..4).fold(id.clone(), |inner, _| element(0x30, &inner));
         let response = self.get(node, &format!("ocsp/{}", BASE64URL_NOPAD.encode(&request))).await?;
 
-        // The status follows the question, which the response repeats.
+        // The response repeats the certificate's ID from the request, and the tag of the status follows the ID.
         let status =
             response.windows(id.len() + 1).find(|part| part.starts_with(&id)).map(|part| part[id.len()]);
         if status == Some(REVOKED) {

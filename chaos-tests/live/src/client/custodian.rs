@@ -50,12 +50,12 @@ enum Secret {
     Token(String),
     AppRoleId(String),
     AccessKey(AwsKey),
-    /// Withdrawn by the next password.
+    /// A user's password, which is withdrawn by setting a new one.
     Password {
         user: String,
         password: u64,
     },
-    /// Withdrawn by offboarding.
+    /// A user's password and token, which are both withdrawn by offboarding the user.
     Person {
         user: String,
         password: u64,
@@ -66,7 +66,7 @@ enum Secret {
 pub async fn enable_logins(api: &Api) -> anyhow::Result<()> {
     for (path, body) in [
         (format!("sys/{PEOPLE}"), json!({"type": "userpass"})),
-        // Old passwords are tried again and again.
+        // The lockout is off, because the clients try old passwords again and again.
         (format!("sys/{PEOPLE}/tune"), json!({"user_lockout_config": {"lockout_disable": true}})),
         (format!("sys/{SERVICES}"), json!({"type": "approle"})),
         (format!("{SERVICES}/role/{ROLE}"), json!({"role_id": ROLE, "token_ttl": "10s"})),
@@ -127,6 +127,7 @@ impl Custodian {
         Some((user, number))
     }
 
+    /// Creates a credential of a random kind, and keeps it if the cluster has acknowledged it.
     async fn make(&mut self) -> Option<()> {
         let backups = self.connection.shared.rewinds.before();
         let secret = match self.connection.random.index(8) {

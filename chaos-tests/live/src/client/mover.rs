@@ -92,7 +92,7 @@ impl Step {
             (Self::Expect(..) | Self::ExpectGone(..), 200 | 404) => Verdict::Violation,
             (_, 200 | 204) => Verdict::Done,
             (Self::Write(..), _) => Verdict::Abandon,
-            // An earlier attempt has done it, or the secrets are lost: the next reads tell which.
+            // Either an earlier attempt has transferred the secrets, or they are lost. The next reads tell which.
             (Self::Move | Self::RestorePart, _) if says("no secret at or below") => Verdict::Done,
             (Self::Undelete, _) if says("the trash has nothing") => Verdict::Done,
             _ => Verdict::Repeat,

@@ -1,6 +1,6 @@
 //! Clients with transit keys of their own, which they rotate and trim at all nodes. Each judges
-//! the answers itself: what was encrypted must decrypt as long as its version of the key may be
-//! there, and never once that version was trimmed. A restore into the same cluster changes neither.
+//! the answers itself: a ciphertext must decrypt until its version of the key may have been trimmed,
+//! and never once that version was certainly trimmed. Both rules also hold after a restore into the same cluster.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,6 +36,7 @@ pub struct KeyOwner {
 struct Key {
     /// The number in the key's name, or `None` if the key does not exist yet.
     number: Option<u64>,
+    /// The version that the last encryption used.
     latest: u64,
     /// Versions below this one are trimmed for certain.
     trimmed: u64,

@@ -33,6 +33,7 @@ pub trait Witness {
     /// Forgets what a restore undoes. This is called when a restore begins and when it has ended.
     fn forget(&mut self);
 
+    /// Takes the client's next step, which is usually one request, and judges the answer.
     async fn act(&mut self);
 
     async fn run(mut self) -> anyhow::Result<()>
@@ -106,7 +107,7 @@ impl Connection {
         self.answer(request).await
     }
 
-    /// As [`Connection::ask`], for a POST of a file.
+    /// Like [`Connection::ask`], but posts a file.
     pub async fn upload(&self, node: usize, path: &str, file: Vec<u8>) -> Option<(u16, Value)> {
         self.answer(self.http.post(format!("{}/v1/{path}", self.shared.urls[node])).body(file)).await
     }
@@ -115,7 +116,7 @@ impl Connection {
         self.send(request.header("X-Vault-Token", &self.shared.token)).await
     }
 
-    /// As [`Connection::ask`], for a request with a credential of its own.
+    /// Like [`Connection::ask`], but adds no root token, because the request carries its own credential.
     pub async fn send(&self, request: reqwest::RequestBuilder) -> Option<(u16, Value)> {
         let answer = send(request.timeout(self.timeout)).await;
         answer.ok().filter(|raw| raw.status < 500).map(|raw| (raw.status, raw.body))

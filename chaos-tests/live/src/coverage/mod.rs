@@ -1,7 +1,7 @@
-//! A run's coverage of access control, and whether that is enough for its verdict to be worth something.
+//! Counts which cases of access control a run has exercised, and decides whether they are enough for its verdict to count.
 //!
-//! Nothing is learnt of revocations if no revoked token is tried at other nodes and while nodes
-//! end; nor of lockouts if no user was locked out.
+//! For example, a run says nothing about revocations unless revoked tokens were tried at other nodes and after
+//! crashes. It says nothing about lockouts unless a user was locked out.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -25,30 +25,30 @@ pub struct Rights {
     pub policy_changes: u64,
     pub logins: u64,
     pub unwraps: u64,
-    /// Uses of revoked tokens and withdrawn rights that would be valid otherwise, at another node
-    /// than the one that revoked them.
+    /// Uses of unexpired tokens that were revoked or had lost their rights, at a node other than the one that
+    /// received the revocation.
     pub tried_elsewhere: u64,
-    /// The uses in `tried_elsewhere` before which a node crashed after the revocation.
+    /// The uses in `tried_elsewhere` where a node crashed between the revocation and the use.
     pub tried_across_ends: u64,
     /// Uses of expired tokens.
     pub tried_after_time: u64,
     /// Correct passwords of locked-out users.
     pub locked_out: u64,
-    /// The logins in `locked_out` before which a node crashed after the last wrong password.
+    /// The logins in `locked_out` where a node crashed between the last wrong password and the login.
     pub locked_across_ends: u64,
     /// Wrapped answers that two nodes were asked for at the same time.
     pub unwrapped_at_once: u64,
-    /// Uses of tokens, at another node, whose leases had been revoked by id or with their role's.
+    /// The uses in `tried_elsewhere` where the token was revoked through its lease, or with all leases of its role.
     pub leases_tried: u64,
     /// Tokens that were refused because a quota left no room for their leases.
     pub leases_full: u64,
     /// Codes of a second factor that were shown at two nodes at the same time.
     pub codes_at_once: u64,
-    /// Logins by a key that the mount no longer trusts, at another node than the one that took the change.
+    /// Logins with a key that the mount no longer trusts, at a node other than the one that received the change.
     pub keys_tried: u64,
     /// Runs that had enough coverage for their verdict to count.
     pub runs_counted: u64,
-    /// The reasons why other runs were not counted, and how many runs each.
+    /// The number of runs that were not counted, by reason.
     pub not_counted: BTreeMap<String, u64>,
 }
 

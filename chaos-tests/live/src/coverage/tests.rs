@@ -79,12 +79,12 @@ fn signed(node: u32) -> Vec<Operation> {
     vec![asked(500, 0, trust(1), 200), asked(520, 0, trust(2), 200), asked(540, node, login, 400)]
 }
 
-/// One use of each kind; the one at `place` does not count as coverage.
+/// Returns a history with every kind of coverage except the one numbered `place`, from 1. For 0, nothing is missing.
 fn all_but(place: usize) -> Vec<Operation> {
     let node = |number| u32::from(number != place);
     let late = if place == 3 { unwrapped()[..1].to_vec() } else { unwrapped() };
     let guessed = if place == 2 { Vec::new() } else { locked_out() };
-    // What was revoked by node 1 and tried there was not tried at another one.
+    // Node 1 revokes the token, so a use at node 1 does not count as a use at another node.
     let revoked = revoked_and_tried(if place == 1 { 1 } else { 2 });
     let leased = leased(if place == 1 { 0 } else { node(4) });
     [revoked, guessed, late, leased, coded(node(5)), signed(node(6))].concat()

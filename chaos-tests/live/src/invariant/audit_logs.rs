@@ -14,9 +14,9 @@ use crate::cluster::{AUDIT_LOG, Cluster};
 use crate::disk::zero_fill;
 use crate::node::name;
 
-/// The chain heads that the cluster has recorded, as its API returns them.
+/// The name of the file in which the cluster's recorded chain heads are passed to `conclave audit verify`.
 const ANCHORS: &str = "anchors.json";
-/// How often a log is verified. A request that its client gave up may still be logged meanwhile, whereas a
+/// How often a log is verified at most. A request that its client gave up may still be logged meanwhile, whereas a
 /// real violation persists.
 const TRIES: u32 = 3;
 const TRY_PAUSE: Duration = Duration::from_secs(2);
@@ -27,7 +27,7 @@ const REPORTED_MAX: usize = 5;
 #[derive(Debug, Default)]
 pub struct Verified {
     pub lines: u64,
-    /// Heads recorded by the cluster that were compared with a line.
+    /// The number of recorded chain heads that were compared with a line of a log.
     pub anchors: u64,
     pub violations: Vec<String>,
 }
@@ -78,6 +78,7 @@ fn rotated(cluster: &Cluster, node: usize) -> std::io::Result<Vec<PathBuf>> {
 }
 
 impl Verified {
+    /// Adds the report of `conclave audit verify` on one node's log.
     fn add(&mut self, node: &str, report: &Value) {
         let lines = report["lines"].as_u64().unwrap_or(0);
         self.lines += lines;

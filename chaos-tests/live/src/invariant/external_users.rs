@@ -1,5 +1,5 @@
-//! After all faults, the users in the database are exactly those with a lease, and a password that
-//! was replaced again and again is the one that the cluster tells.
+//! After all faults, the users in the database are exactly the users with a lease, and the database accepts the
+//! password that each node returns for the static role, which was rotated throughout the run.
 
 use std::time::{Duration, Instant};
 
@@ -35,6 +35,7 @@ pub async fn check(cluster: &Cluster, database: &Database) -> anyhow::Result<(u6
         tokio::time::sleep(POLL).await;
     };
 
+    // Every node must return the static role's current password.
     for node in 0..cluster.nodes() {
         let path = format!("database/static-creds/{STATIC_ROLE}");
         let answer = cluster.api(node).call(Method::GET, &path, None).await?;
@@ -63,6 +64,7 @@ pub async fn check(cluster: &Cluster, database: &Database) -> anyhow::Result<(u6
     }
 }
 
+/// Counts the leases of database users, over all roles.
 async fn leases(cluster: &Cluster) -> anyhow::Result<usize> {
     let mut count = 0;
     for role in ROLES.into_iter().chain(PROFILES.iter().map(|profile| profile.name)) {

@@ -1,5 +1,5 @@
 //! No secret, no path, no token and no key share appears in clear: in no file of any data
-//! directory, log or report, and in no metrics. Audit logs contain paths, and nothing else of this.
+//! directory, log or report, and in no metrics. The one exception is that audit logs may contain paths.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -17,7 +17,7 @@ use crate::random::Random;
 
 use super::audit_logs::LOG_SUFFIX;
 
-/// Bytes of a file that are looked at at a time.
+/// The number of bytes that are read from a file and searched at a time.
 const WINDOW_BYTES: usize = 1024 * 1024;
 
 /// The name of a canary's path in a finding.
@@ -25,6 +25,8 @@ const PATH: &str = "a canary path";
 
 /// Words that must appear nowhere in clear. It has no `Debug`, because it holds the root token.
 pub struct Canary {
+    /// Pairs of a description for findings and the word itself. The first word is the canary's path, and the
+    /// second its value.
     words: Vec<(&'static str, String)>,
 }
 
@@ -88,6 +90,7 @@ impl Canary {
         Ok((bytes, found))
     }
 
+    /// Searches one file, adds new findings to `found`, and returns the number of bytes read.
     fn search_file(&self, path: &PathBuf, found: &mut Vec<String>) -> anyhow::Result<u64> {
         let mut file = File::open(path)?;
         // Windows overlap by the longest word, so that a word on their border is found.

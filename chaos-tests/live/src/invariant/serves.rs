@@ -12,12 +12,12 @@ use crate::client::{Client, Shared, folders, keys};
 use crate::cluster::Cluster;
 use crate::node::name;
 
-/// How long a node that serves may take until it has answered everything.
+/// How long [`observed`] retries until a node has answered all reads.
 const ALL_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Sends a read for everything that may still be read, and records the answers in the history.
-/// Returns the nodes that failed to answer.
+/// Returns a violation for each node that failed to answer.
 pub async fn everywhere(cluster: &Cluster, shared: &Arc<Shared>) -> anyhow::Result<Vec<String>> {
     let each = (0..cluster.nodes()).map(|node| async move {
         let mut client = Client::observer(node, shared.clone())?;
@@ -68,10 +68,12 @@ pub async fn observed(
     Ok(Some(seen))
 }
 
+/// Returns the numbers of the sets of keys that may still be read.
 fn epochs(shared: &Shared) -> RangeInclusive<u64> {
     shared.oldest_epoch.load(Ordering::Relaxed)..=shared.epoch.load(Ordering::Relaxed)
 }
 
+/// Returns a read of each key and a list of each folder of these epochs.
 fn everything(epochs: RangeInclusive<u64>) -> Vec<Action> {
     let reads = keys(epochs.clone()).map(|key| Action::Read { key, freshness: Freshness::Linearizable });
     reads.chain(folders(epochs).map(|folder| Action::List { folder })).collect()

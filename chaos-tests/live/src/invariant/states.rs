@@ -15,11 +15,12 @@ const MISMATCHES: &str = "conclave_state_hash_mismatches_total";
 /// The number of comparisons, and the violations.
 #[derive(Debug, Default)]
 pub struct Compared {
-    /// Pairs of hashes at one index.
+    /// How often the hashes of two nodes were compared at the same index.
     pub pairs: u64,
     pub violations: Vec<String>,
 }
 
+/// Compares the state hashes of all nodes, and reports the mismatches that the nodes have counted themselves.
 pub async fn compare(cluster: &Cluster) -> Compared {
     let mut compared = Compared::default();
     let mut hashes = Vec::new();

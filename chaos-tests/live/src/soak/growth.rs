@@ -1,8 +1,11 @@
-//! Tells growth from noise.
+//! Decides whether a process's memory, disk space or another quantity grows during a soak, or only fluctuates.
 //!
-//! The run's first quarter is for warming up. Each other quarter has a *level*, its lower quartile: peaks after faults and the
-//! teeth of compactions leave that alone, and a leak lifts it. Growth is a level that rises in both steps, and in all by more
-//! than its cause and a tolerance. A single step, such as that of a node's first time as the leader, is none.
+//! The run's first quarter is ignored as a warm-up. For each of the other three, the *level* of a quantity is the lower
+//! quartile of its samples. A leak raises the level, but peaks after faults and the sawtooth of compactions do not.
+//!
+//! A quantity grows if its level rises in both steps between these quarters, and in total by more than a tolerance plus
+//! its *cause*, which is the rise that the stored data accounts for. So a single jump, as when a node leads for the first
+//! time, does not count as growth.
 
 use conclave_faults::Checker;
 
@@ -18,7 +21,7 @@ fn tolerance(quantity: Quantity, first: f64, is_lasting: bool) -> Option<f64> {
     match quantity {
         // The clients add to the state all the time.
         Quantity::State => None,
-        // Each new process warms up again.
+        // A process that may be restarted is not judged by these, because each new process warms up again.
         Quantity::Memory | Quantity::Files | Quantity::Threads if !is_lasting => None,
         Quantity::Memory => Some((first / 2.0).clamp(4.0, 24.0)),
         Quantity::Disk => Some(48.0),
@@ -80,7 +83,7 @@ fn level(samples: &[Sample], of: impl Fn(&Sample) -> Option<&f64>) -> f64 {
 mod tests {
     use super::*;
 
-    /// Value and cause by the minute, for two hours.
+    /// Returns a sample for each minute of two hours. `value` and `cause` are functions of the minute.
     fn series(quantity: Quantity, value: fn(f64) -> f64, cause: fn(f64) -> f64) -> Series {
         let sample = |minute: f64| Sample {
             at_s: minute * 60.0,

@@ -1,4 +1,4 @@
-//! Raft's messages, and what a node does when one arrives: the same as the server's `PeerService` and `Network`.
+//! Raft's messages, and what a node does when one arrives. This mirrors the server's `PeerService` and `Network`.
 
 use std::time::Duration;
 
@@ -63,7 +63,8 @@ impl Cluster {
         Some(Message { to, epoch, vote, age, body })
     }
 
-    /// Delivers a message. Its answer reaches the sender at once, except for a granted vote, which is held.
+    /// Delivers a message. Its answer reaches the sender at once, except for a granted vote, which is held
+    /// until [`Event::ReleaseVote`](super::Event::ReleaseVote).
     pub fn deliver(&mut self, message: Message) {
         let Message { to, epoch, vote, age, body } = message;
         if !self.node(to).epoch.admits(Some(epoch)) {
@@ -106,6 +107,7 @@ impl Cluster {
         if theirs > vote {
             sender.vote_for(theirs.leader);
         } else if let (Body::Append { log, .. }, Role::Leader { ages, .. }) = (body, &mut sender.role) {
+            // Answers may arrive out of order, so keep the age of the newest message that was answered.
             ages[to as usize] = ages[to as usize].into_iter().chain(age).min();
             if log == sender.log {
                 sender.count_copy(to);

@@ -20,7 +20,7 @@ use crate::raft::{Membership, Nodes, Payload, Raft, Role};
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Cluster {
     pub nodes: Vec<Arc<Node>>,
-    /// The message that is held back. Any other move may overtake it.
+    /// The one message that is delayed in the network, if any. Any other move may overtake it.
     pub delayed: Option<Arc<Message>>,
     pub budget: Budget,
     pub past: Past,
@@ -30,16 +30,20 @@ pub struct Cluster {
 pub enum Move {
     Tick,
     DeliverDelayed,
+    /// An event happens at the node with this id.
     At(u64, Event),
 }
 
+/// Something that happens at one node. A `u64` without a name is the id of the other node that takes part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
     Send(Kind, u64),
     SendDelayed(Kind, u64),
     /// The message arrives, but its answer is lost.
     SendOneWay(Kind, u64),
+    /// The node tells a candidate of the vote that it has held back, if its promise allows that by now.
     ReleaseVote,
+    /// The node carries out the action that its machine has decided on.
     CarryOutAction,
     /// The node suspects that its leader has failed, rightly or not.
     SuspectLeader,
@@ -127,6 +131,8 @@ impl Cluster {
         (next != *self).then_some(next)
     }
 
+    /// Lets the event happen at node `id`. Returns `None` if the event is impossible or exceeds the budget. The
+    /// state may then be partly changed, and must be discarded.
     fn apply(&mut self, id: u64, event: Event, bounds: &Bounds) -> Option<()> {
         match event {
             Event::Send(kind, to) => {
@@ -140,6 +146,7 @@ impl Cluster {
             Event::SendOneWay(kind, to) => {
                 spend(&mut self.budget.delays)?;
                 let message = self.send(kind, id, to)?;
+                // Putting the sender back as it was undoes the effect of the answer.
                 let sender = self.node(id).clone();
                 self.deliver(message);
                 *self.node_mut(id) = sender;
@@ -239,10 +246,11 @@ impl Cluster {
     /// the checks of an operator's request.
     fn found_epoch(&mut self, id: u64, number: u64, bounds: &Bounds) -> Option<()> {
         spend(&mut self.budget.promotions)?;
-        // The members of a zone begin alike, so one of them stands for all as the first founder.
+        // The members of a zone begin in the same state, so it is enough to try the lowest id as the first founder.
         let may_be_any = bounds.has_rival_founders && !self.past.foundings.is_empty();
         require(may_be_any || (1..id).all(|other| bounds.zone(other) != bounds.zone(id)))?;
 
+        // The number of promotions so far serves as the time, so that a later promotion has a later time.
         let now_ms = (bounds.budget.promotions - self.budget.promotions).into();
         self.past.foundings.push((id, number));
         let node = self.idle(id)?;
@@ -270,6 +278,7 @@ impl Cluster {
         Some(())
     }
 
+    /// Returns the node's answer to a survey, or `None` if the node is busy with an action.
     fn standing(&self, id: u64, bounds: &Bounds) -> Option<Standing> {
         let node = self.node(id);
         node.action.is_none().then(|| node.machine.standing(&node.situation(bounds, false)))
@@ -298,6 +307,7 @@ fn spend(left: &mut u8) -> Option<()> {
     Some(())
 }
 
+/// Returns `None` unless the condition holds, so that `?` rejects the move.
 fn require(condition: bool) -> Option<()> {
     condition.then_some(())
 }

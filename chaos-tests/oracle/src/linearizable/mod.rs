@@ -1,7 +1,7 @@
-//! Linearizability of each secret: is there one order of all that happened to it that explains every answer?
+//! Checks the linearizability of each secret: is there one order of all its operations that explains every answer?
 //!
-//! The order must agree with real time (what returned before another was asked comes before it) and
-//! with the rules of KV version 2: versions count up by one for each write, check-and-set writes
+//! The order must agree with real time: an operation that returned before another was sent comes first. It must
+//! also agree with the rules of KV version 2: versions count up by one for each write, check-and-set writes
 //! only onto the version it names, a delete hides the newest version and an undelete shows it
 //! again. Without versions in the history the same rules judge KV version 1. Secrets are
 //! independent, so each is judged on its own: a history is linearizable if and only if each of its
@@ -31,12 +31,13 @@ use crate::history::Operation;
 use crate::register::Register;
 use crate::verdict::Verdict;
 
-/// The most places that the search may visit for one secret. A clean history of n operations needs about n.
+/// The most places (see `search.rs`) that the search may visit for one secret. A clean history of n operations
+/// needs about n.
 pub const SEARCH_STEPS_MAX: u64 = 3_000_000;
 /// The most violated secrets whose contradiction is shrunk and shown. The others are reported without
 /// evidence.
 const SHRUNK_MAX: usize = 8;
-/// The most operations that are shown of a contradiction that could not be shrunk further in time.
+/// The most operations that are shown of one contradiction, which may still be long if shrinking used up its budget.
 const SHOWN_MAX: usize = 60;
 
 /// Judges every register.

@@ -3,34 +3,35 @@
 //!
 //! # Why unknown outcomes do not make the search explode
 //!
-//! A plain search tries every subset of the unknown operations at every place. Four facts make that
-//! needless. In each, "an order" is one that explains all answers, with unknown operations placed
-//! after they were asked or left out.
+//! An *unknown* operation is one whose outcome the client never learnt. A plain search would try every subset of the
+//! unknown operations at every position. Four facts make that unnecessary. Below, "an order" means an order that explains
+//! all answers, and in which each unknown operation is either left out or placed after the time when it was sent.
 //!
-//! 1. *An unknown write whose value a linearizable read returned* took effect before that read
-//!    returned. It is as good as acknowledged then, with the version that the read told. It becomes
-//!    one of the operations that must be placed.
-//! 2. *An unknown write that no read returned, without versions* can be left out. No read stands
-//!    between it and the next write or delete, for it would have returned the value; and neither of
-//!    these depends on what it replaces.
-//! 3. *An unknown write that no read returned, with versions* matters only because it counts: it
-//!    fills a gap between version numbers. Two such without check-and-set differ only in when they
-//!    were asked. If an order uses the later and not the earlier, put the earlier in its place; if
-//!    it uses both the other way round, swap them: what was asked earlier may stand wherever the
-//!    other did, and the other moves to a later place. So they are used in the order in which they
-//!    were asked, and how many were used is all that has to be remembered. With check-and-set
-//!    against version c they fit only between c and c + 1, where at most one can stand: the
-//!    earliest is kept. Using it there spares one of the others.
-//! 4. *Unknown deletes* differ only in when they were asked: by the same exchange they are used in
-//!    that order, and so are unknown undeletes of one version. A destruction cannot be taken back,
-//!    so of one version the earliest is kept.
+//! 1. *An unknown write whose value a linearizable read returned* took effect before that read returned. The write counts
+//!    as acknowledged at that time, with the version that the read reported. It becomes one of the operations that must
+//!    be placed.
+//! 2. *An unknown write whose value no read returned, in a history without versions,* can be left out. No read stands
+//!    between this write and the next write or delete, because such a read would have returned the value. And the next
+//!    write or delete does not depend on the value that it replaces.
+//! 3. *An unknown write whose value no read returned, in a history with versions,* matters only because it fills a gap
+//!    between version numbers. We call such a write a *filler*.
 //!
-//! Moreover each is placed as late as it can be. A filler moves past everything but an operation
-//! that needs a certain version, a write (whose own version it shifts) and a delete (whose effect
-//! it would undo), known or not. An unknown delete and an unknown destruction move up to the first
-//! read that finds nothing, and an unknown undelete up to the first read that finds the value
-//! again: whatever else comes first makes it needless. So they are no moves of their own but part
-//! of the move that needs them.
+//!    Two fillers without check-and-set differ only in when they were sent, and the earlier filler may stand wherever the
+//!    later one may. If an order uses only the later filler, replace it by the earlier one. If an order uses the later
+//!    filler first, swap the two, which is allowed because the later filler moves to a later position. So fillers are
+//!    used in the order in which they were sent, and the search only has to remember how many it has used.
+//!
+//!    A filler with check-and-set against version c fits only between versions c and c + 1, where at most one write can
+//!    stand. So only the earliest such filler is kept, and it is preferred there, because that saves an ordinary filler.
+//! 4. *Unknown deletes* also differ only in when they were sent. By the same argument they are used in that order, and so
+//!    are the unknown undeletes of one version. A destroy cannot be undone, so only the earliest unknown destroy of each
+//!    version is kept.
+//!
+//! Moreover, each unknown operation is placed as late as possible. A filler can be postponed until an operation that needs
+//! a certain version, a write (whose version the filler shifts), or a delete (whose effect the filler would undo), whether
+//! that operation is unknown or not. An unknown delete or destroy can be postponed until the first read that finds
+//! nothing, and an unknown undelete until the first read that finds the value again. If anything else comes first, the
+//! unknown operation is not needed. So unknown operations are not moves of the search: each is part of the move that needs it.
 
 use std::collections::HashMap;
 
@@ -88,8 +89,9 @@ pub struct Problem {
     /// make (it fits nowhere else), and the versions around one that an undelete or a destroy names (which
     /// then hits or misses it).
     pub stops: Vec<u64>,
+    /// Whether any operation on the register mentions a version.
     pub versioned: bool,
-    /// Whether an undelete or a destruction names a version.
+    /// Whether the register has any undelete or destroy, which are the changes that name a version.
     pub can_undelete: bool,
     /// The ascending send times of the *fillers*: writes with an unknown outcome whose value was never read.
     pub fillers: Vec<u64>,
@@ -116,6 +118,7 @@ impl StepKind {
 }
 
 impl Problem {
+    /// Sorts the register's operations into steps, which must be placed, and unknown operations, which may be.
     #[must_use]
     pub fn of(register: &Register<'_>) -> Self {
         let versioned = register.is_versioned();
@@ -215,8 +218,8 @@ impl Problem {
     }
 }
 
-/// Returns `version` and its two neighbours. A write makes `version` on top of the previous one, and a delete
-/// that an undelete of `version` misses has hit the next one.
+/// Returns `version` and its two neighbours. The lower neighbour matters because a write on top of it makes
+/// `version`. The upper neighbour matters because a delete there is not undone by an undelete of `version`.
 fn around(version: u64) -> std::ops::RangeInclusive<u64> {
     version.saturating_sub(1)..=version.saturating_add(1)
 }

@@ -1,4 +1,4 @@
-//! The search for an order (Wing and Gong), with the places already seen remembered (Lowe).
+//! Searches for an order by the algorithm of Wing and Gong, with Lowe's improvement of remembering the visited places.
 //!
 //! A *place* is a set of steps already taken, together with the register's state after them. The set is
 //! stored as a frontier and a short list of the steps before the frontier that were skipped. So its size
@@ -13,15 +13,19 @@ use super::state::{Content, State, Used};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SearchResult {
+    /// An order explains all answers.
     Order,
+    /// No order explains all answers.
     NoOrder,
-    /// The budget was used up before either was certain.
+    /// The budget was used up before an order was found or excluded.
     Exhausted,
 }
 
 #[derive(Debug)]
 pub struct Search<'p> {
     problem: &'p Problem,
+    /// For each visited place, how many unknown operations the visits had used. A visit that used at least as
+    /// many of each kind as another visit is not listed.
     seen: HashMap<(StepSet, Content), Vec<Used>>,
     steps_left: u64,
 }
@@ -35,6 +39,7 @@ struct StepSet {
 
 /// The steps that can come next.
 struct Next {
+    /// Indexes into `Problem::steps`, the likeliest first.
     candidates: Vec<u32>,
     /// The earliest return time of the steps not taken yet. An operation that was sent later cannot come
     /// next.
@@ -66,6 +71,7 @@ impl Search<'_> {
             if taken.skipped.is_empty() && taken.frontier as usize == self.problem.steps.len() {
                 return SearchResult::Order;
             }
+            // Versions only rise, so a state beyond the version that a remaining step needs is a dead end.
             if state.version() > next.needed || !self.is_new(&taken, state) {
                 continue;
             }
@@ -98,11 +104,13 @@ impl Search<'_> {
 
     /// Takes the steps that can be taken at once without ruling out any order:
     ///
-    /// - A read that the register answers as it is. It changes nothing, and no step that it
-    ///   overtakes had returned before it was asked.
-    /// - Without versions, a write that no read returned, if the register holds something that no
-    ///   read returns any more. Wherever an order has it later, what follows there replaces it
-    ///   unseen; and here it replaces nothing that is missed.
+    /// - A read whose answer matches the register's present state. The read changes nothing, and no step
+    ///   that it overtakes had returned before the read was sent.
+    /// - In a history without versions, a write whose value no read returned, if the register holds a value that
+    ///   no remaining read returns. In any order that has this write later, the next change replaces its value
+    ///   unread, so the write is not needed there. And here it replaces no value that a read needs.
+    ///
+    /// Returns the steps that can follow, and the register's state.
     fn settle(&self, taken: &mut StepSet, mut state: State) -> (Next, State) {
         if !self.problem.versioned {
             state = state.without_version();

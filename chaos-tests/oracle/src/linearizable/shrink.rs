@@ -16,6 +16,7 @@ const SHRINK_STEPS_MAX: u64 = 10_000_000;
 /// The most places that a single search may visit while shrinking.
 const TRIAL_STEPS_MAX: u64 = 200_000;
 
+/// One answer, as an index into the register's `reads`, `writes` or `marks`.
 #[derive(Clone, Copy)]
 enum Fact {
     Read(usize),
@@ -43,6 +44,7 @@ pub fn contradiction<'h>(register: &Register<'h>) -> Vec<&'h Operation> {
     shown(register, &kept)
 }
 
+/// Returns the linearizable reads and the acknowledged changes, in the order in which their answers returned.
 fn facts(register: &Register<'_>) -> Vec<Fact> {
     let reads = register.reads.iter().enumerate().filter(|(_, read)| read.is_linearizable());
     let reads = reads.map(|(at, read)| (read.operation.returned_us, Fact::Read(at)));
@@ -50,6 +52,7 @@ fn facts(register: &Register<'_>) -> Vec<Fact> {
     let writes = writes.filter_map(|(at, write)| Some((write.acknowledged_us?, Fact::Write(at))));
     let marks = register.marks.iter().enumerate();
     let marks = marks.filter_map(|(at, mark)| Some((mark.acknowledged_us?, Fact::Mark(at))));
+
     let mut facts: Vec<(u64, Fact)> = reads.chain(writes).chain(marks).collect();
     facts.sort_by_key(|(returned_us, _)| *returned_us);
     facts.into_iter().map(|(_, fact)| fact).collect()
@@ -82,6 +85,7 @@ impl Shrink<'_, '_> {
         }
     }
 
+    /// Returns whether these facts alone rule out every order. A search that uses up its budget counts as no.
     fn contradicts(&mut self, facts: &[Fact]) -> bool {
         let weak = weakened(self.register, facts);
         self.steps_left = self.steps_left.saturating_sub((weak.writes.len() + weak.reads.len()) as u64);

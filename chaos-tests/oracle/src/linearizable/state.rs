@@ -1,4 +1,4 @@
-//! The register as the rules of KV say it behaves: a version, a value, and whether that version is deleted.
+//! The model of one secret under the rules of KV: its newest version, that version's value, and whether it is deleted.
 
 use super::problem::{Problem, Required, StepKind};
 
@@ -16,8 +16,10 @@ pub struct Content {
     deleted: bool,
 }
 
+/// The data of the newest version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Newest {
+    /// The secret has never been written.
     Nothing,
     Value(u64),
     /// A value that no remaining read returns.
@@ -58,7 +60,7 @@ impl State {
         self.register.version
     }
 
-    /// The value of the newest version, also while that is deleted.
+    /// Returns the value of the newest version, even if that version is deleted, unless no remaining read returns it.
     pub fn value(&self) -> Option<u64> {
         match self.register.newest {
             Newest::Value(value) => Some(value),
@@ -103,7 +105,7 @@ impl State {
 
     /// Appends to `out` the states in which the step `what` can leave the register, beginning with those that
     /// use the fewest unknown operations. Unknown operations that were sent after `by_us` cannot be placed
-    /// here. `needed` is a version that must not be passed.
+    /// here. `needed` is the lowest version that a remaining step needs, so fillers must not go beyond it.
     pub fn after(self, what: StepKind, problem: &Problem, by_us: u64, needed: u64, out: &mut Vec<Self>) {
         match what {
             StepKind::Write { before: Required::Contradictory, .. } => {}
@@ -144,7 +146,8 @@ impl State {
         }
     }
 
-    /// Appends to `out` the result of `then` for this state, and for each later stop that fillers can reach.
+    /// Appends to `out` the result of `then` for this state, and for each later version in [`Problem::stops`]
+    /// that fillers can reach.
     fn with_fillers(
         self,
         problem: &Problem,
@@ -167,8 +170,8 @@ impl State {
         }
     }
 
-    /// Raises the version by unknown writes that no read returned. Returns `None` if there are too few of
-    /// them.
+    /// Raises the version by `versions`, placing one filler for each. Returns `None` if too few unused fillers had
+    /// been sent by `by_us`.
     fn filled(self, versions: u64, problem: &Problem, by_us: u64) -> Option<Self> {
         let mut state = self;
         for _ in 0..versions {
@@ -212,7 +215,8 @@ impl State {
         (asked && !self.answers(None, None)).then(|| self.destroyed())
     }
 
-    /// Makes the register show nothing, by an unknown delete if necessary. Returns `None` if none is left.
+    /// Makes the register show nothing, by an unknown delete if necessary. Returns `None` if a delete is
+    /// necessary and no unused one had been sent by `by_us`.
     fn aided_by_delete(mut self, problem: &Problem, by_us: u64) -> Option<Self> {
         if !self.answers(None, None) {
             problem.deletes.get(self.used.deletes).filter(|&&invoked| invoked <= by_us)?;
@@ -222,7 +226,8 @@ impl State {
         Some(self)
     }
 
-    /// Makes a deleted version visible, by an unknown undelete if necessary. Returns `None` if none is left.
+    /// Makes a deleted version visible, by an unknown undelete if necessary. Returns `None` if an undelete is
+    /// necessary and no unused one had been sent by `by_us`.
     fn aided_by_undelete(mut self, problem: &Problem, by_us: u64) -> Option<Self> {
         if self.register.deleted {
             let invoked = problem.undeletes.get(&self.version())?;

@@ -1,4 +1,4 @@
-//! The search against the plainest possible one, and the cases worth a name.
+//! Tests the search on hand-made histories, and compares it with a brute-force search on random ones.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -18,7 +18,7 @@ fn linearizable(history: &[Operation]) {
     assert!(verdict.is_clean(), "{verdict:#?}");
 }
 
-/// The history is refused, and these operations are shown as the reason.
+/// Asserts that the history is not linearizable, and that the operations at the indexes `shown` are the evidence.
 #[track_caller]
 fn contradicts(history: &[Operation], shown: &[usize]) {
     let verdict = check_all(history);
@@ -140,7 +140,7 @@ fn an_unseen_write_may_be_needed_before_a_change_though_no_answer_there_names_a_
     ]);
     // The unknown write against version 0 fits nowhere but first.
     linearizable(&[unknown(0..10, cas(1, 0)), ok(20..40, write(2)), version(ok(20..40, cas(3, 2)), 3)]);
-    // The undelete finds another version than it names, so the delete stands.
+    // The undelete names a version that is not the newest, so the newest stays deleted.
     linearizable(&[
         ok(0..40, delete()),
         unknown(20..30, write(1)),
@@ -196,7 +196,7 @@ fn a_value_that_was_written_twice_decides_nothing() {
     assert_eq!((verdict.violations.len(), verdict.undecided.len()), (0, 1));
 }
 
-/// A register as KV describes it, in the fewest words.
+/// The simplest model of a KV secret, for the brute-force search.
 #[derive(Clone, Copy, Default)]
 struct Plain {
     version: u64,
@@ -206,7 +206,7 @@ struct Plain {
 }
 
 impl Plain {
-    /// Does it and answers, or refuses.
+    /// Carries out the action and returns its answer, or `None` if a check-and-set fails.
     fn take(&mut self, action: &Action) -> Option<Answer> {
         let mut answer = Answer::default();
         match action {
@@ -228,7 +228,7 @@ impl Plain {
     }
 }
 
-/// Every order of every subset.
+/// Returns whether an order explains the `open` operations, by trying every order with every subset of the unknown ones.
 fn has_order(open: &[&Operation], plain: Plain) -> bool {
     let known = |operation: &Operation| matches!(operation.outcome, Outcome::Ok(_));
     if !open.iter().any(|operation| known(operation)) {
@@ -252,7 +252,8 @@ fn has_order(open: &[&Operation], plain: Plain) -> bool {
     })
 }
 
-/// A few operations that took effect one after the other, told with doubt and sometimes wrongly.
+/// Returns a few operations that took effect one after the other. Their times are blurred, some outcomes are
+/// unknown, and some answers are falsified.
 fn small_history(rng: &mut StdRng) -> Vec<Operation> {
     let versioned = rng.random_bool(0.7);
     let undeletes = versioned && rng.random_bool(0.5);

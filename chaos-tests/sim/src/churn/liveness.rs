@@ -1,4 +1,5 @@
-//! Judges the calm after a burst: a majority of the voters serves in time, under a leader that votes, and then every member does.
+//! Judges the recovery after a burst of churn. A majority of the voters must serve in time, under a leader that is a voter,
+//! and then every member must serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,8 +20,7 @@ use crate::tuning::Tuning;
 const SERVICE_US: u64 = 8_000_000;
 /// With configured timeouts, recovery may also take this many times the longest timeout of any running node.
 const TIMEOUTS: u64 = 6;
-/// Extra time for a single node to return. The node may have to be admitted anew, and pauses after each
-/// refusal.
+/// Extra time for the last nodes to serve. A node may have to be admitted anew, and pauses after each refusal.
 const RETURN_US: u64 = 40_000_000;
 const TICKS_BETWEEN_LOOKS: u32 = 50;
 
@@ -67,7 +67,7 @@ impl Churn {
         }
     }
 
-    /// Keeps a write under way at each node that has not `served` one yet.
+    /// Keeps a write under way at each expected node until one succeeds there, and then adds the node to `served`.
     fn probe(&self, writes: &mut BTreeMap<u64, Slot>, served: &mut BTreeSet<u64>) -> Result<()> {
         for host in self.expected().filter(|host| host.serves()) {
             let status =
@@ -117,7 +117,7 @@ impl Churn {
     }
 
     /// Returns the time by which the cluster must serve again. A long timeout that no node is configured with
-    /// any more extends this only until its last timer has run out.
+    /// any more postpones that time only until the last timer that was started with it has run out.
     pub(super) fn service_due_us(&self) -> u64 {
         self.timeouts_end_us.max(self.fleet.now_us + TIMEOUTS * self.longest_timeout_us()) + SERVICE_US
     }
@@ -146,6 +146,7 @@ impl Churn {
         })
     }
 
+    /// Describes each running node's Raft state and health problems, for the message of a failure.
     pub(super) fn describe(&self) -> String {
         let describe = |host: &Host| {
             let problems: Vec<_> =

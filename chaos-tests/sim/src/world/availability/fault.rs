@@ -1,4 +1,4 @@
-//! Faults that last, and what the judge may expect while they do.
+//! Faults that stay in effect while availability is judged, and what the judge may expect of the cluster meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,10 +31,11 @@ pub enum Fault {
     Cut(Vec<(u64, u64)>),
 }
 
-/// The sum of the faults so far.
+/// The combined effect of the faults that were inflicted so far.
 #[derive(Default)]
 pub struct Damage {
     stopped: BTreeSet<u64>,
+    /// The links that are cut in either direction. Each link is listed in both directions.
     cut: BTreeSet<(u64, u64)>,
     pub throttled: BTreeSet<u64>,
     /// The time per sync of each disk that is slow or hangs.
@@ -43,6 +44,7 @@ pub struct Damage {
 }
 
 impl Fault {
+    /// Draws a random fault. A fault of a single node hits the leader more often than a follower.
     pub fn draw(dice: &mut Dice, nodes: &[u64], leader: u64) -> Self {
         let but = |one: u64| nodes.iter().copied().filter(|node| *node != one).collect::<Vec<_>>();
         let follower = *dice.pick(&but(leader));

@@ -1,7 +1,7 @@
 //! Judges availability *during* one fault or two: at each node of a working majority, a client that never retries is served in time.
 //!
 //! Right after a fault, a request may take as long as one takeover. Afterwards it may take a few round trips,
-//! and a write also a few syncs. From then on, the leader must not change.
+//! and a write also a few syncs. Once the time for the takeover is over, the leader must not change.
 
 mod fault;
 
@@ -23,7 +23,7 @@ const PAUSE_US: u64 = 50_000;
 /// The time after which all writing probes wait for disks that have become slow.
 const STALL_US: u64 = 200_000;
 
-/// How much was judged.
+/// The numbers of faults that were inflicted, and of probes' requests that were served in time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Counts {
     pub lasting_faults: u64,
@@ -111,7 +111,8 @@ impl Judge<'_> {
     }
 
     /// Slows down all disks, and cuts the link between the leader and a follower once all writes have stalled.
-    /// So that follower has the whole log, and can stand while the leader's successor still waits for its disk.
+    /// That follower then has the whole log, so it could stand for election while the leader's successor still waits
+    /// for its disk.
     fn cut_on_slow_disks(&mut self, seed: u64) -> Result<()> {
         // A write of another client between the cut and the election would put the follower behind.
         self.quiet_until_us = self.world.now_us + 5 * SECOND_US;
@@ -124,7 +125,8 @@ impl Judge<'_> {
         let follower = followers[seed as usize % followers.len()];
         self.inflict(self.world.now_us, Fault::Cut(vec![(leader, follower), (follower, leader)]));
 
-        // If that follower stands, only chance decides whether it wins and clients wait for two elections.
+        // The follower must not even stand. Only chance would decide whether it wins, which would make clients wait
+        // for two elections.
         while self.world.now_us < self.settled_us {
             self.serve_until(self.settled_us.min(self.world.now_us + PAUSE_US))?;
             let cluster =
@@ -138,6 +140,7 @@ impl Judge<'_> {
         Ok(())
     }
 
+    /// Inflicts the fault, allows time for a takeover, and drops the probes at nodes that need not serve any more.
     fn inflict(&mut self, begins_us: u64, fault: Fault) {
         fault.inflict(&mut self.world.hosts, &self.world.net, &mut self.damage);
         self.faults.push((begins_us / 1_000, fault));
@@ -187,7 +190,7 @@ impl Judge<'_> {
         3 * SECOND_US + 7 * self.damage.sync_us() + 20 * self.damage.delay_us()
     }
 
-    /// The newest leader, with its term.
+    /// Returns the term and ID of the newest leader.
     fn leader(&self) -> Option<(u64, u64)> {
         self.leaders().max()
     }
@@ -237,7 +240,8 @@ impl Judge<'_> {
     }
 }
 
-/// How long a request may take while no takeover is due. The constant parts are for the rare slow sync of every simulated disk.
+/// Returns how long a request may take once the time for a takeover is over. The constant parts allow for the rare slow
+/// syncs that every simulated disk has.
 fn bound_us(damage: &Damage, writes: bool) -> u64 {
     8 * damage.delay_us() + if writes { SECOND_US + 3 * damage.sync_us() } else { SECOND_US / 2 }
 }
