@@ -18,8 +18,9 @@ use crate::node::comparison::Advice;
 use crate::raft::Role;
 use crate::raft::membership::guard::{DISK_FULL, SYNC_HUNG};
 
-const STRICT_WAIT: &str = "for its seal or key shares: in strict mode, a sealed node reaches no other. If those were replaced while it \
-    was off, give it the former ones and then the new ones, or empty its data directory and join it again";
+const STRICT_WAIT: &str = "for its seal or key shares: in strict mode, a sealed node reaches no other. If the seal or the \
+    shares were replaced while the node was down, give it the old ones and then the new ones, or empty \
+    its data directory and join it again";
 
 /// Why a node cannot serve.
 #[derive(Debug, Clone, PartialEq, Eq)]

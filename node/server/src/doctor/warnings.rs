@@ -59,7 +59,11 @@ pub const ALL: [Warning; 10] = [
         summary: "files of this node's data directory were deleted",
         find: check_files,
     },
-    Warning { code: "node-copy", summary: "a copy of a node has tried to take part", find: check_duplicates },
+    Warning {
+        code: "node-copy",
+        summary: "a copy of a node has tried to take part in the cluster",
+        find: check_duplicates,
+    },
     Warning {
         code: "connections",
         summary: "this node has reached its limit of connections",
@@ -157,7 +161,7 @@ fn check_logins(_: &Node, cluster: &Cluster) -> Vec<Finding> {
             describe_caller(volume)
         );
         let command = format!("conclave write sys/quotas/rate-limit/logins path={} rate=10", quoted(mount));
-        finding(problem, "Let the client keep its token, give its role token_type=batch, or limit its rate")
+        finding(problem, "Make the client reuse its token, give its role token_type=batch, or limit its rate")
             .with_command(command)
     };
     cluster
@@ -177,8 +181,8 @@ fn check_divergence(_: &Node, cluster: &Cluster) -> Vec<Finding> {
             "The node's state differs from that of {}, so they may serve different secrets",
             other.name
         );
-        let remedy = "Start all voters: a node that differs from a majority heals by itself. If none agrees, save a backup at each \
-                      node, and restore the right one into a new cluster";
+        let remedy = "Start all voters: a node that differs from a majority repairs itself. If no majority agrees, \
+            save a backup at each node, and restore the right one into a new cluster";
         findings.push(finding(problem, remedy).with_command("conclave operator snapshot save FILE"));
     }
     findings
@@ -212,9 +216,10 @@ fn check_duplicates(_: &Node, cluster: &Cluster) -> Vec<Finding> {
             copy.address
         ));
     }
-    let remedy = "Unless you have restored that node yourself, stop and delete the copy, and restart the original, which replaces \
-        its key. If the refused one is the original, a copy has the root key: run 'conclave operator rotate-root -replace-ca' \
-        after removing it. To try a backup, restore it into a new cluster";
+    let remedy = "Unless you have restored that node yourself, stop and delete the copy, and restart the original, \
+        which replaces its key. If the refused node is the original, a copy has the root key: remove the \
+        copy, and then run 'conclave operator rotate-root -replace-ca'. To test a backup, restore it \
+        into a new cluster";
     problems.into_iter().map(|problem| finding(problem, remedy)).collect()
 }
 
@@ -234,11 +239,12 @@ fn check_clocks(_: &Node, cluster: &Cluster) -> Vec<Finding> {
 
     if let Some(ahead_ms) = cluster.clocks_ahead_ms() {
         let problem = format!(
-            "The clocks are {} ahead of the cluster's time: they are wrong, or all nodes were off. Nothing was purged by them yet",
+            "The clocks are {} ahead of the cluster's time: either the clocks are wrong, or all nodes \
+             were down. Nothing was purged because of the jump yet",
             format_roughly(ahead_ms)
         );
-        let remedy = "If they are wrong, set them now: that repairs everything. Only if they are right, accept them. That cannot be \
-                      undone, and happens by itself within a day";
+        let remedy = "If the clocks are wrong, set them now: that repairs everything. Accept their time only if it \
+            is right. Accepting cannot be undone, and happens by itself within a day";
         return vec![finding(problem, remedy).with_command(ACCEPT_COMMAND)];
     }
 
@@ -249,7 +255,8 @@ fn check_clocks(_: &Node, cluster: &Cluster) -> Vec<Finding> {
             "The cluster's time is {} ahead of the clocks, and so are the dates that it shows",
             format_roughly(behind_ms)
         );
-        let remedy = "If the clocks are wrong, set them. Otherwise it runs slower until it is right, which takes five times as long";
+        let remedy = "If the clocks are wrong, set them. Otherwise the cluster's time runs slower until it is \
+            right, which takes five times as long as the difference";
         return vec![finding(problem, remedy)];
     }
 

@@ -73,7 +73,7 @@ impl FolderDisk {
 /// Returns a finding for each disk of this node whose allowances do not fit together.
 pub fn examine(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
     let Ok(_examining) = EXAMINATIONS.try_acquire() else {
-        let problem = "The room for audit files and backups was not examined: a disk does not respond";
+        let problem = "The disk space for audit files and backups was not examined: a disk does not respond";
         return Ok(vec![Finding::new("incomplete", problem, "Check their folders on the node's machine")]);
     };
 

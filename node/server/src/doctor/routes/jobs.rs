@@ -53,7 +53,7 @@ impl JobSurvey {
         };
 
         let problem = format!("The job '{name}' has been failing since {}: {error}", shown(since_ms));
-        let remedy = "Remove the cause. The node retries the job by itself";
+        let remedy = "Fix the cause. The node retries the job by itself";
         let finding =
             Finding { nodes: vec![node.to_owned()], ..Finding::new("job-failing", problem, remedy) };
         self.failing.insert(label, finding);

@@ -179,7 +179,8 @@ async fn check_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
     let versions: BTreeSet<_> = others.chain([crate::version::current().to_owned()]).collect();
     if versions.len() > 1 {
         let problem = format!("The nodes run different versions: {}", Vec::from_iter(versions).join(", "));
-        let finding = Finding::new("versions", problem, "Finish the upgrade. This shows each node's version");
+        let finding =
+            Finding::new("versions", problem, "Finish the upgrade. This command shows each node's version");
         all.findings.push(finding.with_command("conclave read -format=json sys/ha-status"));
     }
     all
@@ -187,17 +188,17 @@ async fn check_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
 
 fn check_voter_count(voters: usize) -> Option<Finding> {
     let problem = match voters {
-        1 => "The cluster has one voter: it stops when that node does".to_owned(),
+        1 => "The cluster has one voter: it stops if that node fails".to_owned(),
         _ if voters.is_multiple_of(2) => {
             format!(
-                "The cluster has {voters} voters: it tolerates no more failures than one of {}",
+                "The cluster has {voters} voters: it tolerates no more failures than a cluster of {}",
                 voters - 1
             )
         }
         _ => return None,
     };
-    let remedy = "Add nodes, or promote non-voters with 'conclave operator raft promote', until three or five vote. \
-                  This prints the command for a new node";
+    let remedy = "Add nodes, or promote non-voters with 'conclave operator raft promote', until there are three or \
+        five voters. The following command prints how to join a new node";
     Some(Finding::new("voters", problem, remedy).with_command("conclave join-token"))
 }
 
@@ -215,8 +216,8 @@ async fn silent_member_finding(node: &Node, cluster: &Cluster, member: &Member, 
 
     match status {
         None if member.node.suffrage == Suffrage::NonVoter => {
-            let remedy = "Start it, or repair its link. Remove it only if it is surely lost: a site that has removed \
-                          the other's nodes never learns of a promotion";
+            let remedy = "Start it, or repair its network link. Remove it only if it is certainly lost: a site \
+                that has removed the other site's nodes never learns that the other site was promoted";
             Finding::new("node-down", "The non-voter does not respond", remedy)
         }
         // No member can be removed without a majority.
@@ -234,7 +235,7 @@ async fn silent_member_finding(node: &Node, cluster: &Cluster, member: &Member, 
             Finding::new("node-sealed", "The node is sealed", remedy).with_command(command)
         }
         Some(_) => {
-            let remedy = "Upgrade it if it runs an earlier release; else see its log";
+            let remedy = "Upgrade it if it runs an earlier release. Otherwise see its log";
             Finding::new("incomplete", format!("The node was not examined: {reason}"), remedy)
         }
     }
@@ -267,24 +268,30 @@ pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
 fn kept_format_finding(max: u32, present: u32) -> Finding {
     let problem = if present > max {
         format!(
-            "max_storage_format is {max}, but the data has format {present} already: a release that needs {max} refuses it"
+            "max_storage_format is {max}, but the data has format {present} already: a release that reads \
+             only format {max} refuses this data"
         )
     } else {
         format!(
-            "max_storage_format keeps the cluster at format {max}, so no upgrade to a newer one is finished"
+            "max_storage_format keeps the cluster at format {max}, so an upgrade to a newer format cannot \
+             finish"
         )
     };
     Finding::new(
         "storage-format",
         problem,
-        "When you need no way back, remove that setting, and restart one node at a time",
+        "Once you no longer need to downgrade, remove that setting, and restart one node at a time",
     )
 }
 
 fn check_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     let not_serving = |problem: health::Problem| {
         let problem = format!("The node does not serve: {}", problem.message());
-        Finding::new("not-serving", problem, "Remove the cause, which its log names. It then serves again")
+        Finding::new(
+            "not-serving",
+            problem,
+            "Fix the cause, which the node's log names. The node then serves again",
+        )
     };
     let mut findings: Vec<_> = health::problems(node).into_iter().map(not_serving).collect();
     findings.extend(resources::examine(node, cluster));
@@ -297,7 +304,7 @@ fn check_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     let offset_ms = cluster.contacts.clock_ahead_ms().unsigned_abs();
     if offset_ms > CLOCK_OFFSET_MS_MAX {
         let problem = format!("The node's clock differs from the others' by {} s", offset_ms / 1_000);
-        let finding = Finding::new("clock", problem, "Let its machine follow a time server");
+        let finding = Finding::new("clock", problem, "Synchronize its clock with a time server");
         findings.push(finding.with_command("timedatectl set-ntp true"));
     }
     findings
@@ -315,7 +322,10 @@ fn check_remote_audit(node: &Node, cluster: &Cluster) -> Option<Finding> {
     let options = BTreeMap::from([("file_path".to_owned(), "fallback.jsonl".to_owned())]);
     let command =
         format!("conclave audit enable -path=fallback file {}", with_rotation(node, cluster, options));
-    Some(Finding::new("audit-collector", problem, "Add a file beside it").with_command(command))
+    Some(
+        Finding::new("audit-collector", problem, "Enable a file audit device as a fallback")
+            .with_command(command),
+    )
 }
 
 /// Reports a lost majority, and how far the log of each member that answers reaches.
@@ -337,8 +347,9 @@ pub async fn check_majority(cluster: &Cluster, members: &[Member]) -> Option<Fin
     };
     let data = futures::future::join_all(members.iter().map(describe)).await.join("; ");
 
-    let remedy = "Start the missing nodes, or repair their links: that loses nothing. If they are lost for good, go on with the \
-                  newest data of the others. The first command shows what may be lost";
+    let remedy = "Start the missing nodes, or repair their links: that loses nothing. If they are lost for good, \
+        recover the cluster from the newest data of the remaining nodes. The first command shows what \
+        may be lost";
     let finding =
         Finding::new("no-majority", format!("There is {}. Data: {data}", problem.message()), remedy);
     Some(finding.with_command("conclave operator recover").with_command("conclave operator recover -apply"))
@@ -350,8 +361,8 @@ fn heavy_caller_finding(heavy: &HeavyCaller) -> Finding {
     let name = if client.display_name.is_empty() { "no valid token" } else { &client.display_name };
     let problem =
         format!("A heavy caller saturates the node with {requests}: {} ({name})", heavy.caller.label);
-    let remedy =
-        "It is held back, and others are served first. Make it send fewer at once, or set a rate limit";
+    let remedy = "The caller is throttled, and others are served first. Make it send fewer requests at once, or \
+        set a rate limit";
     let command = match (client.entity_id.as_str(), client.accessor.as_str()) {
         ("", "") => "conclave read sys/in-flight-req".to_owned(),
         ("", accessor) => format!("conclave token lookup -accessor {}", quoted(accessor)),
@@ -383,7 +394,8 @@ fn check_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> 
 
     let enabled = plan::audit_devices(cluster, None)?.unwrap_or_default().devices;
     for device in enabled.iter().filter(|device| allowances::grows_without_limit(device)) {
-        let remedy = "Enable it again with rotation, which deletes the oldest records. It misses the requests between the two commands";
+        let remedy = "Enable it again with rotation, which deletes the oldest records. The device does not record \
+            requests made between the two commands";
         let commands = allowances::enable_again(node, cluster, device).into();
         findings.push(Finding { commands, ..unbounded(&device.name, remedy) });
     }
@@ -394,7 +406,8 @@ fn check_certificates(node: &Node) -> Vec<Finding> {
     let mut findings = Vec::new();
     // Check the certificate in use, which may not be the one in the files.
     if let Some(warning) = node.api_certificates().iter().find_map(|certificate| certificate.warning()) {
-        let remedy = "The node loads new files by itself. Then check them on its machine";
+        let remedy = "Replace the certificate and key files, which the node reloads by itself. Then check them on \
+            the node's machine";
         let finding =
             Finding::new("certificate", format!("Clients may be refused, because {warning}"), remedy);
         findings.push(finding.with_command("conclave server --check --config FILE"));
@@ -413,11 +426,13 @@ fn check_own_certificate(purpose: &str, end_ms: u64, now_ms: u64) -> Option<Find
     let (whose, remedy) = match (purpose, end_ms.saturating_sub(now_ms)) {
         ("node", ..NODE_CERTIFICATE_MS) => (
             "The node's",
-            "The leader renews it, and must be unsealed for that. The node's log says what fails",
+            "The leader renews this certificate, but only while it is unsealed. The node's log says what \
+             fails",
         ),
         ("authority", ..AUTHORITY_CERTIFICATE_MS) => (
             "The cluster's oldest CA",
-            "Make sure that all clients have the present tls/ca.pem of a node's data directory, which has its successor",
+            "Make sure that all clients have the current tls/ca.pem from a node's data directory, which \
+             contains the renewed CA certificate",
         ),
         _ => return None,
     };

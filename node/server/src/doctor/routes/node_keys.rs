@@ -18,7 +18,8 @@ pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
         Vec::from_iter(members.iter().filter_map(|member| check_member_key(cluster, settings, member)));
 
     if settings.authorities.trusts_both() {
-        let problem = "The nodes still trust the CA that is being replaced, and unseal no peer meanwhile";
+        let problem = "The nodes still trust the CA that is being replaced, and do not unseal each other until that \
+            ends";
         findings.push(Finding::new(
             "cluster-ca",
             problem,
@@ -30,9 +31,13 @@ pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
             shown(replacement.overlap_until_ms)
         );
         findings.push(
-            Finding::new("cluster-ca", problem, "Give them the new file, and then end the overlap")
-                .with_command("conclave read -field=certificate sys/cluster/ca")
-                .with_command("conclave write sys/cluster/ca overlap=0"),
+            Finding::new(
+                "cluster-ca",
+                problem,
+                "Give the clients the new CA certificate, and then end the overlap of the two CAs",
+            )
+            .with_command("conclave read -field=certificate sys/cluster/ca")
+            .with_command("conclave write sys/cluster/ca overlap=0"),
         );
     }
     findings
@@ -49,8 +54,8 @@ fn check_member_key(cluster: &Cluster, settings: &KeySettings, member: &Member) 
                  copy of that member's disk",
                 member.node.api_addr
             );
-            let remedy = "If you have moved it, unseal it. If not, give it no key shares: remove it, and join the real \
-                          node again";
+            let remedy = "If you moved the node yourself, unseal it. If not, do not give it key shares: remove it, \
+                and join the real node again";
             Finding::new("node-key", problem, remedy)
                 .with_command(format!("conclave operator raft remove-peer {}", quoted(name)))
         }
@@ -89,7 +94,7 @@ fn old_key_since(cluster: &Cluster, member: &Member) -> Option<String> {
 /// Says what keeps the member from replacing its key.
 fn remedy(cluster: &Cluster, member: &Member) -> &'static str {
     const RUNNING: &str = "It runs and is unsealed, so it replaces its key by itself. If that keeps failing, the finding \
-                           job-failing has the error";
+        'job-failing' shows the error";
     if member.node_id == cluster.node_id {
         return RUNNING;
     }
@@ -107,7 +112,7 @@ pub fn withhold_key_shares(cluster: &Cluster, settings: &KeySettings, findings: 
     for finding in findings.iter_mut().filter(|finding| finding.code == "node-sealed") {
         let mut members = finding.nodes.iter().filter_map(|name| cluster.find_member(name));
         if members.any(|member| settings.has_moved_with_disk_key(&member)) {
-            "It may be a copy: read the finding node-key before you give it key shares"
+            "The node may be a copy of a member: read the finding 'node-key' before you give it key shares"
                 .clone_into(&mut finding.remedy);
             finding.commands.clear();
         }
@@ -125,8 +130,8 @@ pub fn note(cluster: &Cluster, settings: &KeySettings) -> String {
     } else if settings.is_strict {
         "Strict mode is on: a disk alone opens nothing, and each restart needs the seal or key shares."
     } else {
-        "Strict mode is off: restarts need nobody, and a copy of a disk from the last day can take the place of a node that is down. To \
-         turn it on: conclave write sys/cluster/strict enabled=true"
+        "Strict mode is off: restarts need no operator, but a copy of a disk from the last day can take \
+         the place of a node that is down. To turn it on: conclave write sys/cluster/strict enabled=true"
     };
     note.to_owned()
 }

@@ -13,7 +13,8 @@ pub fn examine(cluster: &Cluster) -> Vec<Finding> {
     let unplaced = cluster.members().into_iter().filter(|member| member.node.zone.is_empty());
     let nodes: Vec<_> = unplaced.map(|member| member.node.name).collect();
     if !zones.is_empty() && !nodes.is_empty() {
-        let problem = "The node has no zone, though others have: it is counted as surviving the loss of each";
+        let problem =
+            "The node has no zone, though others have: it is assumed to survive the loss of any zone";
         let remedy = "Set zone in its configuration, and restart it";
         findings.push(Finding { nodes, ..Finding::new("zone-missing", problem, remedy) });
     }
@@ -24,7 +25,7 @@ pub fn examine(cluster: &Cluster) -> Vec<Finding> {
         Err(error) => Some(Finding::new(
             "incomplete",
             format!("The leader zone was not examined: {error}"),
-            "Ask again",
+            "Run 'conclave doctor' again",
         )),
     });
     findings
@@ -62,8 +63,9 @@ fn check_zone_loss(zone: &Zone, all: &[Zone]) -> Option<Finding> {
         ),
         None => Finding::new(
             "zone-loss",
-            format!("{problem}: the voters that work elsewhere are no majority"),
-            "Repair voters that are down, and spread all over three zones, so that each has fewer than half",
+            format!("{problem}: the working voters in other zones are not a majority"),
+            "Repair voters that are down, and spread the voters over three zones, so that each zone has \
+             fewer than half of them",
         )
         .with_command("conclave members"),
     })
@@ -76,7 +78,10 @@ fn check_spelling(zones: &[Zone]) -> Option<Finding> {
         |zone: &Zone| zone.name.to_lowercase().replace(|character: char| !character.is_alphanumeric(), "");
     zones.iter().enumerate().find_map(|(at, zone)| {
         let twin = zones[..at].iter().find(|other| letters(other) == letters(zone))?;
-        let problem = format!("The zones {} and {} count as two, but look like one", twin.name, zone.name);
+        let problem = format!(
+            "The zones {} and {} count as two, but their names look like two spellings of one zone",
+            twin.name, zone.name
+        );
         Some(Finding::new(
             "zone-spelling",
             problem,
@@ -91,9 +96,12 @@ fn check_leader_zone(wanted: &str, zones: &[Zone]) -> Option<Finding> {
         return None;
     }
     let largest = voting().max_by_key(|zone| zone.voters.len()).map_or("", |zone| zone.name.as_str());
-    let problem = format!("The leader is to be in zone {wanted}, which has no voter");
+    let problem = format!("The leader zone is set to {wanted}, which has no voter");
     let command = format!("conclave operator raft autopilot set-config -leader-zone={}", quoted(largest));
-    Some(Finding::new("leader-zone", problem, "Name a zone that has one, or none").with_command(command))
+    Some(
+        Finding::new("leader-zone", problem, "Set a leader zone that has a voter, or clear the setting")
+            .with_command(command),
+    )
 }
 
 #[cfg(test)]

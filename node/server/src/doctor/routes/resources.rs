@@ -99,8 +99,10 @@ fn check_open_files(node: &Node) -> Option<Finding> {
         return None;
     }
 
-    let problem =
-        format!("The node may open only {files} files, so it takes {} connections", node.connections.limit());
+    let problem = format!(
+        "The node may open only {files} files, so it accepts at most {} connections",
+        node.connections.limit()
+    );
     let remedy =
         "Raise its hard limit to 65536 (LimitNOFILE in systemd, --ulimit nofile in Docker), and restart it";
     Some(Finding::new("open-files", problem, remedy))
