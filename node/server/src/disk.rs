@@ -10,7 +10,7 @@ use tokio::time::Instant;
 pub const MIB: u64 = 1024 * 1024;
 /// What an operator can do about a lack of inodes. The node's own files are few, so deleting secrets does not help.
 pub const FREE_INODES: &str = "Delete other programs' files from the disk, or enlarge it: 'df -i' shows its inodes, and \
-                               'du --inodes -x' what takes them";
+    'du --inodes -x' what uses them";
 /// The trend is taken from a sample every half hour, over a day.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(30 * 60);
 const SAMPLES_MAX: usize = 49;

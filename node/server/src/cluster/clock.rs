@@ -101,7 +101,8 @@ impl Cluster {
         let moved_ms = self.raft.clock().accept_jump(self.reader.applied_time_ms());
         if self.clocks_ahead_ms().is_some() {
             return Err(Failure::invalid(
-                "the leader's clock is behind those that were last compared: set it, and try again in ten seconds",
+                "the leader's clock is behind the time that the members' clocks last agreed on: set it, \
+                 and try again in ten seconds",
             ));
         }
 

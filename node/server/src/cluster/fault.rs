@@ -37,7 +37,9 @@ impl Faults {
     /// text.
     pub fn report(&self, mut message: String) {
         if message.contains(NO_SPACE) {
-            message.push_str(". Free bytes or inodes on that disk: 'df -h' and 'df -i' show which it lacks");
+            message.push_str(
+                ". Free bytes or inodes on that disk: 'df -h' and 'df -i' show which of the two has run out",
+            );
         }
 
         let is_damage = is_damage_message(&message);

@@ -90,7 +90,7 @@ impl Cluster {
         }
         Err(Failure::invalid(
             "a member of the cluster runs an earlier release, which does not support this, or cannot be \
-             reached, or has max_storage_format: upgrade or start all nodes first",
+             reached, or has max_storage_format set: upgrade or start all nodes first",
         ))
     }
 

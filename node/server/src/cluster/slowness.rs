@@ -74,7 +74,8 @@ fn disk_warning(sync: Duration) -> Option<Warning> {
     Some(Warning {
         code: "slow_disk",
         message: format!("slow disk: a sync takes {} ms", sync.as_millis()),
-        remedy: "Give data_dir a quicker volume, or one of its own. Each write waits for the disks of a majority",
+        remedy: "Give data_dir a faster volume, or a dedicated one. Each write waits for the disks of a \
+            majority",
     })
 }
 
@@ -100,6 +101,7 @@ fn lag_warning(lag: Lag) -> Option<Warning> {
     Some(Warning {
         code: "lag",
         message: format!("lag of {} s", lag.time.as_secs()),
-        remedy: "Check its disk and its link to the leader. Reads at this node wait until it has caught up",
+        remedy: "Check the node's disk and its link to the leader. Reads at this node wait until it has \
+            caught up",
     })
 }

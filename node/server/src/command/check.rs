@@ -126,7 +126,8 @@ impl Verdict {
     /// unknown.
     fn check_data_dir(&mut self, data_dir: &Path) -> Option<bool> {
         if fs::metadata(data_dir).is_ok_and(|status| status.uid() != rustix::process::geteuid().as_raw()) {
-            let reason = "belongs to another user: permissions are judged rightly only for the server's own";
+            let reason = "belongs to another user: run this check as the server's user, so that permissions are \
+                checked correctly";
             self.warn("data_dir", format!("{} {reason}", data_dir.display()));
         }
 
@@ -154,7 +155,7 @@ impl Verdict {
                 );
             }
             if config.listeners[..index].iter().any(|other| collide(api, other.address)) {
-                self.fail("listener", format!("another one also listens at {api}: choose another port"));
+                self.fail("listener", format!("another listener also listens at {api}: choose another port"));
             }
             if listener.tls == ApiTls::Disabled && !api.ip().is_loopback() {
                 self.warn("tls_disable", format!("tokens and secrets reach {api} unencrypted: enable TLS"));

@@ -69,7 +69,7 @@ pub fn main(args: Vec<OsString>) -> ExitCode {
     };
 
     if args.check && args.dev.is_on() {
-        eprintln!("conclave server: --check judges a configuration for production: leave --dev out");
+        eprintln!("conclave server: --check validates a configuration for production: leave --dev out");
         return ExitCode::from(exit_usage);
     }
     if args.check {
@@ -153,7 +153,7 @@ fn protect_memory() {
     if open_files < connections::OPEN_FILES_ADVISED {
         tracing::warn!(
             open_files,
-            "the hard limit of open files is low, so the node takes few connections: raise it to 65536"
+            "the hard limit of open files is low, so the node accepts few connections: raise it to 65536"
         );
     }
 

@@ -194,7 +194,7 @@ impl Block {
 
     /// Takes a list of strings, which may also be written as one comma-separated string.
     pub fn texts(&mut self, key: &str) -> Result<Option<Vec<String>>, ConfigError> {
-        self.convert(key, "a list of texts", |value| match value {
+        self.convert(key, "a list of strings", |value| match value {
             Value::Array(items) => items.into_iter().map(scalar_text).collect(),
             value => {
                 let text = scalar_text(value)?;

@@ -198,9 +198,10 @@ impl Declared {
             );
         }
 
-        if let Err(refusal) =
-            file.refuse("ha_storage ha_backend", "the nodes agree by Raft: use storage \"raft\" alone")
-        {
+        if let Err(refusal) = file.refuse(
+            "ha_storage ha_backend",
+            "Raft already provides high availability: use storage \"raft\" alone",
+        ) {
             self.other_storage.get_or_insert(refusal);
         }
         if file.flag("raw_storage_endpoint")? == Some(true) {
@@ -326,7 +327,11 @@ impl Declared {
             Some("userpass") => self.lockouts.userpass = Some(lockout),
             Some("ldap") => self.lockouts.ldap = Some(lockout),
             Some("approle") if lockout.disabled => {}
-            _ => return Err(block.error("", "only userpass and ldap lock users out: name one, or \"all\"")),
+            _ => {
+                return Err(
+                    block.error("", "only userpass and ldap lock users out: name one of them, or \"all\"")
+                );
+            }
         }
 
         // A method's own block takes its unset numbers from the block for "all".

@@ -23,7 +23,7 @@ const UNUSED: &str = "http_* max_request_duration max_json_* max_request_json_* 
 const REFUSED: &str = "proxy_protocol_* tls_acme_* tls_key_exchange_* tls_require* x_forwarded_for_* redact_* \
     disable_unauthed_* require_request_header chroot_namespace";
 const NOT_SUPPORTED: &str =
-    "it is not supported, and ignoring it could let in more than you meant: remove it";
+    "it is not supported, and ignoring it could allow more access than you intended: remove it";
 /// Headers that the server alone may set.
 const RESERVED_HEADERS: &str = "x-vault- x-conclave- content-length transfer-encoding connection upgrade";
 
@@ -315,7 +315,8 @@ fn response_headers(
                     let (name, value) = header(&key, block.json(&key)?).ok_or_else(|| {
                         block.error(
                             &key,
-                            "it must be a header that the server leaves free, with a list of texts",
+                            "it must be a header that the server does not reserve, with a list of strings \
+                             as its value",
                         )
                     })?;
                     headers.push((statuses.clone(), name, value));

@@ -198,8 +198,8 @@ impl Config {
     ) -> Result<Self, ConfigError> {
         if args.recovery {
             return Err(fault(
-                "there is no recovery mode: 'conclave operator recover-root' gives a root token, and 'conclave \
-                 operator recover' goes on without lost nodes",
+                "there is no recovery mode: 'conclave operator recover-root' creates a root token, and \
+                 'conclave operator recover' recovers from the loss of a majority",
             ));
         }
 
@@ -361,13 +361,13 @@ impl Config {
         }
         if self.stale_fallback > self.stale_max {
             return Err(ConfigError(format!(
-                "stale_fallback_s is more than stale_max_s ({}): lower it, or raise the other",
+                "stale_fallback_s is more than stale_max_s ({}): lower it, or raise stale_max_s",
                 self.stale_max.as_secs()
             )));
         }
         if self.mount_defaults.default_lease_s > self.mount_defaults.effective_max_lease_s() {
             return Err(fault(
-                "default_lease_ttl is longer than max_lease_ttl: lower it, or raise the other",
+                "default_lease_ttl is longer than max_lease_ttl: lower it, or raise max_lease_ttl",
             ));
         }
         Ok(())
@@ -487,8 +487,9 @@ fn suffrage(non_voter: bool, spare: bool) -> Result<Suffrage, ConfigError> {
         (false, false) => Ok(Suffrage::Voter),
         (true, false) => Ok(Suffrage::NonVoter),
         (false, true) => Ok(Suffrage::Spare),
-        (true, true) => {
-            Err(fault("a spare gets a vote by itself, and a non-voter never does: set only one of the two"))
-        }
+        (true, true) => Err(fault(
+            "a node cannot be both a spare, which replaces a dead voter automatically, and a \
+             non-voter, which never does: set only one of the two",
+        )),
     }
 }

@@ -159,7 +159,7 @@ fn what_restricts_access_and_is_not_built_is_refused_with_file_and_line_and_with
         (listener("address = \"canary\""), "with a port"),
         (listener("address = \"{{ canary }}:1\""), "GetPrivateIP"),
         (listener("address = \"{{ GetInterfaceIP `canary` }}:1\""), "no network interface"),
-        (listener("custom_response_headers { default { X-Vault-Token = [\"canary\"] } }"), "leaves free"),
+        (listener("custom_response_headers { default { X-Vault-Token = [\"canary\"] } }"), "not reserve"),
         ("\nlistener \"unix\" {}".to_owned(), "only \"tcp\""),
         ("\nstorage \"consul\" { token = \"canary\" }".to_owned(), "conclave import"),
         ("\nha_storage \"raft\" {}".to_owned(), "ha_storage"),

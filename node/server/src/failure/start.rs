@@ -37,8 +37,9 @@ pub enum StartError {
     #[error("the data of the cluster that this node left could not be removed: {0}")]
     Leaving(io::Error),
     #[error(
-        "{error}; this node knows no other member that could readmit it. If you can, put the files back as they were. If \
-         not, 'conclave doctor -data-dir={}' shows which data is left, and the command that goes on with it",
+        "{error}; this node knows no other member that could readmit it. If you can, put the files back \
+         as they were. If not, 'conclave doctor -data-dir={}' shows which data is left, and the command \
+         that recovers from it",
         .data_dir.display()
     )]
     DamagedAlone { error: StorageError, data_dir: std::path::PathBuf },

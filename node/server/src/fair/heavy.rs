@@ -66,7 +66,7 @@ impl HeavyCallers {
 
             let caller = caller.label.as_str();
             let resource = resource.name();
-            tracing::warn!(caller, resource, "a heavy caller is held back: 'conclave doctor' says who it is");
+            tracing::warn!(caller, resource, "a heavy caller is throttled: 'conclave doctor' says who it is");
         }
     }
 

@@ -113,7 +113,8 @@ async fn find(config: &Config, tls: &LiveTls, cluster: &Cluster, url: &str) -> R
     let found = ask(config, tls, url, Dates::Ignored).await.map_err(|error| format!("{url}: {error}"))?;
     if found.node_id == this_node {
         return Err(format!(
-            "{url} is this node itself: the others must find it, or join_addr must name one of them"
+            "{url} is this node itself: set join_addr to another member, or wait until the other members \
+             find this node"
         ));
     }
     if roster.access(found.node_id) != Access::Member {

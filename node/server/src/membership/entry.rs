@@ -53,7 +53,7 @@ impl OwnEntry {
         run_blocking(|| durable::write(&config.data_dir.join(ENTRY_FILE), found.url().as_bytes()))?;
         *self.entry.lock() = Some(found.clone());
         self.changed.notify_one();
-        tracing::info!(entry = found.url(), "this node has found its entry in the list");
+        tracing::info!(entry = found.url(), "this node has found its own entry in retry_join");
         Ok(())
     }
 

@@ -28,8 +28,9 @@ impl<'a> Mark<'a> {
         match marked {
             Some(_) if marked == own => Ok(Some(found["data"].take())),
             Some(marked) => Err(format!(
-                "the ConfigMap {name} says that cluster {marked} was founded here, so no other is. Bring its \
-                 volumes back; or delete the ConfigMap, which starts an empty cluster, and restore a snapshot there"
+                "the ConfigMap {name} says that cluster {marked} was founded here, so no new cluster is \
+                 founded. Bring that cluster's volumes back; or delete the ConfigMap, which starts an \
+                 empty cluster, and restore a snapshot there"
             )),
             None => {
                 Err(format!("the ConfigMap {name} has no valid cluster_id: delete it, or use another name"))

@@ -122,7 +122,7 @@ impl Unwrapped {
     fn count_call(&mut self) -> Result<(), String> {
         self.calls.retain(|at| at.elapsed() < PERIOD);
         if self.calls.len() >= UNWRAPS_PER_PERIOD_MAX {
-            return Err("too many nodes ask at once".to_owned());
+            return Err("too many nodes are asking to prove the seal at once".to_owned());
         }
         self.calls.push_back(Instant::now());
         Ok(())

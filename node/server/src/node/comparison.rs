@@ -373,7 +373,7 @@ fn describe_running(cluster: &Cluster, report: &mut DataReport) -> Option<()> {
 pub fn withdrawal(verdict: &Verdict<'_>) -> Option<Rejection> {
     match verdict {
         Verdict::Rejoin(serving) => {
-            Some(Rejection::Diverged(format!("{} serves with another history", serving.name)))
+            Some(Rejection::Diverged(format!("{} is serving with a different history", serving.name)))
         }
         Verdict::MakeWay(newest) => Some(Rejection::OlderCopy(format!("{} has newer data", newest.name))),
         Verdict::Continue | Verdict::Propose(_) | Verdict::Recover { .. } | Verdict::NeedsOperator => None,

@@ -130,7 +130,7 @@ impl Table {
     fn evict_for(&mut self, newcomer: IpAddr) -> Option<()> {
         let (&source, open) = self.by_source.iter().max_by_key(|(_, open)| open.len())?;
         if self.crowded_by().is_none() {
-            tracing::warn!(%source, connections = open.len(), "the limit of connections is reached: closing those of the address that has most");
+            tracing::warn!(%source, connections = open.len(), "the limit of connections is reached: closing connections of the address that has the most");
         }
         self.crowded = Some((Instant::now(), source, open.len()));
 

@@ -17,8 +17,8 @@ use crate::recovery::loss::{Cause, Data, Loss, may_rejoin};
 /// How long requests that are being answered may hold the data of a cluster that the node is no part of any
 /// more. The node ends after that, so it must be longer than any request waits for a leader.
 const PARTING_TIMEOUT: Duration = Duration::from_secs(120);
-const DUPLICATE: &str = "it is a copy of a member that is running, and takes no part. If it is to replace that member, stop the \
-                         original, and restart this node";
+const DUPLICATE: &str = "it is a copy of a member that is running, so it takes no part in the cluster. If it is to replace \
+    that member, stop the original, and restart this node";
 
 impl Node {
     /// Stops taking part in the cluster, and keeps the data in place. If a loss is returned, the caller must

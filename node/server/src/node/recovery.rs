@@ -117,8 +117,8 @@ impl Node {
         let time_ms = opened.reader.applied_time_ms();
         tracing::error!(
             data_of = shown(time_ms),
-            "this node has the newest data, and the cluster goes on with it. Later writes and revocations may be \
-             lost: see 'conclave doctor'"
+            "this node has the newest data, and the cluster is recovered from it. Later writes and \
+             revocations may be lost: see 'conclave doctor'"
         );
 
         let recovery = Recovery { cut_index, time_ms };

@@ -73,14 +73,14 @@ pub async fn follow(
                 Ok((provenance, mut coverage)) => {
                     let is_cut = provenance.has_grown && Instant::now() >= deadline;
                     leads.provenance.merge(provenance);
-                    let too_much =
-                        (is_cut || leads.provenance.truncated).then(|| "there is too much".to_owned());
+                    let too_much = (is_cut || leads.provenance.truncated)
+                        .then(|| "there are too many results".to_owned());
                     coverage.gaps.pop().or(too_much)
                 }
                 Err(reason) => Some(reason),
             });
             if let Some(reason) = reason {
-                lacking.push((name, format!("what was made there may be missing: {reason}")));
+                lacking.push((name, format!("credentials that were made there may be missing: {reason}")));
             }
         }
 

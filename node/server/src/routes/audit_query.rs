@@ -343,7 +343,7 @@ fn add_identities(
     for (name, answer) in answers {
         let reason = match parse::<(Identities, Coverage)>(answer) {
             Ok((identities, mut coverage)) => {
-                let too_many = identities.truncated.then(|| "there are too many".to_owned());
+                let too_many = identities.truncated.then(|| "there are too many results".to_owned());
                 all.merge(identities);
                 coverage.gaps.pop().or(too_many)
             }

@@ -41,9 +41,9 @@ use crate::routes::TABLE;
 const ENDING_TIME: Duration = Duration::from_secs(10);
 const STEPS_MIN: usize = 4;
 const OWN_TOKEN: &str = "your own token is this credential or was made with it, and would be revoked before the rest: use \
-                         another, such as one from 'conclave operator generate-root'";
-const AFTER_UNDO: &str =
-    "If you undo the last restore, repeat this: the undo can bring back what is newer than the backup";
+    another token, such as one from 'conclave operator generate-root'";
+const AFTER_UNDO: &str = "If you undo the last restore, repeat this revocation: the undo can bring back credentials that are \
+    newer than the backup";
 
 /// One request about a leaked credential.
 struct Incident<'a> {
@@ -292,8 +292,8 @@ fn warnings(found: &Extent, provenance: &Provenance, ends_batch_tokens: bool) ->
     let mut warnings = Vec::new();
     if found.without_maker > 0 {
         warnings.push(format!(
-            "Other credentials without a recorded creator, like those of earlier releases: {}. If this one made any of \
-             them, they are found only as far as the audit logs reach",
+            "Other credentials without a recorded creator, like those of earlier releases: {}. If this \
+             credential made any of them, they are found only as far as the audit logs reach",
             found.without_maker
         ));
     }
@@ -301,7 +301,8 @@ fn warnings(found: &Extent, provenance: &Provenance, ends_batch_tokens: bool) ->
     let lasting = found.created.first.iter().filter(|created| outlives_lease(created)).count();
     if lasting > 0 {
         warnings.push(format!(
-            "Credentials that it got work until they expire, even after their leases are revoked: {lasting}"
+            "Credentials that were issued to it work until they expire, even after their leases are \
+             revoked: {lasting}"
         ));
     }
 

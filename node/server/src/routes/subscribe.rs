@@ -216,7 +216,10 @@ impl Subscription {
         // The referrers are too many to list. Only a subscriber who may see the target can have its values
         // through them, and must list again.
         if of_referrers.is_none() && self.may_see(Some(event))? {
-            return self.list_again("a secret has changed that very many refer to").await.and(Err(Ended));
+            return self
+                .list_again("a secret has changed that too many other secrets refer to")
+                .await
+                .and(Err(Ended));
         }
 
         let of_referrers = of_referrers.as_deref().unwrap_or_default();

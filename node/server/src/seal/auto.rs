@@ -54,8 +54,9 @@ pub enum SealError {
 
 const WRONG_STATIC_KEY: SealError =
     SealError::WrongKey("the static key is wrong: this cluster is sealed by another one");
-const WRONG_ANSWER: SealError =
-    SealError::WrongKey("the KMS returned another key than it was given: check the seal's address and key");
+const WRONG_ANSWER: SealError = SealError::WrongKey(
+    "the KMS returned a different key than the one that it wrapped: check the seal's address and key",
+);
 
 /// A static key or a key in a KMS.
 #[derive(Debug, Clone)]

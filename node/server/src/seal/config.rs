@@ -153,8 +153,8 @@ impl Settings<'_> {
             return Err(self.error("name", "only a static key may be named static"));
         }
         if seals.iter().any(|(_, known)| known.name() == seal.name()) {
-            let message = "another seal has the same name: give each its own. Without one, a seal is named \
-                           as its type, and that of seal_key_file is named static";
+            let message = "another seal has the same name: give each its own. A seal without a name is named after \
+                its type, and the seal of seal_key_file is named static";
             return Err(self.error("name", message));
         }
         if seals.len() == SLOTS_MAX {

@@ -71,7 +71,7 @@ pub async fn run(node: &Node, mut stopping: watch::Receiver<bool>) {
     // A container that is started again in this pod must not count as the active node meanwhile.
     let stopped = State { sealed: true, active: false, ..State::from_node(node) };
     if !matches!(tokio::time::timeout(STOP_TIMEOUT, pod.label(stopped)).await, Ok(Ok(()))) {
-        tracing::warn!("the pod's labels could not be made to say that this node has stopped");
+        tracing::warn!("the pod's labels could not be updated to show that this node has stopped");
     }
 }
 
@@ -122,7 +122,7 @@ impl Pod<'_> {
         let answer = kubernetes.request(Method::PATCH, &path, Some(&patch)).await;
         match answer.map_err(|error| error.to_string())? {
             (200, pod) if labels.iter().all(|(name, text)| pod["metadata"]["labels"][name] == *text) => {}
-            (200, _) => return Err("Kubernetes took the change, but the pod has other labels".to_owned()),
+            (200, _) => return Err("Kubernetes accepted the change, but the pod has other labels".to_owned()),
             (403, _) => {
                 return Err(format!("the service account needs the right to patch pods in {namespace}"));
             }

@@ -243,7 +243,9 @@ impl Job {
     pub fn fail(&self, error: impl Into<JobError>) {
         let job = self.record.name;
         let (error, is_passing, why) = match error.into() {
-            JobError::Conflict => ("other changes keep coming in between".to_owned(), true, "conflict"),
+            JobError::Conflict => {
+                ("concurrent changes keep conflicting with it".to_owned(), true, "conflict")
+            }
             JobError::Passing(error) => (error, true, "error"),
             JobError::Lasting(error) => (error, false, "error"),
         };

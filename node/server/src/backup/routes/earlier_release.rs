@@ -45,7 +45,8 @@ pub async fn merge_after_earlier_release(cluster: &Cluster) -> Result<(), Failur
         let txn = match run_blocking(|| cluster.view_slot(spare, plan)) {
             Err(Error::Corrupt(_)) => {
                 tracing::warn!(
-                    "the state before the restore does not open with today's keys: nothing is carried over"
+                    "the state before the restore cannot be decrypted with the current keys: nothing is \
+                     carried over"
                 );
                 return Ok(());
             }

@@ -63,13 +63,14 @@ const MEMBER_PAUSE: Duration = Duration::from_millis(200);
 /// How far a backup's time may be ahead of the cluster's without a warning.
 const CLOCK_LEAD_MS_MAX: u64 = 3_600_000;
 
-const OTHER_KEYS: &str = "The backup has other keys than this cluster, so nothing of the present state is merged or kept: \
-    its keys and secrets are lost, unless you have saved a backup of it. What was revoked, replaced or destroyed after the backup \
-    is not known: repeat that";
+const OTHER_KEYS: &str = "The backup has other keys than this cluster, so nothing of the present state is merged or kept: the \
+    present keys and secrets are lost, unless you have saved a backup of them. What was revoked, \
+    replaced or destroyed after the backup is not known: repeat those changes";
 const NOT_DESCENDED: &str = "This cluster has not seen what happened after the backup, which is newer than its state or from \
-    another cluster. So the backup's credentials and passwords count: repeat what was revoked, replaced or destroyed since";
+    another cluster. So the backup's credentials and passwords become valid: repeat what was revoked, \
+    replaced or destroyed since";
 const REPLACES_KEPT: &str =
-    "This deletes the state from before the previous restore, which cannot be undone any more";
+    "This deletes the state from before the previous restore, so that restore cannot be undone any more";
 
 /// The route by which a backup was uploaded.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -115,8 +116,8 @@ pub async fn restore(
         // key, and so none would reach another.
         if KeySettings::load(cluster)?.is_strict {
             return Err(Failure::invalid(
-                "a backup with other keys cannot be restored in strict mode. Turn that off until the restored cluster is \
-                 unsealed: conclave write sys/cluster/strict enabled=false",
+                "a backup with other keys cannot be restored in strict mode. Turn strict mode off until \
+                 the restored cluster is unsealed: conclave write sys/cluster/strict enabled=false",
             ));
         }
         check_reversible(cluster, &contents).await?;
@@ -170,8 +171,8 @@ pub async fn undo(
     job.mode.older_until = job.marker.revision;
     let kept = cluster.view_now(kept_state)?.ok_or_else(|| {
         Failure::invalid(
-            "there is no restore to undo: the state that one replaces is kept for the trash's retention, until it is dropped \
-             or the next restore begins",
+            "there is no restore to undo: the state that a restore replaces is kept only for the trash's \
+             retention period, or until it is dropped or the next restore begins",
         )
     })?;
     job.mode.backup_ms = restored_ms(&kept);

@@ -75,7 +75,8 @@ pub(super) fn is_own(contents: &Contents, unsealed: &Unsealed) -> bool {
 pub(super) fn old_root_key_warning(contents: &Contents, unsealed: &Unsealed) -> Option<&'static str> {
     let theirs = unsealed.backup_barrier(contents.keyring.as_deref())?;
     (theirs.keyring().root_key_term() != unsealed.barrier.keyring().root_key_term()).then_some(
-        "The backup is from before the root key was replaced. The cluster keeps its present keys and seals, \
-         but the old key opens what comes back, and could have forged this file",
+        "The backup is from before the root key was replaced. The cluster keeps its present keys and \
+         seals, but anybody who has the old root key can decrypt the restored data, and could have forged \
+         this file",
     )
 }

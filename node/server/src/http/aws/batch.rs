@@ -59,7 +59,7 @@ fn parse_id_list(ids: &Value) -> Result<Vec<Value>, AwsError> {
         }
         _ => Err(AwsError::with_code(
             "ValidationException",
-            format!("'SecretIdList' must have 1 to {SECRETS_MAX} texts."),
+            format!("'SecretIdList' must have 1 to {SECRETS_MAX} strings."),
         )),
     }
 }

@@ -88,9 +88,7 @@ async fn issue_token(exchange: &mut Exchange) -> Result<Value, Refused> {
     let form = parse_query(text)?;
 
     if form.first("grant_type") != Some("client_credentials") {
-        return Err(
-            Refusal::error(400, UNSUPPORTED_GRANT, "only client_credentials are granted a token").into()
-        );
+        return Err(Refusal::error(400, UNSUPPORTED_GRANT, "grant_type must be client_credentials").into());
     }
     let (Some(role_id), Some(secret_id)) = (form.first("client_id"), form.first("client_secret")) else {
         let help = "send the role ID of an AppRole as client_id, and a secret ID as client_secret";

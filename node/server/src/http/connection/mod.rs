@@ -64,7 +64,7 @@ pub enum Ended {
     Silent,
     #[error("it did not close when it was idle")]
     Idle,
-    #[error("it began a request and did not finish its head")]
+    #[error("it began a request and did not finish its headers")]
     Stalled,
     #[error(transparent)]
     Broken(Box<dyn Error + Send + Sync>),

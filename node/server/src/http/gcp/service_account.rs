@@ -96,7 +96,7 @@ fn check_claims(
         audiences => audiences.iter().any(is_ours),
     };
     if !is_for_us {
-        return Err("its audience is not Secret Manager, and its scope not cloud-platform");
+        return Err("its audience is not Secret Manager, and its scope is not cloud-platform");
     }
 
     let ends_s = claims.get("exp").and_then(Value::as_i64).filter(|ends_s| *ends_s <= now_s + LIFETIME_S_MAX);

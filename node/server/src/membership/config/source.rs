@@ -62,7 +62,7 @@ pub fn evaluate(value: &Value, history: &History, wanted: Type) -> Result<Value,
 }
 
 fn text<'a>(fields: &'a Map<String, Value>, key: &str) -> Result<&'a str, String> {
-    fields.get(key).and_then(Value::as_str).ok_or_else(|| format!("a source needs {key}, as a text"))
+    fields.get(key).and_then(Value::as_str).ok_or_else(|| format!("a source needs {key}, as a string"))
 }
 
 impl<'a> Source<'a> {
@@ -93,7 +93,7 @@ impl<'a> Source<'a> {
             Self::Variable { name, is_required } => match std::env::var(name) {
                 Ok(found) => Ok(found.into()),
                 Err(std::env::VarError::NotPresent) if !is_required => Ok("".into()),
-                Err(_) => Err(format!("the variable {name} is not set to a text")),
+                Err(_) => Err(format!("the variable {name} is not set, or is not valid UTF-8")),
             },
             Self::File(path) => read_file(path),
             Self::Earlier { step, part, selector } => {
@@ -159,7 +159,7 @@ impl Type {
                     return items.into_iter().map(|item| Self::Text.convert(item)).collect();
                 }
                 Value::Null => return Ok(Value::Array(Vec::new())),
-                _ => (scalar.map(|text| vec![text].into()), "a list of texts"),
+                _ => (scalar.map(|text| vec![text].into()), "a list of strings"),
             },
             Self::Object if value.is_null() => return Ok(Map::new().into()),
             Self::Object => (Some(value).filter(Value::is_object), "an object"),

@@ -174,8 +174,8 @@ impl Credential {
     pub async fn by_seal(node: &Node, challenge: &Challenge) -> Result<Self, String> {
         let prover = &node.formation.prover;
         let mut reason =
-            "it offers none of this node's seals: all nodes need the same, and a KMS must answer \
-                          (see that node's log)"
+            "it offers none of this node's seals: all nodes need the same seal, and a KMS must answer \
+             (see that node's log)"
                 .to_owned();
         for theirs in challenge.offers.iter().take(OFFERS_MAX) {
             let Some(seal) = enabled_seals(node).find(|seal| seal.name() == theirs.seal) else { continue };
@@ -352,7 +352,7 @@ pub async fn state(
     let verified = Verified::verify(node, call, payload).await?;
     let Greeting { name, proposal, cluster_addrs } = verified.message()?;
     if !is_node_name(&name) {
-        return Err(Failure::invalid("the caller's name is not a node's"));
+        return Err(Failure::invalid("the caller's name is not a valid node name"));
     }
     reach_all(node, &cluster_addrs).await?;
 
@@ -385,7 +385,9 @@ pub async fn state(
 
 async fn reach_all(node: &Node, cluster_addrs: &[String]) -> Result<(), Failure> {
     if !cluster_addrs.is_empty() && (node.tls.peer().is_ok() || cluster_addrs.len() > LISTED_MAX) {
-        return Err(Failure::invalid("only an empty node tries cluster ports, and only those of one list"));
+        return Err(Failure::invalid(
+            "only an empty node tests cluster ports, and at most as many as retry_join can list",
+        ));
     }
     let tried = join_all(cluster_addrs.iter().map(|addr| node.formation.transport().reach(addr))).await;
     for (addr, reached) in cluster_addrs.iter().zip(tried) {

@@ -184,7 +184,7 @@ pub async fn pin(node: &Node, cluster: &Cluster, certificate_pem: &str) -> Resul
     let holder = node.tls.verify_peer(&certificate).map_err(invalid)?;
     let key = KeyPin::of(&certificate).map_err(invalid)?;
     if key.origin == KeyOrigin::default() {
-        return Err(Failure::invalid("only a key that an unsealed node has made is pinned"));
+        return Err(Failure::invalid("only a key that an unsealed node has generated can be pinned"));
     }
 
     cluster
@@ -204,7 +204,10 @@ pub fn sign(
     let pin = cluster.raft().roster().key_pin(peer);
     let public_key = public_key_of_request(&request.csr_pem).map_err(invalid)?;
     if pin.is_some_and(|pin| !pin.is_for(&public_key)) || authorities.trusts_both() {
-        return Err(Failure::invalid("this key is not renewed: unseal the node, which then makes another"));
+        return Err(Failure::invalid(
+            "the certificate for this key cannot be renewed: unseal the node, which then generates a new \
+             key",
+        ));
     }
 
     let terms = terms(cluster, peer, &request.names, pin.map(|pin| pin.origin));

@@ -185,13 +185,13 @@ async fn read_back(
 /// nothing was changed.
 fn report_as_pending(error: MembershipError) -> AttemptError {
     match error {
-        MembershipError::NotNow(unfit) | MembershipError::NoSuccessor(unfit) | MembershipError::NoMajorityLeft { unfit, .. } => {
-            Failure::Pending(format!(
-                "the change has begun, but {unfit}. It completes by itself when that is repaired, and the opposite \
-                 command takes it back: see 'conclave members'"
-            ))
-            .into()
-        }
+        MembershipError::NotNow(unfit)
+        | MembershipError::NoSuccessor(unfit)
+        | MembershipError::NoMajorityLeft { unfit, .. } => Failure::Pending(format!(
+            "the change has begun, but {unfit}. It completes by itself when that is repaired, and the \
+             opposite command undoes it: see 'conclave members'"
+        ))
+        .into(),
         error => error.into(),
     }
 }

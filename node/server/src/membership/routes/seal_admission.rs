@@ -130,8 +130,9 @@ async fn check_address(
         )
     } else {
         format!(
-            "a key file admits a node only in place of a stopped member, whose address or data directory it must have: \
-             join {name} with a token from 'conclave join-token', with -replace=NAME if it replaces a member"
+            "a key file admits a node only in place of a stopped member, and the node must have that \
+             member's address or data directory: join {name} with a token from 'conclave join-token', \
+             with -replace=NAME if it replaces a member"
         )
     }))
 }

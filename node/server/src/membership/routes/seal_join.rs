@@ -44,7 +44,7 @@ pub async fn apply(
         return Err("this node has become a member in another way meanwhile".to_owned());
     }
     if let Some(vote) = Vote::load(&node.config.data_dir)?.filter(|vote| vote.cluster_id != cluster_id) {
-        return Err(format!("it is of cluster {cluster_id}, and {}", bound_by(&vote)));
+        return Err(format!("it belongs to cluster {cluster_id}, and {}", bound_by(&vote)));
     }
 
     let challenge = fetch_challenge(node, member).await?;

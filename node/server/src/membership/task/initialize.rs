@@ -152,7 +152,7 @@ async fn perform(service: &Arc<Service>, step: &Step, progress: &Progress) -> Re
     // A failure of the cluster itself says nothing about the request, so `allow_failure` does not cover it.
     let is_allowed_failure = request.allows_failure && (status < 500 || status == 502);
     if was_made || is_allowed_failure {
-        tracing::warn!(name, status, error = message, "a request of an initialize block is passed over");
+        tracing::warn!(name, status, error = message, "a request of an initialize block is skipped");
         return Ok(json!({ "request": request.kept }));
     }
     Err(Trouble {

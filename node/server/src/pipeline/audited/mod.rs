@@ -307,7 +307,7 @@ impl Service {
         };
         let answer = Answer::data(&serde_json::json!({ "version": number }), Shape::Envelope).erase_type();
         if !self.record_both(&asked, &answer).await {
-            tracing::error!("no audit device has taken the record of a rotation");
+            tracing::error!("no audit device has accepted the record of a rotation");
         }
     }
 

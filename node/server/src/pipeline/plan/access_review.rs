@@ -91,7 +91,10 @@ fn follow_references(
         } else {
             "a secret that you may not list"
         };
-        notes.push(format!("It refers to {name}: who may change that changes it too, and who may not read that has only read-raw, unless the keys are shared"));
+        notes.push(format!(
+            "It refers to {name}: anybody who may change that target changes this secret too, and anybody \
+             who may not read the target has only read-raw, unless the keys are shared"
+        ));
     }
 
     let first_page = Map::from_iter([("limit".to_owned(), 10.into())]);

@@ -131,8 +131,8 @@ impl Decision<'_> {
             return Ok(None);
         }
         Ok(Some(format!(
-            "Access is gained by all who have the policy {name:?}: its wildcards match routes that Vault or OpenBao lacks. Deny \
-             those that they should not have: {}",
+            "Access is gained by all who have the policy {name:?}: its wildcards match routes that Vault \
+             or OpenBao lacks. Deny the routes that they should not reach: {}",
             gained.join(", ")
         )))
     }

@@ -134,8 +134,9 @@ pub fn offboard(
     }
     if revoke_created && offboard::selection(&person).is_maker(&caller.entry.maker) {
         return Err(Error::invalid(
-            "this person has made your own token, or what you logged in with, so it would be revoked halfway: use another, \
-             or set your password anew at auth/MOUNT/users/NAME/password and log in again",
+            "this person has made your own token, or the credential that you logged in with, so your \
+             token would be revoked halfway: use another token, or set a new password at \
+             auth/MOUNT/users/NAME/password and log in again",
         ));
     }
 

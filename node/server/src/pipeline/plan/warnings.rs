@@ -182,7 +182,8 @@ impl Decision<'_> {
         let counted = revocations.survivors_warning(ctx, credentials);
         Ok(counted.unwrap_or_else(|_| {
             Some(format!(
-                "What it has made stays valid, and was not counted. To list or revoke that: {}",
+                "What was created with the revoked credential stays valid, and could not be counted. To \
+                 list or revoke it: {}",
                 revocations.command
             ))
         }))

@@ -201,8 +201,8 @@ pub fn examine(data_dirs: &[PathBuf]) -> Result<Value, String> {
 fn check_unusable_data(node: &StoppedNode<'_>, sets: &[Examined]) -> Option<Finding> {
     let loss = node.loss.as_ref().filter(|loss| !loss.may_be_repaired(node.data_dir));
     let reason = loss.map(|loss| loss.reason().to_owned()).or_else(|| sets.first()?.set.problem.clone())?;
-    let remedy = "If you can put the files back as they were, do so. Then start the node: if a majority of the nodes \
-                  works, it heals from them";
+    let remedy = "If you can put the files back as they were, do so. Then start the node: if a majority of the \
+        nodes works, the node gets its data back from them";
     let finding =
         Finding::new("data-unusable", format!("The node cannot serve with its data: {reason}"), remedy);
     Some(Finding { nodes: vec![node.identity.name().to_owned()], ..finding })
@@ -230,12 +230,13 @@ fn check_two_histories(candidates: &[(&Examined, &DataSummary)]) -> Option<Findi
         shared_index.map_or("at an unknown entry".to_owned(), |index| format!("after entry {index}"));
 
     let problem = format!(
-        "There are two histories, which part {parting}. From there, {}, and {}. Each lacks the other's writes",
+        "There are two histories, which diverge {parting}. From there, {}, and {}. Each lacks the other's \
+         writes",
         describe(one),
         describe(other)
     );
-    let remedy = "Start all nodes. The history that began later goes on. The other's revocations are repeated, and this \
-                  lists its writes";
+    let remedy = "Start all nodes. The cluster continues with the history that began later, and repeats the \
+        revocations of the other one. This command lists the writes that are lost";
     Some(Finding::new("two-histories", problem, remedy).with_command("conclave operator lost"))
 }
 

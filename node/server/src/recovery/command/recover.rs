@@ -49,8 +49,8 @@ pub fn run(data_dir: &Path, from: Option<&str>, apply: bool, force: bool) -> Res
         && !force
     {
         return Err(format!(
-            "{}. Start all nodes that are left: they go on with the newest data by themselves, or 'conclave doctor' says \
-             what they wait for. To go on with this data all the same, add -force",
+            "{}. Start all nodes that are left: they recover from the newest data by themselves, or \
+             'conclave doctor' says what they wait for. To recover from this data anyway, add -force",
             loss.reason()
         ));
     }

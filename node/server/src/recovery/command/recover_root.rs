@@ -39,8 +39,9 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(120);
 pub fn run(own: &OwnNode) -> Result<Value, String> {
     let words = [OsString::from("conclave server")].into_iter().chain(own.server_flags.iter().cloned());
     let args = ServerArgs::try_parse_from(words).map_err(|error| error.to_string())?;
-    let config = Config::load(args)
-        .map_err(|error| format!("{error}. Give this command the node's -config, and its variables"))?;
+    let config = Config::load(args).map_err(|error| {
+        format!("{error}. Give this command the node's -config, and its environment variables")
+    })?;
     let identity = IdentityStore::peek(&config.data_dir)
         .map_err(|error| format!("{error}. Run this command as the node's user"))?;
     let identity = identity.filter(|identity| identity.peer().is_some()).ok_or_else(|| {
@@ -81,7 +82,7 @@ async fn recover(own: &OwnNode, config: &Config, data_key: &ProofKey) -> Result<
     }
 
     let recovered: EncryptedRootToken = post(&node, TOKEN_PATH, &key.prove(TOKEN_PATH, nonce)).await?;
-    let token = key.decrypt(&recovered).ok_or("the answer is not that of the node")?;
+    let token = key.decrypt(&recovered).ok_or("the response does not come from the node")?;
     Ok(RecoveredRootToken { token, accessor: recovered.accessor, ttl: recovered.ttl }.to_json())
 }
 
@@ -153,6 +154,7 @@ async fn unwrap_secret(seals: &[Seal], offers: &[Offer]) -> Result<Secret<[u8; 3
         }
     }
     Err(format!(
-        "{reasons}Nothing was changed. Give this command the node's -config or -seal-key-file, and its variables"
+        "{reasons}Nothing was changed. Give this command the node's -config or -seal-key-file, and its \
+         environment variables"
     ))
 }

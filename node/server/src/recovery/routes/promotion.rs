@@ -88,7 +88,10 @@ async fn run(
     if !dry_run {
         // Settle now, so that an activation right after this answer finds the hold.
         crate::recovery::promoted::settle(cluster).await.map_err(|failure| {
-            Failure::Pending(format!("the zone is promoted, and scheduled jobs wait, but its hold is not recorded yet ({failure}): repeat the command"))
+            Failure::Pending(format!(
+                "the zone is promoted, and scheduled jobs wait, but the hold on those jobs is not \
+                 recorded yet ({failure}): repeat the command"
+            ))
         })?;
     }
     Ok(Answer::data(&report(cluster, &promotion), Shape::Envelope))

@@ -124,7 +124,7 @@ fn plan(
         } else {
             if present == cluster.node_id || member.is_some_and(|member| is_alive(member.last_contact)) {
                 return Err(Failure::Overloaded(
-                    "the cluster still hears of a running node with this identity".to_owned(),
+                    "the cluster is still in contact with a running node with this identity".to_owned(),
                 ));
             }
             let node_id = registry.succeed(present, &name, &attempt_id);

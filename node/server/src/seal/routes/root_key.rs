@@ -168,7 +168,8 @@ async fn announce(
     // The voters that have missed the key would be sealed afterwards, so they must be a minority (I14).
     if 2 * missing.len() >= voters.len() {
         return Err(Failure::invalid(format!(
-            "a majority of the voters must take the new root key, so nothing was changed ({}): start or unseal them",
+            "a majority of the voters must accept the new root key, so nothing was changed ({}): start or \
+             unseal them",
             missing.join("; ")
         )));
     }

@@ -117,7 +117,7 @@ pub async fn wrap_again(service: &Arc<Service>, cluster: &Cluster, slot: &Slot) 
     cluster.require_format(SINCE_FORMAT).await?;
     let (future, _) = with_proven_slot(service, cluster, &config, &newer).await?;
     let version = newer.slot.key_version;
-    tracing::info!(seal = slot.name, version, "wrapping the seal again, by its key's current version");
+    tracing::info!(seal = slot.name, version, "wrapping the seal again, with its key's current version");
     commit(cluster, future.txn(revision)).await
 }
 
@@ -142,8 +142,9 @@ async fn new_slot(cluster: &Cluster, config: &SealConfig, name: &str) -> Result<
     let seal = cluster.seal.configured.iter().find(|seal| seal.name() == name && !seal.is_disabled());
     let seal = seal.ok_or_else(|| {
         Failure::invalid(
-            "this node has no seal of that name, or it is disabled: add its seal block to the configuration \
-             of every node, restart them one by one, and try again. A seal without a name is named as its type",
+            "this node has no seal of that name, or it is disabled: add its seal block to the \
+             configuration of every node, restart them one by one, and try again. A seal without a name \
+             is named after its type",
         )
     })?;
 
@@ -236,7 +237,10 @@ fn is_disabled(cluster: &Cluster, name: &str) -> bool {
 /// Returns the warning for a seal that works only through a disabled block. People remove disabled blocks,
 /// and after a restore such a block may be the only way in.
 fn needs_disabled_block(name: &str, opener: &str) -> String {
-    format!("The seal {name} works only through the disabled block {opener}: without that it opens nothing")
+    format!(
+        "The seal {name} works only through the disabled block {opener}: without that block, the seal \
+         cannot unseal the cluster"
+    )
 }
 
 /// Tries to open each slot of `config`, or only the slot named `only`, with this node's seals.
@@ -330,18 +334,26 @@ pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
             }
             Err(error) => {
                 let problem = format!("The seal {name} does not work: {error}. {cold_start}");
-                Finding::new("seal", problem, "Repair it, or add another seal. This tries all seals again")
-                    .with_command("conclave operator seals list")
+                Finding::new(
+                    "seal",
+                    problem,
+                    "Repair it, or add another seal. This command tests all seals again",
+                )
+                .with_command("conclave operator seals list")
             }
             Ok(opener) if opener != name && is_disabled(cluster, opener) => {
-                let remedy = "Add an enabled seal before you take that block out";
+                let remedy = "Add an enabled seal before you remove the disabled block";
                 Finding::new("seal-disabled", needs_disabled_block(name, opener), remedy)
                     .with_command("conclave operator seals add NAME")
             }
             Ok(opener) if is_disabled(cluster, opener) => {
                 let problem = format!("The seal {name} is disabled, but still opens the cluster");
-                Finding::new("seal-disabled", problem, "Remove it, once another seal or key shares are there")
-                    .with_command(format!("conclave operator seals remove {name}"))
+                Finding::new(
+                    "seal-disabled",
+                    problem,
+                    "Remove the seal once the cluster has another seal or key shares",
+                )
+                .with_command(format!("conclave operator seals remove {name}"))
             }
             Ok(_) => continue,
         });
@@ -349,8 +361,12 @@ pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
 
     findings.extend(unused_seals(cluster, &config, &proofs).map(|seal| {
         let problem = format!("The seal {} is configured, but does not open the cluster", seal.name());
-        Finding::new("seal-unused", problem, "Add it, or take it out of the configuration")
-            .with_command(format!("conclave operator seals add {}", seal.name()))
+        Finding::new(
+            "seal-unused",
+            problem,
+            "Add the seal to the cluster, or remove it from the configuration",
+        )
+        .with_command(format!("conclave operator seals add {}", seal.name()))
     }));
     let ending = cluster.seal.configured.iter().filter_map(Seal::token_warning);
     findings.extend(ending.map(|problem| Finding::new("seal-token", problem, TOKEN_REMEDY)));
@@ -361,11 +377,16 @@ pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
     }
 
     if config.shares() == 0 {
-        let problem = "The cluster has no recovery keys: if its seals are lost, so are all secrets and backups. \
-             If its last administrator is lost, only 'conclave operator recover-root' beside a node helps";
+        let problem = "The cluster has no recovery keys: if its seals are lost, so are all secrets and backups. If \
+            its last administrator is lost, only 'conclave operator recover-root' on a node's machine \
+            can restore access";
         findings.push(
-            Finding::new("recovery-keys", problem, "Make them, and distribute them to different people")
-                .with_command("conclave operator rekey -target=recovery -init -verify"),
+            Finding::new(
+                "recovery-keys",
+                problem,
+                "Create recovery keys, and distribute them to different people",
+            )
+            .with_command("conclave operator rekey -target=recovery -init -verify"),
         );
     }
     findings

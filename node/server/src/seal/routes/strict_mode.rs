@@ -116,8 +116,8 @@ pub async fn rekey(
     let index = answer.index;
     let mut reply = answer.into_reply()?;
     reply.warnings.push(format!(
-        "In strict mode, a node that misses a rekey takes only the old key shares. Keep them until these \
-         nodes are started and unsealed: {missing}"
+        "In strict mode, a node that misses a rekey accepts only the old key shares. Keep them until \
+         these nodes are started and unsealed: {missing}"
     ));
     // Vault's routes have no envelope, so the warnings become the last member of the data.
     if route.shape == Shape::Bare

@@ -27,7 +27,7 @@ pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
             ask_peers(&node, &cluster).await;
         }
         if let Err(error) = cluster.take_over().await {
-            tracing::warn!(%error, "the keys of the restored backup have not taken over yet");
+            tracing::warn!(%error, "the keys of the restored backup are not in use yet");
         }
         tokio::time::sleep(PAUSE).await;
     }

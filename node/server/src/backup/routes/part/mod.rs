@@ -233,11 +233,13 @@ impl Part<'_> {
             (None, false) => Ok(Method::SameMount(path)),
             _ if self.mount.is_kv() => Ok(Method::NewMount(path)),
             (Some(live), _) => Err(Error::invalid(format!(
-                "{shown} is still mounted, at {}, and only key-value mounts can be restored beside themselves",
+                "{shown} is still mounted, at {}, and only key-value mounts can be restored as a second \
+                 copy",
                 live.path()
             ))),
             (None, true) => Err(Error::invalid(format!(
-                "{shown} is in the trash: run 'conclave trash restore {shown}', or purge it to get that of the backup"
+                "{shown} is in the trash: run 'conclave trash restore {shown}', or purge it first to \
+                 restore the mount from the backup"
             ))),
         }
     }
@@ -288,7 +290,7 @@ impl Part<'_> {
                     )?
                 {
                     return Err(Error::invalid(
-                        "this would take away the last administrator: make another one first",
+                        "this would take away the last administrator: create another administrator first",
                     ));
                 }
 

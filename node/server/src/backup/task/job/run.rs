@@ -136,7 +136,9 @@ impl Job {
         let unsealed =
             self.cluster.seal.unsealed().ok_or_else(|| io::Error::other("this node was sealed"))?;
         if contents.meta != *written || !contents.is_by(&unsealed.barrier) {
-            return Err(io::Error::other("the store returned another backup"));
+            return Err(io::Error::other(
+                "the store returned a different backup than the one that was written",
+            ));
         }
         Ok(())
     }

@@ -298,7 +298,7 @@ impl Read for Download<'_> {
         let part = std::mem::take(&mut *self.bucket.execute(&Method::GET, "read a backup", &request)?.body);
 
         if part.len() as u64 != end - self.read {
-            return Err(io::Error::other("the store returned another number of bytes than were written"));
+            return Err(io::Error::other("the store returned a different number of bytes than was written"));
         }
         self.read = end;
         self.part = io::Cursor::new(part);

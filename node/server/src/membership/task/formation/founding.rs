@@ -35,8 +35,8 @@ pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Resu
         let hint = match peers.iter().any(|peer| is_this_node(node, peer)) {
             true => "",
             false => {
-                ". This node answers at no listed address: list every node, also this one, in the same \
-                 order everywhere"
+                ". This node answers at no listed address: list every node, including this one, in the \
+                 same order everywhere"
             }
         };
         return Err(format!(
@@ -129,13 +129,13 @@ fn all_agree(
     for (url, state) in peers.iter().filter_map(|peer| Some((peer.target.url(), peer.state.as_ref().ok()?))) {
         if !names.insert(&state.name) {
             return Err(format!(
-                "{url} is named {} as another listed node is: list each node once, and give each a name (node_id) \
-                 of its own",
+                "{url} is named {}, and so is another listed node: list each node once, and give each a \
+                 name (node_id) of its own",
                 state.name
             ));
         }
         match (state.cluster_id, &state.vote) {
-            (Some(other), _) => return Err(format!("{url} is of cluster {other}")),
+            (Some(other), _) => return Err(format!("{url} belongs to cluster {other}")),
             (None, Some(vote)) if Some(vote.cluster_id) != cluster_id => {
                 return Err(format!(
                     "{url} has agreed to be part of cluster {}, which {} was founding, and of which this node knows \

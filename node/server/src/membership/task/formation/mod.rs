@@ -154,7 +154,7 @@ impl Rounds {
             (Some(_), Some(vote)) => Err(format!("{}; {}", describe(&node, peers), bound_by(vote))),
             (Some(cluster_id), None) if clusters.len() == 1 => self.join(peers, *cluster_id, None).await,
             (Some(_), None) => {
-                Err(format!("the listed nodes are of several clusters: {}", describe(&node, peers)))
+                Err(format!("the listed nodes belong to several clusters: {}", describe(&node, peers)))
             }
             (None, _) if !node.config.formation.founds => Err(format!(
                 "for 'operator init' at one node, or a member to join: {}",
@@ -196,9 +196,9 @@ impl Rounds {
         let members: Vec<_> = others.filter(has_majority).collect();
         if members.is_empty() {
             return Err(format!(
-                "cluster {cluster_id} has no majority that could admit this node. Start its other nodes; if their \
-                 data is lost, run 'conclave operator site promote' at a second site, or else \
-                 'conclave operator recover' at a node that still has its own. {}",
+                "cluster {cluster_id} has no majority that could admit this node. Start its other nodes; \
+                 if their data is lost, run 'conclave operator site promote' at a second site, or else \
+                 'conclave operator recover' at a node that still has its data. {}",
                 describe(node, peers)
             ));
         }
@@ -265,7 +265,7 @@ fn note_entry(node: &Node, peers: &[Peer]) {
     let own: Vec<_> =
         peers.iter().filter(|peer| is_this_node(node, peer)).map(|peer| peer.target.url()).collect();
     if let Err(error) = node.entry.note(&node.config, &own) {
-        tracing::error!(%error, "this node's entry in the list cannot be saved");
+        tracing::error!(%error, "this node's entry in retry_join cannot be saved");
     }
 }
 
@@ -294,10 +294,10 @@ fn describe<'a>(node: &Node, peers: impl IntoIterator<Item = &'a Peer>) -> Strin
         let condition = match (&peer.state, claimed) {
             (Ok(_), _) if is_this_node(node, peer) => return None,
             (Err(reason), Some(Some(id))) if has_seal => {
-                format!("it says that it is of cluster {id}, and {reason}")
+                format!("it says that it belongs to cluster {id}, and {reason}")
             }
             (Err(reason), _) if has_seal || claimed.is_none() => reason.clone(),
-            (_, Some(Some(id))) => format!("it is of cluster {id}"),
+            (_, Some(Some(id))) => format!("it belongs to cluster {id}"),
             _ => "it is empty".to_owned(),
         };
         Some(format!("{}: {condition}", peer.target.url()))

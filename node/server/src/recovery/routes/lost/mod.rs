@@ -47,10 +47,11 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
 /// equal this epoch's, if two zones were promoted independently.
 const NO_EPOCH: u64 = epoch::NUMBER_MAX + 1;
 
-const LOG_IS_SHORT: &str = "The old site's log does not reach back to the cut. So some times are unknown, and the list may lack \
-    deletions and revocations of what was changed or renewed here since: see that site's audit log";
-const RESTORED_THERE: &str =
-    "The old site has restored a backup after the cut, so the list may have too much or too little";
+const LOG_IS_SHORT: &str = "The old site's log does not reach back to the last entry that both sites share. So some times are \
+    unknown, and the list may lack deletions and revocations of what was changed or renewed here since: \
+    see that site's audit log";
+const RESTORED_THERE: &str = "The old site has restored a backup after the two sites diverged, so the list may have extra or \
+    missing changes";
 
 /// Lists the set-aside folders of all members, the most advanced first.
 pub async fn overview(service: &Arc<Service>, cluster: &Cluster) -> Result<Answer<LostFolders>, Failure> {
@@ -312,21 +313,19 @@ async fn open(service: &Service, cluster: &Cluster, name: &str) -> Result<(Folde
         ));
     };
 
-    let keyring = match unsealed.barrier.keyring().unwrap_related(
-        &unsealed.root_key,
-        cluster_id,
-        &wrapped.sealed,
-    ) {
-        Some(keyring) => keyring,
-        None => {
-            let (_, root_key) = auto::open_any(&cluster.seal.configured, &config).await.map_err(|why| {
+    let keyring =
+        match unsealed.barrier.keyring().unwrap_related(&unsealed.root_key, cluster_id, &wrapped.sealed) {
+            Some(keyring) => keyring,
+            None => {
+                let (_, root_key) = auto::open_any(&cluster.seal.configured, &config).await.map_err(|why| {
                 Failure::invalid(format!(
-                    "the old site has replaced its root key after the cut, and no seal of this node opens the new one ({why}): \
-                     configure the seal that it had, or restore its newest backup into a spare cluster"
+                    "the old site has replaced its root key after the two sites diverged, and no seal of \
+                     this node opens the new one ({why}): configure the seal that it had, or restore its \
+                     newest backup into a spare cluster"
                 ))
             })?;
-            Keyring::unwrap(&root_key, cluster_id, &wrapped.sealed)?
-        }
-    };
+                Keyring::unwrap(&root_key, cluster_id, &wrapped.sealed)?
+            }
+        };
     Ok((folder, Barrier::new(*cluster_id, keyring)))
 }

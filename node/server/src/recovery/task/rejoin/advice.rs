@@ -29,7 +29,8 @@ fn for_lost_majority(survey: &Survey, unknown: &[&str]) -> Advice {
 
     let unknown = unknown.join(", ");
     let waits_for = format!(
-        "for the data of {unknown}, which may be newer. If that data is lost for good, go on with that of {}",
+        "for the data of {unknown}, which may be newer. If that data is lost for good, recover from the \
+         data of {}",
         newest.name
     );
 

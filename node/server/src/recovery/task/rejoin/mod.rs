@@ -99,7 +99,8 @@ async fn wait_for_readmission(node: &Arc<Node>, mut loss: Loss) -> Result<Option
         let reason = match verdict {
             Verdict::Recover { after } => return node.recover_cluster(loss.node_id(), after).await,
             Verdict::Propose(_) => {
-                "it has the newest data, and waits for the other nodes to make way".to_owned()
+                "it has the newest data, and waits for the other nodes to let it recover the cluster"
+                    .to_owned()
             }
             Verdict::MakeWay(newest) => format!("{} has newer data, and recovers the cluster", newest.name),
             Verdict::Rejoin(_) | Verdict::Continue | Verdict::NeedsOperator => {
