@@ -23,9 +23,9 @@ pub enum StorageError {
     /// The directory was written by a later release, which may have stored records that this release does not
     /// know.
     #[error(
-        "the data directory {} has format {found}, and this release of Conclave reads formats up to {newest}: a later release \
-         has written it. Start that release again, or a newer one. With this one only a new cluster can go on, from a backup \
-         that was saved before the upgrade",
+        "the data directory {} has format {found}, and this release of Conclave reads formats up to \
+         {newest}: a later release has written it. Start that release again, or a newer one. To use this \
+         release, create a new cluster from a backup that was saved before the upgrade",
         .directory.display()
     )]
     LaterFormat { directory: PathBuf, found: u32, newest: u32 },

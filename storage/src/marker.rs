@@ -27,7 +27,7 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 pub fn remove(path: &Path) -> io::Result<()> {
     // A full disk must not keep a marker in force.
     if let Err(error) = note_end(path) {
-        tracing::warn!(%error, file = %path.display(), "the removal of this file could not be noted");
+        tracing::warn!(%error, file = %path.display(), "the removal of this file could not be recorded");
     }
     durable::remove(path)
 }

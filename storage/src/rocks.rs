@@ -127,8 +127,8 @@ fn prepare_log(path: &Path) -> Result<(), StorageError> {
 
 fn out_of_sequence(wal: &Path) -> StorageError {
     StorageError::damaged(format!(
-        "{} does not continue the files before it. One of those is missing, or copies of different times were mixed: \
-         restore a copy into an empty directory",
+        "{} does not continue the files before it. One of those is missing, or copies from different \
+         times were mixed: restore a copy into an empty directory",
         wal.display()
     ))
 }

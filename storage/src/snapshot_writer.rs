@@ -184,7 +184,11 @@ impl SnapshotWriter {
         while let Some(announced) = self.manifest.files.get(self.position) {
             let offset = self.offsets[self.position];
             let bytes = announced.bytes;
-            let mismatch = || StorageError::snapshot("a file does not go on where it ends here");
+            let mismatch = || {
+                StorageError::snapshot(
+                    "the transfer of a file does not resume where this node's partial copy ends",
+                )
+            };
 
             // A file that an earlier transfer has verified is skipped, if the sender skips it too.
             if let Ok(verified) = verified_path(&self.folder, announced).metadata() {
@@ -248,10 +252,10 @@ fn check_announcement(files: &[SnapshotFile]) -> Result<(), StorageError> {
     let mut bytes_total = 0_u64;
     for file in files {
         if !is_snapshot_file(&file.name) {
-            return Err(StorageError::snapshot("a file's name is not one of a snapshot's"));
+            return Err(StorageError::snapshot("a file's name is not valid in a snapshot"));
         }
         if !names.insert(&file.name) {
-            return Err(StorageError::snapshot("a file's name comes twice"));
+            return Err(StorageError::snapshot("a file's name occurs twice"));
         }
         if file.sha256.len() != SHA256_BYTES {
             return Err(StorageError::snapshot("a file's checksum has the wrong length"));
@@ -444,7 +448,7 @@ mod tests {
     fn offsets_that_leave_a_gap_or_overlap_are_refused() {
         for wrong in [[4, 1], [4, 3], [4, 4], [3, 2], [u64::MAX, 2]] {
             let (fixture, files) = interrupted();
-            refused(fixture.inbox.resume(meta(), files, wrong.to_vec()), "does not go on");
+            refused(fixture.inbox.resume(meta(), files, wrong.to_vec()), "does not resume");
         }
     }
 
@@ -458,7 +462,7 @@ mod tests {
     #[test]
     fn bad_announcements_are_refused() {
         let inbox = fixture().inbox;
-        refused(inbox.begin(meta(), vec![file("../CURRENT", b"")]), "name is not one");
+        refused(inbox.begin(meta(), vec![file("../CURRENT", b"")]), "name is not valid");
         refused(inbox.begin(meta(), vec![file("CURRENT", b""), file("CURRENT", b"")]), "twice");
         let mut short = file("CURRENT", b"");
         short.sha256 = short.sha256.slice(..31);

@@ -52,8 +52,9 @@ pub enum IdentityError {
     #[error("the identity file {path} is damaged: {reason}")]
     Damaged { path: std::path::PathBuf, reason: String },
     #[error(
-        "copies of different times were mixed, and have left identities of several clusters: {0}. Move away those of \
-         clusters that this node no longer belongs to, or restore the newest copy into an empty directory"
+        "copies from different times were mixed, and have left identities of several clusters: {0}. Move \
+         away the identities of clusters that this node no longer belongs to, or restore the newest copy \
+         into an empty directory"
     )]
     SeveralClusters(String),
     #[error("this node is not a member of a cluster yet")]

@@ -23,7 +23,7 @@ pub enum FoundingRefused {
     Outbid,
     #[error("it has a leader")]
     HasLeader,
-    #[error("it is no member of the zone")]
+    #[error("it is not a member of the zone")]
     OtherZone,
     #[error("the cluster has used up its epochs: restore a backup into a new one")]
     NoEpochLeft,

@@ -42,8 +42,9 @@ pub enum MembershipError {
     #[error("this is the cluster's only voter: add another node first, or promote one")]
     LastVoter,
     #[error(
-        "this would stop the cluster, so nothing was changed: only {living} of the {voters} remaining voters \
-         would work, which is no majority. {unfit}. First repair that, or remove what is lost for good: {}",
+        "this would stop the cluster, so nothing was changed: only {living} of the {voters} remaining \
+         voters would work, which is not a majority. {unfit}. First repair that, or remove what is lost \
+         for good: {}",
         .unfit.removals()
     )]
     NoMajorityLeft { living: usize, voters: usize, unfit: UnfitMembers },

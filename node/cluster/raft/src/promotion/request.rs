@@ -157,7 +157,8 @@ impl Promotions {
                             continue;
                         }
                         Err(why) => PromotionError::Failed(format!(
-                            "{} has the most advanced log, and cannot begin it ({why}): repair or stop that node",
+                            "{} has the most advanced log, and cannot begin the promotion ({why}): repair \
+                             or stop that node",
                             names(&membership, [founder])
                         )),
                     }

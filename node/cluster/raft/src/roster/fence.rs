@@ -117,7 +117,7 @@ impl Fence {
             // Refusals by an older membership than this one no longer count.
             (true, Some(_)) => state.refused_by.clear(),
             (false, Some(since)) if index > since => {
-                self.fence_durably(&mut state, "it applied a membership without itself")
+                self.fence_durably(&mut state, "it applied a membership that does not include it")
             }
             // The membership is from before this node joined.
             (false, _) => {}
@@ -150,9 +150,9 @@ impl Fence {
 
         state.refused_by.insert(peer);
         if leader == Some(peer) {
-            self.fence_durably(&mut state, "the leader says so");
+            self.fence_durably(&mut state, "the leader reports that it is not a member");
         } else if quorum_refused(self.node_id, known, &state.refused_by) {
-            self.fence_durably(&mut state, "a quorum of the voters says so");
+            self.fence_durably(&mut state, "a quorum of the voters reports that it is not a member");
         }
     }
 

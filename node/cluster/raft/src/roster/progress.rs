@@ -33,7 +33,7 @@ impl LocalProgress {
         let Self { starts, vote_term, last_index } = *self;
         if theirs.starts >= starts {
             return Some(format!(
-                "this is its start number {starts}, but start number {} was reported",
+                "this is its start number {starts}, but another member has already seen start number {}",
                 theirs.starts
             ));
         }

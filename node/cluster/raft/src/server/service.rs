@@ -142,9 +142,9 @@ impl PeerService {
         // Only a leader of an earlier release makes the promise wait for the disk. That wait must not count as
         // the leader's silence.
         let _saving = if self.book.covers_promise(promised) { None } else { Some(self.silence.owe_answer()) };
-        self.book
-            .note_promise(promised)
-            .map_err(|error| Status::unavailable(format!("this node cannot keep a promise: {error}")))
+        self.book.note_promise(promised).map_err(|error| {
+            Status::unavailable(format!("this node cannot save its promise to the leader: {error}"))
+        })
     }
 
     /// Rejects this node as diverged if the current leader lacks an entry that this node has applied.

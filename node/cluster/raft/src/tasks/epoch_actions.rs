@@ -39,7 +39,7 @@ impl Driver {
         let ballot = number_of(vote.leader_id.term);
         epochs.set_ballot(ballot);
         if ballot != number {
-            return Err(Status::unavailable("a new leader has called meanwhile"));
+            return Err(Status::unavailable("a new leader has contacted this node meanwhile"));
         }
 
         hit(Point::EpochVoted);

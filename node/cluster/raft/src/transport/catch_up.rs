@@ -104,7 +104,7 @@ impl CatchUps {
             if is_too_long {
                 tracing::warn!(
                     "the cluster writes faster than a member catches up, so that member will need another \
-                     snapshot: give it a faster link or disk, or add it while less is written"
+                     snapshot: give it a faster link or disk, or add it at a time with fewer writes"
                 );
             }
             if is_too_long || is_stalled {

@@ -219,7 +219,7 @@ impl PeerClient {
         // Log and pause here, because Raft would log nothing, and send the whole snapshot again within half a
         // second.
         if status.code() == transfer::NOT_STORED {
-            tracing::warn!(node_id = member, error = status.message(), "a member does not take a snapshot");
+            tracing::warn!(node_id = member, error = status.message(), "a member cannot store a snapshot");
             self.pause_snapshots().await;
         }
         Err(self.status_error(&status))
