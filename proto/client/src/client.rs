@@ -299,7 +299,9 @@ impl Client {
             && self.doubts_stale_refusals
             && self.fallback_age(&answer).is_some()
         {
-            let reason = format!("it is cut off from its cluster, and by its old state: {error}");
+            let reason = format!(
+                "it is cut off from its cluster, and refused the request from its stale state: {error}"
+            );
             let address = refusal.address().to_owned();
             return Err(Error::Unreachable { failures: vec![NodeFailure { address, reason }] });
         }

@@ -82,7 +82,8 @@ impl<'a> Lexer<'a> {
                 Kind::Word
             }
             _ => {
-                let hint = self.quote(format!("{first:?}"), "a text must stand in straight double quotes");
+                let hint =
+                    self.quote(format!("{first:?}"), "a string must be enclosed in straight double quotes");
                 return Err(self.dialect.error(line, "unexpected character", &hint));
             }
         };

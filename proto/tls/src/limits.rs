@@ -85,7 +85,7 @@ pub fn check(
             continue;
         };
         return Err(broken_limit(format!(
-            "its certificate stems from {}, which {fault}",
+            "its certificate was issued under {}, which {fault}",
             names::subject(authority)
         )));
     }

@@ -50,7 +50,9 @@ impl Chain {
     ) -> Result<Secret<String>, Error> {
         let request = self.metadata(account, "identity", &[("audience", audience), ("format", "full")])?;
         let missing = |error| {
-            Error::missing(format!("this is no instance of Google Cloud with a service account: {error}"))
+            Error::missing(format!(
+                "this machine is not a Google Cloud instance with a service account: {error}"
+            ))
         };
 
         let answer = request.send().await.map_err(missing)?;
@@ -235,7 +237,7 @@ impl File {
         let header =
             json!({ "alg": "RS256", "typ": "JWT", "kid": self.text("/private_key_id").unwrap_or_default() });
         assertion::sign(self.text("/private_key")?, &header, claims).ok_or_else(|| {
-            Error::invalid("the private_key of Google's credentials file is no RSA key in PEM")
+            Error::invalid("the private_key of Google's credentials file is not an RSA key in PEM")
         })
     }
 
@@ -304,7 +306,10 @@ mod tests {
             ("canary", "neither JSON nor the path"),
             ("{canary", "not valid JSON"),
             (r#"{"type": "canary"}"#, "must be of the type"),
-            (r#"{"type": "service_account", "client_email": "a", "private_key": "canary"}"#, "no RSA key"),
+            (
+                r#"{"type": "service_account", "client_email": "a", "private_key": "canary"}"#,
+                "not an RSA key",
+            ),
             (r#"{"type": "external_account", "credential_source": {"executable": "canary"}}"#, "is a file"),
         ] {
             let chain = Chain::new(Some(Secret::new(given.to_owned())), Variables::only(&[]));

@@ -84,7 +84,9 @@ pub async fn send_before(
     request: Request,
     deadline: Instant,
 ) -> Result<Answer, ChangeError> {
-    let left = deadline.checked_duration_since(Instant::now()).ok_or("there was no time left for it")?;
+    let left = deadline
+        .checked_duration_since(Instant::now())
+        .ok_or("the deadline passed before the operation could begin")?;
     client.send(&request.limit(left)).await.map_err(|error| ChangeError::new(error, true))
 }
 

@@ -169,9 +169,11 @@ impl MongoDb {
         match refusal {
             Some(error) if is_certain || !is_dropped => Err(error),
             _ if is_certain || is_dropped => Ok(()),
-            _ => Err("the user is in none of the databases that its role names: grant userAdminAnyDatabase to the cluster's user, so \
-                      that it can look at all"
-                .into()),
+            _ => Err(
+                "the user is in none of the databases that its role names: grant userAdminAnyDatabase to \
+                 the cluster's user, so that it can search all databases"
+                    .into(),
+            ),
         }
     }
 }
@@ -334,7 +336,7 @@ impl Session for MongoDb {
         Box::pin(async move {
             self.ping().await?;
             for statement in statements {
-                let wrong = || "a command is no object".to_owned();
+                let wrong = || "a command must be a JSON object".to_owned();
                 let statement: Value = serde_json::from_str(statement).map_err(|_| wrong())?;
                 let (Some(database), Value::Object(command)) =
                     (statement["db"].as_str(), &statement["command"])

@@ -42,7 +42,7 @@ impl RabbitMq {
             return Err(LoginError { message: refusal(&response), verdict });
         }
         let user: Value = serde_json::from_slice(&response.body)
-            .map_err(|_| "connection_uri leads to something else than a management API")?;
+            .map_err(|_| "connection_uri does not lead to RabbitMQ's management API")?;
         if !is_administrator(&user) {
             return Err(format!("the user must have the tag {ADMINISTRATOR}").into());
         }

@@ -40,7 +40,7 @@ impl Redis {
     pub async fn open(system: &ExternalSystem, password: Option<&str>) -> Result<Self, LoginError> {
         let (host, port) = system.url.rsplit_once(':').ok_or("host and port are missing")?;
         let host = host.trim_matches(['[', ']']);
-        let port: u16 = port.parse().map_err(|_| "port is no port")?;
+        let port: u16 = port.parse().map_err(|_| "port is not a valid port number")?;
         let connected = Bounded::connect((host, port)).await;
         let (stream, allowance) = connected.map_err(|error| error.to_string())?;
 
@@ -156,7 +156,7 @@ impl Session for Redis {
             self.ping().await?;
             for statement in statements {
                 let words: Vec<Zeroizing<String>> = serde_json::from_str(statement)
-                    .map_err(|_| "a command is no list of words".to_owned())?;
+                    .map_err(|_| "a command must be a JSON list of strings".to_owned())?;
                 self.change(&words.iter().map(|word| word.as_str()).collect::<Vec<_>>()).await?;
             }
             self.save().await

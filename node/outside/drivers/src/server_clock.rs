@@ -15,7 +15,7 @@ impl ServerClock {
     /// # Errors
     /// The server's answer is not a number.
     pub fn read(unix_s: &str) -> Result<Self, String> {
-        let unix_s = unix_s.parse().map_err(|_| "the server does not tell its time".to_owned())?;
+        let unix_s = unix_s.parse().map_err(|_| "the server does not report its time".to_owned())?;
         Ok(Self { unix_s, read: Instant::now() })
     }
 

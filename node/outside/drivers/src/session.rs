@@ -52,6 +52,6 @@ pub trait Session: Send {
 
     /// Lists the system's users, up to `USERS_MAX + 1`.
     fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
-        Box::pin(async { Err("it does not tell its users".to_owned()) })
+        Box::pin(async { Err("its users cannot be listed".to_owned()) })
     }
 }

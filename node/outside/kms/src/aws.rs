@@ -113,7 +113,7 @@ impl AwsKms {
             "NotFoundException" => "check kms_key_id and region",
             "DisabledException" | "KMSInvalidStateException" => "enable the key, or cancel its deletion",
             "IncorrectKeyException" | "InvalidCiphertextException" => {
-                "check that kms_key_id is the key that wrapped it"
+                "check that kms_key_id is the key that wrapped the root key"
             }
             "InvalidKeyUsageException" => "the key must be symmetric, for encryption",
             "ThrottlingException" => "the account makes too many requests",

@@ -107,7 +107,7 @@ impl KeyVault {
                 "check that the key is enabled, that the identity may wrapKey and unwrapKey, and the vault's firewall"
             }
             404 => "check vault_name and key_name, and recover the key if it was deleted",
-            _ => "check that key_name is an RSA key, and the one that wrapped it",
+            _ => "check that key_name is an RSA key, and the one that wrapped the root key",
         };
         Err(KmsError::refused(
             SERVER,

@@ -49,7 +49,7 @@ impl KmsError {
 
     pub(crate) fn malformed(server: &str, field: &str) -> Self {
         Self(format!(
-            "{server} answered without a valid {field}: check that the configured address is its own"
+            "{server} answered without a valid {field}: check that the configured address is correct"
         ))
     }
 

@@ -77,7 +77,10 @@ impl CloudKms {
                 "give the account roles/cloudkms.cryptoKeyEncrypterDecrypter on the key, and an instance the scope cloud-platform"
             }
             404 => "check project, region, key_ring and crypto_key",
-            _ => "check that crypto_key is the key that wrapped it, and that this version of it is enabled",
+            _ => {
+                "check that crypto_key is the key that wrapped the root key, and that the version used \
+                 for that is enabled"
+            }
         };
         Err(KmsError::refused(SERVER, method, &answer, answer.text("/error/status"), hint))
     }

@@ -143,10 +143,14 @@ impl Transit {
         let answer = self.send(&path, Some(body)).await?;
         let hint = match answer.status {
             _ if answer.is_success() => return Ok(answer),
-            401 | 403 if self.token.is_none() => "permission denied: the seal has no token: set token, or VAULT_TRANSIT_SEAL_TOKEN".to_owned(),
+            401 | 403 if self.token.is_none() => {
+                "permission denied: the seal has no token: set token, or VAULT_TRANSIT_SEAL_TOKEN".to_owned()
+            }
             401 | 403 => format!("permission denied: the seal needs a valid token that may update {path}"),
             404 => "check mount_path and namespace".to_owned(),
-            _ => "check that key_name is the key that wrapped it, and that its min_decryption_version allows it".to_owned(),
+            _ => "check that key_name is the key that wrapped the root key, and that its \
+                min_decryption_version allows the version used for that"
+                .to_owned(),
         };
         Err(KmsError::refused(SERVER, operation, &answer, None, &hint))
     }

@@ -206,8 +206,8 @@ impl Folder {
         if !status.is_file() || status.len() == 0 {
             return Ok(None);
         }
-        let first =
-            Stamp::first_in(&file)?.ok_or_else(|| io::Error::other("it is no audit log, plain or gzip"))?;
+        let first = Stamp::first_in(&file)?
+            .ok_or_else(|| io::Error::other("it is not an audit log, plain or gzip"))?;
         Ok(Some(LogFile { name: name.to_owned(), first, status, held: is_current.then_some(file) }))
     }
 

@@ -133,8 +133,8 @@ impl Parser<'_> {
         let position = position
             .ok_or_else(|| syntax_error(&format!("one of {}", Filter::PROPERTIES.join(", ")), property))?;
         let compiled = RegexBuilder::new(&pattern).size_limit(PATTERN_BYTES_MAX).build();
-        let compiled =
-            compiled.map_err(|_| format!("{pattern:?} is no regular expression, or too large a one"))?;
+        let compiled = compiled
+            .map_err(|_| format!("{pattern:?} is not a valid regular expression, or is too large"))?;
         let filter = Filter::Matches(position, compiled);
         Ok(if negated { Filter::Not(Box::new(filter)) } else { filter })
     }
@@ -197,7 +197,7 @@ mod tests {
             ("path == `", "expected a value"),
             ("path == a b", "found \"b\""),
             ("(path == a", "expected )"),
-            ("path matches \"(\"", "no regular expression"),
+            ("path matches \"(\"", "not a valid regular expression"),
             (&"not ".repeat(BYTES_MAX / 4), "found the end"),
             (&"(".repeat(PARENTHESES_MAX + 1), "at most"),
         ] {

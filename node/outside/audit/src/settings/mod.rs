@@ -358,8 +358,8 @@ impl DeviceSection {
         if !is_plain_name(&path) || path.ends_with(".head") {
             return Err(fault(
                 name,
-                "path must be a plain file name, such as audit.log, which lies in audit_dir. For a file_path in \
-                 another folder, name that folder in audit_extra_dirs of each node",
+                "path must be a plain file name, such as audit.log, which is created in audit_dir. For a \
+                 file_path in another folder, name that folder in audit_extra_dirs of each node",
             ));
         }
         let name = self.extra_folder.unwrap_or_default().join(path).to_string_lossy().into_owned();
@@ -420,7 +420,7 @@ fn http_authorities(
         (Some(("https", _)), named) => Ok(Some(named.unwrap_or(Authorities::System))),
         (Some(("http", _)), None) => Ok(None),
         (Some(("http", _)), Some(_)) => {
-            Err(fault(name, "certificate authorities have no use with http: use https"))
+            Err(fault(name, "certificate authorities have no effect with http: use https"))
         }
         _ => Err(fault(name, "address must be a URL")),
     }

@@ -27,7 +27,8 @@ const FIXED: [(&str, &[&str], &str); 6] = [
     (
         "skip_test",
         &["false", "0"],
-        "a required device must take a record first: set required=false for one that cannot yet",
+        "a required device must accept a test record first: set required=false for a device that cannot \
+         accept records yet",
     ),
     ("format", &["json"], "records are JSON"),
     (

@@ -225,7 +225,7 @@ impl Aws {
         let code: String = first("Code").collect();
         let is_login_refused = KEY_REFUSED.contains(&code.as_str());
         let message = match code.as_str() {
-            "" => format!("{action}: the answer is not one of AWS (status {})", answer.status),
+            "" => format!("{action}: the response does not come from AWS (status {})", answer.status),
             // The message may repeat the request, with its session token.
             _ if is_login_refused => format!("{action}: {code}: the access key or its secret is wrong"),
             _ => format!("{action}: {code}: {}", first("Message").collect::<String>()),
@@ -383,7 +383,8 @@ impl Aws {
                 Err(fault) if fault.code == DENIED && !self.is_unlisted(rest, deadline).await => Err(fault),
                 Err(fault) if ![GONE, DENIED].contains(&fault.code.as_str()) => Err(fault),
                 Err(_) if verb == "delete-new-user" => {
-                    Err("IAM does not show the user, who may be too new for that".into())
+                    Err("IAM does not show the user, perhaps because the user was created only a moment ago"
+                        .into())
                 }
                 _ => Ok(Leaves::new()),
             },

@@ -71,9 +71,11 @@ impl MySql {
         // Look the accounts up again, and judge the revocation by what is left.
         let left = self.lock(user, deadline).await?;
         if !found.are_listed && found.names.is_empty() && !user.are_places_certain {
-            return Err("the user is at none of the hosts that its role names: grant SELECT on mysql.user to the cluster's user, so \
-                        that it can look at all"
-                .into());
+            return Err(
+                "the user is at none of the hosts that its role names: grant SELECT on mysql.user to the \
+                 cluster's user, so that it can search all hosts"
+                    .into(),
+            );
         }
 
         match made {

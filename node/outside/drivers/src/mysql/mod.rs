@@ -136,7 +136,7 @@ impl MySql {
         deadline: Instant,
     ) -> Result<Result<(), ServerError>, ChangeError> {
         if deadline.saturating_duration_since(Instant::now()) < Duration::from_millis(1) {
-            return Err("there was no time left for it".into());
+            return Err("the deadline passed before the operation could begin".into());
         }
 
         // The guard overflows if the server's clock is past the deadline, and the error keeps the statement

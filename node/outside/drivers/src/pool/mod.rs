@@ -234,7 +234,9 @@ impl Pool {
         match task {
             Task::LogIn => {}
             // The deadline can have passed unnoticed if this machine was suspended.
-            _ if Instant::now() >= deadline => return Err("there was no time left for it".into()),
+            _ if Instant::now() >= deadline => {
+                return Err("the deadline passed before the operation could begin".into());
+            }
             Task::Run(statements) => idle.session.run(statements, deadline).await?,
             Task::Call(statements, answers) => {
                 for statement in statements {

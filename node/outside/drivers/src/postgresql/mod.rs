@@ -209,7 +209,9 @@ fn endpoints(config: &Config) -> Result<Vec<Endpoint>, String> {
     let count = hosts.len().max(addresses.len());
     let fits = |length: usize| length == 0 || length == count;
     if !fits(hosts.len()) || !fits(addresses.len()) || !(ports.len() == 1 || fits(ports.len())) {
-        return Err("connection_url must have as many of host, hostaddr and port".to_owned());
+        return Err(
+            "connection_url must list the same number of values for host, hostaddr and port".to_owned()
+        );
     }
 
     let endpoint = |index: usize| {
@@ -217,7 +219,9 @@ fn endpoints(config: &Config) -> Result<Vec<Endpoint>, String> {
         let name = match hosts.get(index) {
             Some(Host::Tcp(name)) => name.clone(),
             Some(Host::Unix(_)) => {
-                return Err("connection_url must name a host: a socket is only there at one node".to_owned());
+                return Err(
+                    "connection_url must name a host: a Unix socket exists at only one node".to_owned()
+                );
             }
             None => address.clone().unwrap_or_default(),
         };

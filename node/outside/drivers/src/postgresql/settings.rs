@@ -157,7 +157,7 @@ fn target(wanted: &str) -> Result<Option<Target>, String> {
         "read-write" => (IS_READ_ONLY, "off", "the database does not allow writes"),
         "read-only" => (IS_READ_ONLY, "on", "the database is not read only"),
         "primary" => (IS_STANDBY, "f", "the server is a standby"),
-        "standby" => (IS_STANDBY, "t", "the server is no standby"),
+        "standby" => (IS_STANDBY, "t", "the server is not a standby"),
         _ => {
             return Err(
                 "target_session_attrs must be any, read-write, read-only, primary, standby or prefer-standby"

@@ -265,7 +265,10 @@ impl Key {
             (Cipher::AesGcm, _) => return Err(KmsError::damaged()),
         };
         decrypted.map_err(|error| {
-            KmsError::new(format!("{}: check that this is the key that wrapped it", to_kms_error(error)))
+            KmsError::new(format!(
+                "{}: check that this is the key that wrapped the root key",
+                to_kms_error(error)
+            ))
         })
     }
 }
