@@ -108,7 +108,7 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
     }
 }
 
-/// Whether the command asks the cluster, and works without a token.
+/// Whether the command sends requests that need no token, so that it must not first log in as a service.
 fn needs_no_token(command: &Command) -> bool {
     use operator::Operator as O;
     match command {

@@ -1,4 +1,4 @@
-//! Runs the user's `git`, which knows their repository's formats and settings.
+//! Runs the user's `git`, because it understands the formats and settings of the user's repository.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -8,8 +8,8 @@ use conclave_toolkit::failure::Failure;
 
 pub fn command(folder: &Path) -> Command {
     let mut git = Command::new("git");
-    // The monitor is turned off because the configuration of a repository from an unpacked archive can name
-    // any program as its monitor, which git would run.
+    // Turn the file system monitor off. The configuration of an untrusted repository, such as one from an unpacked
+    // archive, can name any program as the monitor, and git would run that program.
     git.args(["-c", "core.fsmonitor=false", "--no-replace-objects"]).current_dir(folder).stdin(Stdio::null());
     git
 }

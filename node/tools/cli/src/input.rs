@@ -1,8 +1,8 @@
 //! Data arguments on the command line: `key=value`, `key=@file`, `key=-` for standard input, and a lone
-//! `@file` or `-` for a JSON object. The rules are Vault's, except for credentials ([`is_credential`]):
-//! editors and `echo` add a newline, which is not part of a password.
+//! `@file` or `-` for a JSON object. The rules are Vault's, except that a credential ([`is_credential`]) loses its
+//! trailing newline. Editors and `echo` add that newline, and it is not part of a password.
 //!
-//! No error message here repeats an argument: it may be the secret.
+//! No error message here repeats an argument, because the argument may be a secret.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, IsTerminal as _, Read};
@@ -186,7 +186,7 @@ fn read_bytes(source: impl Read, name: &str) -> Result<Vec<u8>, Failure> {
 }
 
 fn read(source: impl Read, name: &str) -> Result<String, Failure> {
-    // JSON cannot contain other bytes, and replacing them would store a different value.
+    // Refuse invalid UTF-8, because JSON cannot carry such bytes, and replacing them would store a different value.
     String::from_utf8(platform::to_utf8(read_bytes(source, name)?)).map_err(|_| {
         Failure::usage(format!("{name} is not UTF-8 text: encode it first, for example with base64"))
     })

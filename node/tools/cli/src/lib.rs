@@ -1,4 +1,4 @@
-//! The `conclave` program's commands. The server is passed in, and `agent` and `run` are those of `conclave-agent`.
+//! The `conclave` program's commands. The binary passes the server in, and `agent` and `run` come from `conclave-agent`.
 //!
 //! A command sends requests through `conclave-client` and returns a `Report`, which is printed as a
 //! table, JSON or YAML in one place. Commands have Vault's names and flags. Exit codes, which are Vault's:
@@ -55,7 +55,7 @@ use crate::command::operator::Operator;
 /// Runs the program. `args` begins with the program's name.
 pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode {
     let mut args: Vec<OsString> = args.into_iter().collect();
-    // Vault's other spellings of the command `version`.
+    // Accept Vault's other spellings of the command `version`.
     if let [_, word] = &mut args[..]
         && (word == "-v" || (called_as().is_some() && (word == "-version" || word == "--version")))
     {

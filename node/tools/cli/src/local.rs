@@ -32,15 +32,15 @@ pub struct Server {
     /// `conclave server ...`: receives the arguments after the word `server`, unparsed.
     pub main: fn(Vec<OsString>) -> ExitCode,
     /// `conclave operator recover`: reports the effect of recovering the member in this data directory, and
-    /// applies it if the first flag is true. The second argument may name a folder that the node has set aside, to
-    /// recover from. The last flag allows data that is known to be outdated. `Err` is an error message.
+    /// recovers the member if the first `bool` is true. The `Option` may name a folder that the node has set aside, to
+    /// recover from. The second `bool` allows data that is known to be outdated. `Err` is an error message.
     pub recover: Recover,
     /// `conclave doctor -data-dir`: reports the data of stopped nodes. `Err` is an error message.
     pub examine_data: ExamineData,
     /// `conclave operator recover-root`: has the node make a root token. `Err` is an error message.
     pub recover_root: RecoverRoot,
-    /// `conclave audit verify`: reports the changes of an audit log in these files. Also takes the number of
-    /// the first line, and a file of heads that were recorded elsewhere. `Err` is an error message.
+    /// `conclave audit verify`: reports whether the audit log in these files was altered. Also takes the number of
+    /// the first line, and a file of hash chain heads that were recorded elsewhere. `Err` is an error message.
     pub audit_verify: AuditVerify,
     /// `conclave audit query` with files: answers a request of `sys/audit-query` from them. `Err` is an error message.
     pub audit_search: AuditSearch,

@@ -19,7 +19,8 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         ));
     }
 
-    // The session's clients hold the request back. The command's own outcome counts only if it made none.
+    // The session's clients record the first request instead of sending it. The command's own result is used only
+    // if the command has made no request.
     let outcome = Box::pin(dispatch::run(command, session, local)).await;
     match session.held_back() {
         None => outcome,

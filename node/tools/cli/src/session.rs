@@ -186,7 +186,7 @@ impl Session {
         self.global.wrap_ttl.is_some()
     }
 
-    /// A client with the settings from the flags, and from the environment for all others.
+    /// Returns a client with the settings of the flags. Settings without a flag come from the environment.
     pub fn client(&self) -> Result<Client, Failure> {
         self.client_with(self.request_token()?)
     }
@@ -197,7 +197,7 @@ impl Session {
         self.lenient_client(self.request_token()?)
     }
 
-    /// The current token: from the environment, or else from the last login.
+    /// Returns the current token: from the environment, or else from the last login.
     pub fn token(&self) -> Result<Option<Secret<String>>, Failure> {
         match Environment::read()?.token {
             Some(token) => Ok(Some(token)),
@@ -276,7 +276,7 @@ impl Session {
         name.ok_or_else(|| Failure::usage("name a project, or write a project file: conclave setup PROJECT"))
     }
 
-    /// The project file and its cluster, unless a flag or a variable names an address.
+    /// Returns the project file's path and its cluster, unless a flag or a variable names an address.
     pub fn project_cluster(&self) -> Result<Option<&(PathBuf, Cluster)>, Failure> {
         if self.has_address_flag() || !Environment::read()?.addresses.is_empty() {
             return Ok(None);
@@ -322,15 +322,15 @@ impl Session {
             .without_stale_fallback())
     }
 
-    /// A client for a node that is not yet in a cluster. Its certificate is self-signed, and accepted without
-    /// verification if the node is on this machine and no flag gives a CA certificate. Sends no API token.
+    /// Returns a client without a token, for a node that is not yet in a cluster. The node's certificate is self-signed. It
+    /// is accepted without verification if the node is on this machine and no flag gives a CA certificate.
     pub fn client_of_new_node(&self) -> Result<Client, Failure> {
         let environment = Environment { token: None, ..Environment::read()? };
         let builder = self.builder()?.trust_this_machine(self.global.ca_cert.is_none());
         Ok(self.holding_back(self.build(builder, environment)?))
     }
 
-    /// A client that tries once, and sends its requests also during a preview.
+    /// Returns a client that does not retry, and that sends its requests even during a preview.
     pub fn sending_client(&self) -> Result<Client, Failure> {
         self.build(
             self.builder()?.rounds_max(1),
@@ -390,7 +390,7 @@ impl Session {
     }
 
     fn builder(&self) -> Result<Builder, Failure> {
-        // To standard error, so that programs that read the output are not affected.
+        // Announce waiting on standard error, so that programs that read the output are not affected.
         let announce = |what: &str| eprintln!("Waiting for {}", with_flags(what));
         let mut builder = Client::builder()
             .addresses(&self.global.address)
@@ -430,7 +430,7 @@ impl Session {
     }
 }
 
-/// The first of the variables that is set and not empty, with its name.
+/// Returns the first of the variables that is set and not empty, with its name.
 fn first_of<const COUNT: usize>(
     names: [&'static str; COUNT],
     variable: impl Fn(&str) -> Option<String>,

@@ -86,7 +86,7 @@ pub fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
     ask(question, stdin().lock())
 }
 
-/// Asks, and fails unless the answer on `keyboard` agrees.
+/// Prints `question`, and fails unless the answer from `keyboard` is yes.
 pub fn ask(question: &str, mut keyboard: impl BufRead) -> Result<(), Failure> {
     eprint!("{} [y/N] ", printable_lines(question));
     let mut answer = String::new();

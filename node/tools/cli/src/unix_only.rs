@@ -1,8 +1,8 @@
-//! Stands in on Windows for the modules that exist only on Unix. Each says so when its command is used.
+//! Stands in on Windows for the modules that exist only on Unix. Their commands fail with a message that says so.
 
 use clap::Args;
 
-/// Accepts all arguments, so that the user learns of the real obstacle.
+/// Accepts all arguments, so that the user is told that the command needs Unix, and not that a flag is unknown.
 #[derive(Args)]
 pub struct AnyArguments {
     #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]

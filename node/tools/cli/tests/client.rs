@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-/// The exit code, and all that it printed.
+/// Runs the program, and returns its exit code and all of its output.
 fn run(line: &str) -> (Option<i32>, String) {
     let folder = tempfile::tempdir().unwrap();
     let mut program = Command::new(env!("CARGO_BIN_EXE_conclave-client"));

@@ -1,5 +1,5 @@
-//! `conclave leaked`: shows whose a credential is and what it has read and created, and on request revokes it
-//! with all that it has created.
+//! `conclave leaked`: shows who holds a credential, and what was read and created with it. With `-revoke`, the command
+//! revokes the credential and everything that was created with it.
 
 use clap::Args;
 use conclave_api::review::{
@@ -19,6 +19,7 @@ use crate::input;
 use crate::output::{Report, table};
 use crate::terminal::{self, Progress, printable};
 
+/// Exit code if `-revoke` leaves a credential that may still be valid.
 const CODE_NOT_ENDED: u8 = 2;
 
 #[derive(Args)]

@@ -80,7 +80,7 @@ pub struct List {
     detailed: bool,
 }
 
-/// Whether a path is a login, or one of those that a script uses before anybody can log in.
+/// Whether `path` needs no token: it is a login, or a path that scripts use before anybody can log in.
 pub fn is_open(path: &str) -> bool {
     let path = trimmed(path);
     let is_login = path.starts_with("auth/") && path.split('/').any(|segment| segment == "login");
@@ -93,6 +93,7 @@ pub async fn read(args: Read, client: &Client) -> Result<Report, Failure> {
     for (name, value) in input::pairs(&args.parameters)? {
         request = request.query(name, value);
     }
+
     let answer = client.send(request).await.map_err(|error| {
         let failure = Failure::at(path, error);
         if path.contains('?') {
@@ -100,6 +101,7 @@ pub async fn read(args: Read, client: &Client) -> Result<Report, Failure> {
         }
         failure
     })?;
+
     if one_node::describes_one_node(path) {
         return Ok(one_node::name_source(report(&answer), client, &answer));
     }
@@ -112,7 +114,8 @@ pub async fn write(args: Write, session: &Session) -> Result<Report, Failure> {
         return send(args, &session.client_allowing_stale()?, Request::put).await;
     }
 
-    // The data of the other paths may be key shares or tokens, which an error message must not repeat.
+    // The suggested command repeats the data only for the loggers. At other paths the data may be key shares or tokens,
+    // which an error message must not contain.
     let data = match args.data.as_slice() {
         [] => "-force".to_owned(),
         words if path.starts_with(one_node::LOGGERS) => {
@@ -184,6 +187,7 @@ pub async fn list(args: List, client: &Client) -> Result<Report, Failure> {
     if let Some(limit) = args.limit {
         request = request.query("limit", limit.to_string());
     }
+
     let answer = client.send(request).await.map_err(|error| Failure::of_list(path, error))?;
     Ok(wrapped(&answer).unwrap_or_else(|| match args.detailed {
         true => Report::answer(&answer, table::details(&answer.keys(), object(&answer.data()["key_info"]))),
@@ -210,7 +214,7 @@ pub async fn unwrap(args: Unwrap, session: &Session) -> Result<Report, Failure> 
     Ok(report(&client.send(Request::put("sys/wrapping/unwrap", body)).await?))
 }
 
-/// A response as a table of its data, and of the token if it contains one.
+/// Reports a response as a table of its data, and of its token if it contains one.
 pub fn report(answer: &Answer) -> Report {
     if let Some(report) = wrapped(answer) {
         return report;
@@ -237,7 +241,7 @@ pub fn wrapped(answer: &Answer) -> Option<Report> {
     Some(Report::answer(answer, table::map(&fields)).with_fields(fields))
 }
 
-/// The rows of a response's table: the lease, if there is one, then the data or the new token.
+/// Returns the rows of a response's table: the lease, the new token and the data, as far as the response has them.
 fn rows(body: &Value, data: &Value) -> Map<String, Value> {
     let mut rows = Map::new();
     let Envelope { lease_id, lease_duration, renewable, .. } = lenient(body);

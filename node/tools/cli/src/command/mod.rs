@@ -27,7 +27,7 @@ pub mod transit;
 pub mod undo;
 pub mod watch;
 
-/// A path without the leading and trailing slashes that users may type.
+/// Returns `path` without the leading and trailing slashes that users may type.
 fn trimmed(path: &str) -> &str {
     path.trim_matches('/')
 }

@@ -19,8 +19,8 @@ use crate::command::common::pages::{Pages, cell, items};
 use crate::output::{Report, table};
 use crate::terminal::quoted;
 
-/// Maximum length of the authorities' name. RFC 5280 allows a common name 64 characters, and " Issuing CA" is
-/// appended.
+/// Maximum length of the name with which both CAs' common names begin. RFC 5280 limits a common name to 64 characters,
+/// and " Issuing CA" is appended to this name.
 const NAME_CHARS_MAX: usize = 53;
 
 #[derive(Subcommand)]
@@ -135,6 +135,7 @@ async fn init(args: &Init, client: &Client) -> Result<Report, Failure> {
             "the names of the authorities would be too long: give a --name of up to {NAME_CHARS_MAX} characters"
         )));
     }
+
     let ttl_s = duration::parse_s(&args.ttl).map_err(|error| Failure::usage(format!("--ttl: {error}")))?;
     if duration::parse_s(&args.intermediate_ttl).is_ok_and(|intermediate_s| ttl_s >= intermediate_s) {
         return Err(Failure::usage(
@@ -221,6 +222,7 @@ impl Setup<'_> {
         Ok(())
     }
 
+    /// Creates the root's mount and its issuer, unless they exist.
     async fn root(&mut self, root: &str) -> Result<(), Failure> {
         self.enable(root, Some(self.args.root_ttl.clone())).await?;
         if !self.has_issuer(root).await? {
@@ -235,6 +237,7 @@ impl Setup<'_> {
         self.urls(root).await
     }
 
+    /// Creates an issuer in `mount`, whose certificate the issuer in `root` signs.
     async fn intermediate(&mut self, root: &str, mount: &str) -> Result<(), Failure> {
         self.urls(mount).await?;
         let request = NewCsrRequest { names: self.names("Issuing"), key: self.key(), ..Default::default() };
@@ -296,6 +299,7 @@ impl Setup<'_> {
         Ok(())
     }
 
+    /// Mounts a PKI engine at `mount`, unless something is mounted there.
     async fn enable(&mut self, mount: &str, max_ttl: Option<String>) -> Result<(), Failure> {
         if !self.mounts.contains_key(&format!("{mount}/")) {
             let config =

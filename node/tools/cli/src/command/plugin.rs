@@ -1,4 +1,4 @@
-//! `conclave plugin`: Vault's commands for the catalog, which has only what is built in.
+//! `conclave plugin`: Vault's commands for the plugin catalog. Conclave's catalog lists only built-in plugins.
 
 use clap::Subcommand;
 use conclave_api::cluster::node::PluginCatalog;

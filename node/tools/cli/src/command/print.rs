@@ -24,7 +24,7 @@ pub enum Print {
     },
 }
 
-/// `program` describes the whole command line.
+/// Runs `conclave print`. `program` returns the definition of all commands, for the completions and the manual pages.
 pub fn run(print: &Print, session: &Session, program: fn() -> clap::Command) -> Result<Report, Failure> {
     match print {
         Print::Token => match session.token()? {

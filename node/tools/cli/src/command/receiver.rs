@@ -1,4 +1,4 @@
-//! `conclave receiver`: the chats and webhooks that are told of alerts, requests, findings and changes.
+//! `conclave receiver`: manages the chats and webhooks that are notified of alerts, requests, findings and changes.
 
 use clap::Subcommand;
 use conclave_api::system::{ReceiverStatus, WebhookKey};
@@ -98,8 +98,8 @@ pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> 
     }
 }
 
-/// Parses a receiver's settings. The file of `url=@FILE` is read as text, so that any editor may have saved
-/// it.
+/// Parses a receiver's settings. The file of `url=@FILE` is decoded and trimmed, because editors differ in their
+/// encodings and line ends.
 fn settings(fields: &[String]) -> Result<Value, Failure> {
     let with_url = |field: &String| {
         let Some(file) = field.strip_prefix("url=@") else { return Ok(field.clone()) };

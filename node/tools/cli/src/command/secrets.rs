@@ -110,7 +110,7 @@ pub(super) struct Settings {
     allowed_response_headers: Vec<String>,
 }
 
-/// Flags of a new mount that Vault's scripts have.
+/// Flags for a new mount that exist only because scripts for Vault pass them.
 #[derive(Args)]
 pub(super) struct Marks {
     /// Stored, without an effect: every mount is on all nodes
@@ -128,6 +128,7 @@ pub(super) struct Marks {
 }
 
 impl Marks {
+    /// Replaces the type `plugin` by the value of `-plugin-name`, which is Vault's older way to name a type.
     pub(super) fn resolve_type(&self, given: &mut String) {
         if let Some(name) = self.plugin_name.as_ref().filter(|_| given == "plugin") {
             given.clone_from(name);
@@ -242,6 +243,7 @@ fn detailed_mounts(mounts: &Mounts) -> String {
             ]
         })
         .collect();
+
     let headings = [
         "Path",
         "Plugin",
@@ -263,6 +265,7 @@ impl Enable {
             "kv-v2" => ("kv", Some("2")),
             other => (other, None),
         };
+
         let mut request = self.marks.request(engine, self.settings.request()?);
         if let (Some(version), None) = (version, self.settings.version) {
             request.options.insert("version".to_owned(), version.to_owned());
@@ -281,6 +284,7 @@ impl Settings {
         let list = |names: &[String]| {
             (!names.is_empty()).then(|| names.iter().filter(|name| !name.is_empty()).cloned().collect())
         };
+
         let config = MountConfigRequest {
             default_lease_ttl: Deferred::from_flag(self.default_lease_ttl.clone()),
             max_lease_ttl: Deferred::from_flag(self.max_lease_ttl.clone()),
@@ -310,7 +314,7 @@ pub(super) async fn relocate(
     }
 
     let mut report = Report::done(success);
-    // The first warning only says that the mount moves, here as in Vault.
+    // Skip the first warning, which only announces the move. Vault sends such a warning too.
     answer.warnings().into_iter().skip(1).for_each(|warning| report.warn(warning));
     Ok(report)
 }

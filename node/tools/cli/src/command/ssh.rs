@@ -25,7 +25,7 @@ use super::{logical, trimmed};
 use crate::input;
 use crate::output::Report;
 
-/// The extensions that `vault ssh` asks for, so roles that work with that command allow them.
+/// The certificate extensions to ask for. `vault ssh` asks for the same, so roles that work with Vault allow them.
 const EXTENSIONS: [&str; 5] = [
     "permit-X11-forwarding",
     "permit-agent-forwarding",
@@ -93,7 +93,7 @@ pub struct Ssh {
     arguments: Vec<OsString>,
 }
 
-/// Where ssh will connect, by its arguments and its configuration.
+/// The user, host and port to which ssh will connect, according to its arguments and its configuration.
 struct Destination {
     user: String,
     host: String,
@@ -234,6 +234,7 @@ fn with_password(program: &str, password: &str) -> Command {
 
 /// Runs ssh, and returns a report with its exit code.
 async fn connect(mut ssh: Command, args: &Ssh, client: &Client) -> Result<Report, Failure> {
+    // These temporary files must exist until ssh has exited.
     let mut known_hosts = None;
     let mut revoked = None;
     if let Some(mount) = setting(args.host_key_mount_point.as_ref(), "HOST_KEY_MOUNT_POINT") {
@@ -247,7 +248,7 @@ async fn connect(mut ssh: Command, args: &Ssh, client: &Client) -> Result<Report
             required(&authority.public_key, "public_key")?
         );
         let file = known_hosts.insert(temporary(line.as_bytes())?);
-        // These options come first, because ssh takes the first of an option that is given twice.
+        // These options come first, because ssh uses the first value of an option that is given twice.
         ssh.args(["-o", "StrictHostKeyChecking=yes", "-o", &option("UserKnownHostsFile", file.path())]);
         if let Some(krl) = revocation_list(client, trimmed(&mount)).await? {
             ssh.args(["-o", &option("RevokedHostKeys", revoked.insert(temporary(&krl)?).path())]);
@@ -292,8 +293,8 @@ async fn write(client: &Client, path: &str, body: Value) -> Result<Answer, Failu
     client.send(Request::put(path, body)).await.map_err(|error| Failure::at(path, error))
 }
 
-/// Fails if a field of the response is empty. A missing field is read as empty, and ssh must not run with
-/// that.
+/// Returns `text`, which is a field of a response, or fails if it is empty. A missing field is parsed as empty, and ssh
+/// must not run without its value.
 fn required<'a>(text: &'a str, field: &str) -> Result<&'a str, Failure> {
     if text.is_empty() { Err(Failure::refused(format!("the answer has no {field}"))) } else { Ok(text) }
 }

@@ -1,4 +1,4 @@
-//! `conclave transit import`: wraps a key for the engine's wrapping key, so that it never travels in clear.
+//! `conclave transit import`: encrypts a key with the engine's wrapping key, so that the key never travels in clear.
 
 use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrapPadded as _};
 use aws_lc_rs::rsa::{OAEP_SHA256_MGF1SHA256, OaepPublicEncryptingKey, PublicEncryptingKey};
@@ -46,6 +46,7 @@ pub async fn run(command: Transit, client: &Client) -> Result<Report, Failure> {
     let path = trimmed(&args.path);
     let (mount, _) =
         path.rsplit_once("/keys/").ok_or_else(|| Failure::usage("the path must be MOUNT/keys/NAME"))?;
+
     let given = input::data(&[format!("key={}", args.key)])?;
     let key = from_base64(given["key"].as_str().unwrap_or_default());
     let key = key.ok_or_else(|| Failure::usage("the key must be in base64"))?;

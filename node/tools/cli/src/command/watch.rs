@@ -55,7 +55,7 @@ pub async fn run(args: Watch, session: &Session) -> Result<Report, Failure> {
             }
         };
 
-        // The reader of the output may have gone.
+        // Stop without an error if the program that reads the output has exited.
         if writeln!(std::io::stdout(), "{line}").is_err() {
             return Ok(Report::text(String::new()));
         }

@@ -29,7 +29,7 @@ pub enum Health {
     Unreachable,
 }
 
-/// A client of one node. The CA certificate is read each time: it changes when the cluster is initialised.
+/// Returns a client of one node. Each call reads the CA certificate, because initialising the cluster replaces it.
 pub fn client(node: &Node, ca_cert: &Path, token: Option<&str>) -> Result<Client, Error> {
     let mut builder =
         Client::builder().address(&node.api_addr).ca_cert(ca_cert).timeout(REQUEST_TIMEOUT).rounds_max(1);
@@ -48,7 +48,7 @@ fn certificate_has_expired(node: &Node) -> bool {
     pem.parse_x509().is_ok_and(|certificate| !certificate.validity().is_valid())
 }
 
-/// The path of a node's CA certificate.
+/// Returns the path of a node's CA certificate.
 pub fn authority_of(node: &Node) -> PathBuf {
     node.data_dir.join("tls").join("ca.pem")
 }
@@ -89,7 +89,7 @@ pub async fn wait_until(
     }
 }
 
-/// Provides keys until the node is unsealed, which a peer may also do at any moment.
+/// Submits unseal keys until the node is unsealed. Fewer keys may be needed, because a peer may unseal the node meanwhile.
 pub async fn unseal(client: &Client, keys: &[String]) -> Result<(), Failure> {
     for key in keys {
         let request = UnsealRequest { key: key.clone().into(), ..UnsealRequest::default() };
@@ -101,8 +101,7 @@ pub async fn unseal(client: &Client, keys: &[String]) -> Result<(), Failure> {
     Err(Failure::refused("the node is still sealed after all unseal keys"))
 }
 
-/// Counts the members that vote if they are meant to, and are learners otherwise. Returns 0 if the request
-/// fails.
+/// Counts the members that have reached their intended role, as a voter or as a learner. Returns 0 if the request fails.
 pub async fn settled_members(client: &Client) -> usize {
     let Ok(answer) = client.send(Request::get("sys/cluster/members")).await else { return 0 };
     let Ok(cluster) = ClusterMembers::from_json(answer.data()) else { return 0 };

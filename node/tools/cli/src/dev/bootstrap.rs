@@ -40,6 +40,7 @@ pub async fn run(
             )));
         }
     }
+
     for node in &nodes {
         cluster_file::make_private_folder(&node.data_dir)?;
         created.push(node.data_dir.clone());
@@ -56,6 +57,7 @@ pub async fn run(
     let ca_path = folder.join(CA_FILE);
 
     let client = api::client(&first, &ca_path, Some(&root_token))?;
+    // Each further node joins through the first node, with a join token of its own.
     for node in &mut nodes[1..] {
         let token = join_token(&client).await?;
         let non_voter = node.zone.as_ref().is_some_and(|zone| dev.non_voters.contains(zone));
@@ -203,7 +205,7 @@ async fn join_token(client: &Client) -> Result<Zeroizing<String>, Failure> {
     token.ok_or_else(|| Failure::refused("the first node's response contains no join token"))
 }
 
-/// Waits until every node serves, and votes if it is meant to.
+/// Waits until every node serves requests, and every node that is meant to vote has become a voter.
 pub async fn await_members(
     nodes: &[Node],
     ca_cert: &Path,

@@ -26,7 +26,7 @@ pub struct ClusterFile {
     /// The key shares, in base64.
     pub unseal_keys: Vec<String>,
     pub nodes: Vec<Node>,
-    /// Absent in the files of earlier releases.
+    /// The access key for AWS's clients. The files of earlier releases have none.
     #[serde(flatten)]
     pub aws: Option<AwsKey>,
 }
@@ -47,7 +47,7 @@ pub struct Node {
     pub id: String,
     pub api_addr: String,
     pub cluster_addr: String,
-    /// Null while the node is stopped.
+    /// The ID of the server's process, or null once the whole cluster has been stopped.
     pub pid: Option<u32>,
     pub data_dir: PathBuf,
     pub log: PathBuf,
@@ -98,7 +98,7 @@ impl ClusterFile {
 }
 
 impl Node {
-    /// The process ID, if that process is running and is this node's server.
+    /// Returns the process ID, if that process is running and is this node's server.
     pub fn running_pid(&self) -> Option<u32> {
         self.pid.filter(|pid| process::is_server_of(*pid, &self.data_dir))
     }

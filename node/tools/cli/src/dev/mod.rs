@@ -1,10 +1,10 @@
 //! `conclave dev`: a whole cluster of real servers on this machine, for development, demonstrations
 //! and tests.
 //!
-//! The servers have no special mode for it: an operator can do the same by hand. Its state is
-//! `DIR/cluster.json`, written when the cluster is ready; a folder with that file is a cluster to restart.
+//! The servers run in no special mode, so an operator could do the same by hand. The command keeps its state in
+//! `DIR/cluster.json`, which it writes when the cluster is ready. If that file exists, the cluster is restarted.
 //!
-//! It must never signal a process that it cannot prove to be its own.
+//! The command must never signal a process that it cannot prove to be its own.
 
 mod api;
 mod bootstrap;
@@ -84,7 +84,7 @@ pub async fn run(dev: Dev, format: Format) -> Result<Report, Failure> {
     let folder = Folder::of(&dev)?;
     let format = if dev.json { Format::Json } else { format };
 
-    // Listen before anything runs: an interrupt must not leave servers behind.
+    // Listen for signals before any server starts, so that an interrupt leaves no server running.
     let mut interrupt = Interrupt::listen()?;
     let mut servers = Servers::default();
     let mut created = Vec::new();
@@ -199,8 +199,8 @@ impl Folder {
                 .prefix("conclave-dev-")
                 .tempdir()
                 .map_err(|error| Failure::local(format!("cannot create a temporary folder: {error}")))?;
-            // Kept, since the cluster may outlive this process: the command that stops it removes
-            // marked folders.
+            // Keep the folder, because the cluster may outlive this process. The mark tells the command that stops the
+            // cluster to remove the folder.
             let path = created.keep();
             std::fs::write(path.join(TEMPORARY_MARK), "")
                 .map_err(|error| Failure::local(format!("cannot write to {}: {error}", path.display())))?;
@@ -237,7 +237,7 @@ impl Folder {
         let Some(mut file) = ClusterFile::load(&self.path)? else { return Ok(None) };
         let stopped = process::stop_all(&mut file).await;
 
-        // `--stop` and the program in the foreground may both stop a cluster: the folder may be gone by now.
+        // The folder may be gone by now, because `--stop` and the program in the foreground may both be stopping the cluster.
         if self.path.join(TEMPORARY_MARK).exists() {
             match std::fs::remove_dir_all(&self.path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {

@@ -1,6 +1,6 @@
 //! Starts, watches and stops the server processes.
 //!
-//! Each has its own process group, so that an interrupt at the terminal reaches only `conclave
+//! Each server has its own process group, so that an interrupt at the terminal reaches only `conclave
 //! dev`, which then stops them in order.
 
 use std::fs::OpenOptions;
@@ -56,7 +56,7 @@ pub struct FirstStart<'a> {
     pub rehearsal: Option<&'a Path>,
 }
 
-/// The processes that this one has started. Dropping it kills them, unless they were released.
+/// The server processes that this process has started. Dropping the value kills them, unless they were released.
 #[derive(Default)]
 pub struct Servers {
     running: Vec<(String, Child)>,
@@ -77,7 +77,7 @@ impl Servers {
             command.env_remove(name);
         }
         if let Some(folder) = first.rehearsal {
-            // The pipe closes however this process ends, and the node ends with it.
+            // The node exits when its standard input closes, which happens however this process ends.
             command
                 .env_clear()
                 .stdin(Stdio::piped())
@@ -99,7 +99,7 @@ impl Servers {
         Ok(())
     }
 
-    /// Fails if a server has exited, with the end of its log.
+    /// Fails if a server has exited. The error message includes the end of that server's log.
     pub fn check(&mut self, nodes: &[Node]) -> Result<(), Failure> {
         let Some((name, status)) = self.ended().into_iter().next() else { return Ok(()) };
         let log =
@@ -107,7 +107,7 @@ impl Servers {
         Err(Failure::refused(format!("{log}{name} exited during its start ({status})")))
     }
 
-    /// The servers that have exited since the last call.
+    /// Removes and returns the servers that have exited since the last call.
     pub fn ended(&mut self) -> Vec<(String, ExitStatus)> {
         let mut ended = Vec::new();
         self.running.retain_mut(|(name, child)| match child.try_wait() {
@@ -281,7 +281,7 @@ mod tests {
         assert!(plain.ends_with("--cluster-addr 127.0.0.1:8211 --tls-disable"), "{plain}");
     }
 
-    /// A process with the command line of a server. Ended whatever becomes of the test.
+    /// A process with the command line of a server. It is killed when dropped, also if the test fails.
     struct StandIn(Child);
 
     impl StandIn {
@@ -289,7 +289,7 @@ mod tests {
             let script = ["-c", "while :; do sleep 1; done", "sh", "--data-dir", data_dir];
             let child =
                 Command::new("sh").args(script).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-            // The command line can be read a moment after the process is there.
+            // The command line becomes readable only a moment after the process has started.
             assert!(soon(|| is_server_of(child.id(), Path::new(data_dir))), "{data_dir}");
             Self(child)
         }
@@ -314,7 +314,7 @@ mod tests {
         let mut process = StandIn::start("/d/known");
         assert!(!is_server_of(process.0.id(), Path::new("/d/other")));
         process.0.kill().unwrap();
-        // Not waited for yet: it has ended all the same.
+        // The process is a zombie, because nobody has waited for it yet. It must count as ended.
         assert!(soon(|| !is_server_of(process.0.id(), Path::new("/d/known"))));
     }
 

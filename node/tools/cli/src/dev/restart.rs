@@ -1,4 +1,4 @@
-//! Restarts the nodes of a stopped cluster, or those that have exited, with their old settings.
+//! Restarts all nodes of a cluster that are not running, with their old settings.
 
 use std::path::Path;
 
@@ -28,7 +28,7 @@ pub async fn run(
 
     unseal(&mut file, &dev.unseal_keys, servers).await?;
     let first = file.nodes.first().ok_or_else(|| Failure::local("cluster.json lists no nodes"))?;
-    // Use the node's own CA certificate: the CA may have been renewed since it was copied, or be renewed now.
+    // Use the node's own CA certificate instead of the copy, because the CA may have been renewed before or during this start.
     let ca_cert = api::authority_of(first);
     api::wait_until(&format!("{} serves", first.id), &file.nodes, servers, async || {
         api::health(first, &ca_cert).await == Health::Serving

@@ -39,8 +39,8 @@ async fn start(folder: &Path, servers: &mut Servers) -> Result<Client, Failure> 
     let token = bootstrap::open_first(&node, (1, 1), folder, servers).await?.root_token;
     let authority = api::authority_of(&node);
 
-    // A server in a pod leaves the CA certificate and the token out of the settings of its Kubernetes login,
-    // and reads them from its service account. So this node needs such files too.
+    // A server in a pod may omit the CA certificate and the token from the settings of its Kubernetes login, because it
+    // reads them from its service account's files. To accept such settings in an import, this node needs those files too.
     std::fs::copy(&authority, folder.join("ca.crt")).map_err(unwritable)?;
     std::fs::write(folder.join("token"), "none").map_err(unwritable)?;
 

@@ -1,4 +1,6 @@
-//! `conclave export`: copies KV secrets and policies to a Vault or OpenBao, or secrets to files. This module finds what is selected.
+//! `conclave export`: copies KV secrets and policies to a Vault or OpenBao, or secrets to files.
+//!
+//! This module finds the selected items. [`vault`] and [`files`] write them to the target.
 
 mod files;
 mod summary;
@@ -141,7 +143,7 @@ fn selected_paths(only: &[String]) -> Result<Vec<String>, Failure> {
     Ok(if paths.is_empty() { vec![String::new()] } else { paths })
 }
 
-/// The rest of `path`, if it is at or below `folder`.
+/// Returns `path` relative to `folder`, or `None` if it is not at or below `folder`.
 fn below<'p>(path: &'p str, folder: &str) -> Option<&'p str> {
     let rest = path.strip_prefix(folder)?;
     if rest.is_empty() || folder.is_empty() { Some(rest) } else { rest.strip_prefix('/') }
@@ -256,8 +258,8 @@ async fn keys_in(client: &Client, folder: &Location) -> Result<Vec<String>, Fail
     Ok(names(folder, Request::list, client).await?.iter().map(|name| format!("{prefix}{name}")).collect())
 }
 
-/// Returns the keys that a selected path stands for. The path may be a secret, a folder or both. A policy
-/// seldom allows it as both, so a refusal of one is ignored if the other is found.
+/// Returns the keys that a selected path stands for. The path may be a secret, a folder or both. A policy seldom allows
+/// both reading and listing the path, so if one of the two requests finds something, a refusal of the other is ignored.
 async fn keys_at(client: &Client, place: &Location) -> Result<Vec<String>, Failure> {
     let listed = keys_in(client, place).await;
     if place.key().is_empty() {

@@ -33,6 +33,7 @@ pub struct Vault {
     pub is_dry_run: bool,
 }
 
+/// Returns the error for an item that the target has with other contents. `what` names the item in the message.
 pub fn differs(what: &str) -> Failure {
     Failure::refused(format!("{what} differs there and was not changed: -overwrite replaces it"))
 }
@@ -119,6 +120,7 @@ impl Vault {
         let body = AclPolicyRequest { policy: Some(text.clone()) }.to_body();
         let mut outcome = self.put(path, &body, &|found| lenient::<AclPolicy>(found).policy == *text).await?;
 
+        // A template that names an ID or an accessor of this cluster matches nothing at the target.
         let has_ids = ["identity.entity.id", "identity.entity.aliases.", "identity.groups."];
         if let (Outcome::Written(notes), true) = (&mut outcome, has_ids.iter().any(|id| text.contains(id))) {
             notes.push("its templates may depend on IDs or accessors, which are different there".to_owned());
@@ -127,7 +129,7 @@ impl Vault {
     }
 
     /// Returns a note that names the policies in `folder` that only the target has, because a policy that was
-    /// deleted here stays in force there.
+    /// deleted in this cluster stays in force at the target.
     pub async fn policies_only_there(&self, folder: &str, known: &[String]) -> Option<String> {
         let Ok(listed) = read(&self.there, Request::list(folder)).await else {
             return Some(format!(
@@ -135,6 +137,7 @@ impl Vault {
             ));
         };
 
+        // `default-ceiling` is a built-in policy of the other server.
         let names = Keys::from_json(&listed?).ok()?.keys.into_iter();
         let names = Vec::from_iter(names.filter(|name| !known.contains(name) && *name != "default-ceiling"))
             .join(", ");

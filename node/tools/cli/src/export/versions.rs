@@ -18,8 +18,8 @@ use super::vault::{SETTINGS, Vault, differs, members};
 /// is not worth the writes.
 const REPLAYED_MAX: u64 = 10_000;
 
-/// Returns the value that takes up the number of a version that has no value here. The placeholder is
-/// destroyed as soon as it is written.
+/// Returns the value to write for a version that has no value in this cluster, so that later versions keep their
+/// numbers. The placeholder is destroyed as soon as it is written.
 fn placeholder() -> Value {
     json!({ "conclave-export": "placeholder" })
 }
@@ -37,7 +37,7 @@ async fn fields(
 
     let request = Request::get(secret.path(Kind::Data)).query("version", number.to_string());
     match read(client, request).await {
-        // The secret that an old version refers to may be gone for good.
+        // An old version with a broken reference counts as having no value, because the reference's target may be gone for good.
         Err(failure)
             if metadata.current_version != number
                 && failure.refusal() == Some(ErrorCode::BrokenReference) =>

@@ -31,7 +31,7 @@ fn files(top: &Path) -> Vec<PathBuf> {
 }
 
 /// Whether lefthook may hide the output of a script that passes. `entry` is a hook that lefthook has written.
-/// The answer is yes if lefthook cannot be asked.
+/// Returns true if lefthook's configuration cannot be read.
 pub fn limits_output(top: &Path, entry: &Path) -> bool {
     let is_set = |variable: &str| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
     if is_set("LEFTHOOK_OUTPUT") || is_set("LEFTHOOK_QUIET") {

@@ -1,6 +1,6 @@
-//! Makes git run `conclave scan` before each commit and push, beside any other hooks, and notices when git no longer does.
+//! Makes git run `conclave scan` before each commit and push, beside any other hooks, and detects when git stops running it.
 //!
-//! Each hook gets the same few lines of shell ([`script`]). Only their place depends on the tool that manages the hooks ([`site`]).
+//! Each hook gets a few lines of shell ([`script`]). The tool that manages the hooks decides only which file has them ([`site`]).
 
 mod lefthook;
 mod proof;
@@ -69,8 +69,8 @@ impl Repository {
     }
 }
 
-/// Returns the top folder of the working tree. Git is not asked, because in the hook of a linked worktree it
-/// takes any folder for the top.
+/// Returns the top folder of the working tree. Git is not asked, because within a hook of a linked worktree git
+/// reports the current folder as the top.
 pub fn top() -> Result<PathBuf, Failure> {
     let here =
         std::env::current_dir().map_err(|error| Failure::local(format!("the current folder: {error}")))?;

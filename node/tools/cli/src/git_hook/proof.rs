@@ -1,4 +1,4 @@
-//! Runs a hook as git does, with a scan that fails on purpose: the hook must reach that scan, and fail too.
+//! Tests a hook by running it as git does, with a scan that fails on purpose. The hook must reach that scan, and fail too.
 //!
 //! The hook's other steps may format files or deploy, so they are kept from running. The hook also gets a git
 //! index of its own.
@@ -31,8 +31,8 @@ pub fn run(site: &Site<'_>) -> Result<(), Failure> {
     let scratch = tempfile::tempdir().map_err(cannot_test)?;
     let probe = scratch.path().join("probe");
 
-    // lefthook goes on after a failure, so flags must select only the scan. Those of version 2 are tried
-    // first, then those of version 1.
+    // lefthook runs the other steps even after a failure, so flags must select only the scan. The flags of lefthook 2
+    // are tried first, then those of lefthook 1.
     let attempts: &[&[&str]] = match site.manager {
         Manager::Lefthook(_) => &[
             &["--no-auto-install", "--job", SCRIPT],
@@ -74,7 +74,8 @@ pub fn run(site: &Site<'_>) -> Result<(), Failure> {
 fn run_hook(site: &Site<'_>, scratch: &Path, probe: &Path, arguments: &[&str]) -> io::Result<Output> {
     let repository = site.repository;
     let index = scratch.join("index");
-    // With nothing staged, no tool stashes anything. Before the first commit this fails, and the index is empty.
+    // Give the hook an index in which nothing is staged, so that no tool stashes anything. Before the first commit,
+    // `read-tree` fails and leaves the index empty.
     git::command(&repository.top).args(["read-tree", "HEAD"]).env("GIT_INDEX_FILE", &index).output()?;
 
     // The hook runs through a shell, which like git also runs a script without a shebang.

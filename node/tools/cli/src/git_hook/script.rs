@@ -60,6 +60,7 @@ pub fn insert(text: &str, lines: &str) -> String {
 /// Removes an earlier installation of the scan from a hook's text.
 fn without_scan(text: &str) -> String {
     if let Some(rest) = text.strip_prefix(STANDALONE) {
+        // Remove the three lines that the earlier release wrote, and keep the lines that the user has added.
         let mut own = ["PATH=\"$PATH\":", "cd ", "exec conclave scan "].into_iter().peekable();
         let added =
             rest.split_inclusive('\n').filter(|line| own.next_if(|start| line.starts_with(*start)).is_none());
@@ -74,7 +75,7 @@ pub fn is_standalone(text: &str) -> bool {
     text.starts_with(STANDALONE)
 }
 
-/// Whether the text has the scan, and does not plainly end before it.
+/// Whether the hook's text contains the scan, with no obvious `exit` or `exec` before it.
 pub fn reaches_scan(text: &str) -> bool {
     let ends =
         |line: &str| matches!(line.split(' ').next(), Some("exit" | "exec")) && !line.contains(['<', '>']);

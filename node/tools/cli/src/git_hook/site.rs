@@ -1,4 +1,4 @@
-//! Finds the file in which the scan survives the tool that manages a hook, and writes the scan there.
+//! Finds the file of a hook that the hook's manager, such as husky, does not overwrite, and writes the scan there.
 
 use std::fs;
 use std::io;
@@ -102,6 +102,7 @@ impl<'a> Site<'a> {
         Ok(notes)
     }
 
+    /// Whether the hook's file is outside this repository, as with a global `core.hooksPath`.
     fn serves_other_repositories(&self) -> bool {
         let resolved = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
         let folder = resolved(self.file.parent().unwrap_or(&self.file));

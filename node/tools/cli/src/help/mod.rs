@@ -153,7 +153,8 @@ watch secret/shop
 path-help auth/approle/role/shop
 unwrap WRAPPING_TOKEN";
 
-/// Words that other tools have, and the command for them here. The names of our own subcommands need no row.
+/// Commands of other tools, each with the equivalent command of Conclave. The name of one of Conclave's own subcommands
+/// needs no row, because [`commands_named`] finds it.
 const SYNONYMS: &[(&str, &str)] = &[
     ("backup", "operator snapshot save"),
     ("exec", "run"),
@@ -173,7 +174,7 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("whoami", "token lookup"),
 ];
 
-/// Commands that remove or replace something. People run a suggestion unread, so none of these is suggested.
+/// Commands that remove or replace something. They are never suggested, because people run suggestions without reading them.
 const DESTRUCTIVE: &str = "delete destroy disable leave new-secret promote purge put recover release-name remove \
     remove-peer reset restore retire revoke rollback seal unprotect unset write";
 
@@ -205,7 +206,7 @@ fn with_examples(command: Command, examples: &[&str], depth: usize) -> Command {
     command.after_help(format!("{notes}Examples:\n  conclave {}", own.join("\n  conclave ")))
 }
 
-/// Adds to a usage error the commands that the refused `words` may mean. Clap only knows similar spellings.
+/// Adds to a usage error the commands that the user may have meant by `words`. Clap itself suggests only similar spellings.
 pub fn suggest_command(error: &mut clap::Error, words: &[OsString]) {
     if let Some(ContextValue::Strings(mut similar)) = error.remove(ContextKind::SuggestedSubcommand) {
         similar.retain(|name| !is_destructive(name));

@@ -19,7 +19,7 @@ use crate::command::kv::{object, versioned_body, written};
 use crate::output::Report;
 use crate::session::Session;
 
-/// For a file that goes into a project's environment.
+/// The flags for importing a file into a project's environment.
 #[derive(Args, Default, PartialEq)]
 pub struct EnvironmentFlags {
     /// The environment that gets the file's keys [env: CONCLAVE_ENV] [default: that of the project file]
@@ -49,8 +49,7 @@ pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// Reads the file, and returns the values to write, and notes on those that a dotenv library would read
-/// differently.
+/// Reads the file. Returns the values to write, and notes on the values that a dotenv library would read differently.
 fn read(path: &str, references: bool) -> Result<(Map<String, Value>, Vec<String>), String> {
     let file = key_file::parse(&text_file::read_with_line_ends(path.as_ref())?)?;
     if file.values.is_empty() {

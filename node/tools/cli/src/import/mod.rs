@@ -20,10 +20,10 @@ use crate::local::Local;
 use crate::output::Report;
 use crate::session::Session;
 
-/// The source that means another server instead of a file.
+/// The word that, in place of a file name, selects an import from a Vault or OpenBao.
 const VAULT: &str = "vault";
 const TOKEN_FLAG: &str = "--from-token-file";
-/// The variable with the other server's token, if no file contains it.
+/// The environment variable with the other server's token. It is read only if no token file is given.
 const TOKEN_VARIABLE: &str = "CONCLAVE_FROM_TOKEN";
 const NO_NODE: &str =
     "Only the program with the server finds out in a dry run what the cluster would refuse.";
@@ -237,13 +237,12 @@ async fn from_server(args: &Import, mut job: Job, url: &str, local: &Local) -> R
     Ok(report)
 }
 
-/// Whether an import has found some of its items here already.
+/// Whether this cluster already had some of the imported items, which suggests that the import is a repetition.
 fn has_unchanged_items(imported: &Value) -> bool {
     object(&imported["taken"]).keys().any(|kind| kind.ends_with("as they were"))
 }
 
-/// Converts an import's report. Adds a warning if something stays behind, since the exit code is 0 all the
-/// same.
+/// Converts an import's report. Adds a warning if some items were not imported, because the exit code does not show that.
 fn import_report(imported: conclave_import::Report, is_partial: bool) -> Report {
     let is_safe = Verdict::of_import(&imported, is_partial).is_safe();
     let mut report = Report::from(imported);

@@ -75,6 +75,7 @@ fn open(
     sealed.open(namespace, &mut unsealer, &|done| show("Verified", done))
 }
 
+/// Names the server or the namespace that `seal` protects, for prompts and error messages.
 fn owner(seal: &SealConfig) -> String {
     match seal.namespace.as_str() {
         "" => "the old server".to_owned(),

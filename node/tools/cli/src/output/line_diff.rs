@@ -49,6 +49,7 @@ fn compare<'t>(old: &[&'t str], new: &[&'t str]) -> Vec<(char, &'t str)> {
             }
         }
 
+        // Walk through both texts, and take the step that keeps the common subsequence longest.
         while let (Some(one), Some(other)) = (from.get(row), to.get(column)) {
             let (sign, line) = match one == other {
                 true => (' ', one),

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use super::envelope::{envelope, pretty};
 use super::{Format, table, value};
 
-/// A command's result. It has no `Debug`, since most hold secrets.
+/// A command's result. The type has no `Debug`, because many reports hold secrets.
 pub struct Report {
     table: String,
     json: String,
@@ -37,23 +37,23 @@ impl Report {
         }
     }
 
-    /// The success message of a command that has no other output.
+    /// Reports the success message of a command that has no other output.
     pub fn done(message: impl Into<String>) -> Self {
         Self::new(message.into() + "\n", &json!({}))
     }
 
-    /// Text that is the same in every format.
+    /// Reports a text that is printed the same in every format.
     pub fn text(text: impl Into<String>) -> Self {
         let text = text.into();
         Self { json: text.trim_end_matches('\n').to_owned(), is_text: true, ..Self::new(text, &Value::Null) }
     }
 
-    /// No output.
+    /// Returns a report that prints nothing.
     pub fn silent() -> Self {
         Self { json: String::new(), ..Self::new("", &Value::Null) }
     }
 
-    /// A response with its envelope, and with `table` for its data.
+    /// Reports a response. The formats JSON and YAML print its whole envelope, and the table format prints `table`.
     pub fn answer(answer: &Answer, table: impl Into<String>) -> Self {
         Self {
             table: table.into(),
@@ -67,7 +67,7 @@ impl Report {
         }
     }
 
-    /// The names in the response to a list request. Of its warnings, only that of a stale answer is kept.
+    /// Reports the names in the response to a list request. All warnings are dropped, except the one about a stale read.
     pub fn names(answer: &Answer) -> Self {
         let names = answer.keys();
         let stale = answer.warnings().into_iter().filter(|warning| warning.starts_with(WARNING_STALE));
@@ -75,7 +75,7 @@ impl Report {
         Self { fields: Map::new(), warnings, ..Self::new(table::names(names.iter().copied()), &json!(names)) }
     }
 
-    /// Sets the fields for `--field`, instead of those of the data.
+    /// Sets the fields that `--field` chooses from. By default they are the fields of the data.
     #[must_use]
     pub fn with_fields(mut self, fields: Map<String, Value>) -> Self {
         self.fields = fields;
@@ -124,7 +124,7 @@ impl Report {
         &self.warnings
     }
 
-    /// A warning about the text of [`Self::render`] itself.
+    /// Returns a warning if the format `env` prints a value that programs do not all read the same way.
     pub fn format_warning(&self, format: Format, field: Option<&str>) -> Option<String> {
         match (field, format) {
             (None, Format::Env) => env_file::portability_warning(self.secret.as_ref()?),
@@ -132,7 +132,7 @@ impl Report {
         }
     }
 
-    /// The text for standard output. A field has no trailing newline, so that it can be piped unchanged.
+    /// Returns the text for standard output. A field has no trailing newline, so that it can be piped unchanged.
     pub fn render(&self, format: Format, field: Option<&str>) -> Result<String, Failure> {
         match (field, format) {
             (None, Format::Table) => Ok(self.table.clone()),
@@ -154,8 +154,8 @@ impl Report {
                     .ok_or_else(|| Failure::local(format!("Field \"{name}\" not present in the answer")))?;
                 Ok(match format {
                     Format::Json => pretty(found),
-                    // The newline is as in Vault. Without it, a text of several lines would lose its last
-                    // newline.
+                    // YAML ends with a newline, as in Vault. Otherwise a value of several lines would lose its own
+                    // last newline when it is parsed.
                     Format::Yaml => yaml::write(found) + "\n",
                     Format::Table | Format::Env => value::plain(found),
                 })

@@ -39,19 +39,19 @@ fn aligned(headings: &[String], rows: &[&[String]]) -> String {
     text
 }
 
-/// A map as two columns, `Key` and `Value`.
+/// Formats a map as two columns, `Key` and `Value`.
 pub fn map(map: &Map<String, Value>) -> String {
     let rows: Vec<_> = map.iter().map(|(key, value)| [printable(key), cell(key, value)]).collect();
     columns(["Key", "Value"], &rows)
 }
 
-/// Names in one column.
+/// Formats names as one column.
 pub fn names<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let rows: Vec<_> = names.into_iter().map(|name| [printable(name)]).collect();
     columns(["Keys"], &rows)
 }
 
-/// Names, with a column for each field that a list's `key_info` has for any of them.
+/// Formats a row for each name, and a column for each field that appears in the list's `key_info`.
 pub fn details(names: &[&str], key_info: &Map<String, Value>) -> String {
     let fields: BTreeSet<&str> =
         key_info.values().filter_map(Value::as_object).flat_map(Map::keys).map(String::as_str).collect();
@@ -73,7 +73,7 @@ pub fn titled(title: &str, fields: &Map<String, Value>) -> String {
     format!("{}\n{}", heading(title, key_width + GAP + "Value".len()), map(fields))
 }
 
-/// A path under a heading.
+/// Formats a path under a heading.
 pub fn titled_path(title: &str, path: &str) -> String {
     format!("{}\n{path}\n", heading(title, path.chars().count()))
 }

@@ -18,7 +18,7 @@ pub fn cell(name: &str, value: &Value) -> String {
     }
 }
 
-/// The value as it is: text without quotes, lists as `[a b]`, maps as `map[k:v]`, null as `<nil>`.
+/// Formats a value as Go prints it: text without quotes, lists as `[a b]`, maps as `map[k:v]`, null as `<nil>`.
 pub fn plain(value: &Value) -> String {
     match value {
         Value::Null => "<nil>".to_owned(),

@@ -15,8 +15,8 @@ use crate::{git, git_hook};
 const READS_ALL: &str = "Each commit now reads all your secrets, which can raise the alert many-secrets. \
     A project file (conclave setup) or -only=PATH narrows that.";
 
-/// Returns the folders of secrets of the current folder's project, and of all projects whose files git
-/// tracks, because a commit can touch any part of a monorepo.
+/// Returns the folders in the cluster that hold the secrets of this repository's projects. Besides the current folder's
+/// project, every project file that git tracks counts, because a commit can touch any part of a monorepo.
 pub fn projects() -> Result<Vec<String>, Failure> {
     let here =
         std::env::current_dir().map_err(|error| Failure::local(format!("the current folder: {error}")))?;

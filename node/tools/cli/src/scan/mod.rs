@@ -1,7 +1,7 @@
 //! `conclave scan`: finds the caller's secrets, and Conclave's credentials, in files and in git.
 //!
-//! Values are read as by `kv get`, and compared on this machine. So nothing of the files reaches the cluster,
-//! and the cluster confirms no guess. Neither a value nor a hash of one is printed or stored.
+//! Values are read as by `kv get`, and compared on this machine. So no file's contents reach the cluster,
+//! and the cluster cannot be used to confirm a guess. Neither a value nor a hash of one is printed or stored.
 
 mod hook;
 mod objects;
@@ -192,6 +192,7 @@ async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) 
         return Ok(if args.pre_push.is_some() { report.with_hint(PUSH_REMEDY) } else { report });
     }
 
+    // Nothing was found. The scan still fails if it was incomplete, unless the user allows that and will see the warning.
     let is_push = args.pre_push.is_some();
     let is_hook = args.staged || is_push;
     Ok(match unasked {
@@ -207,7 +208,7 @@ async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) 
     })
 }
 
-/// A warning for each kind of secret or file that was left out.
+/// Returns a warning for each kind of secret or file that was left out.
 fn omissions(results: &Results, known: &Known, gaps: &Gaps) -> Vec<String> {
     let mut warnings = [&known.warnings[..], &gaps.warnings].concat();
     for (files, remedy) in [

@@ -15,7 +15,7 @@ use crate::git;
 use crate::terminal::quoted;
 
 const STAGED: &str = "diff --cached";
-/// Lists the commits, oldest first. The last `-c` adds the changes that a merge has made by itself.
+/// The git command that lists the commits, oldest first. The last `-c` adds the changes that a merge has made by itself.
 const HISTORY: &str =
     "-c log.follow=false log --full-history --topo-order --reverse --root -c --no-show-signature --format=%H";
 /// Flags that make the listing's format independent of the user's settings.
@@ -106,7 +106,7 @@ impl Objects {
         let mut objects = Self::open(Vec::new())?;
         let mut known = vec!["--not".to_owned(), format!("--remotes={remote}")];
 
-        // Zeros stand for a reference that is new, or is deleted.
+        // An ID of all zeros means that the reference does not exist, before the push (it is new) or after it (it is deleted).
         let exists = |id: &str| id.bytes().any(|digit| digit != b'0');
         let is_id = |id: &str| id.bytes().all(|digit| digit.is_ascii_hexdigit());
         for line in references.lines().filter(|line| !line.is_empty()) {

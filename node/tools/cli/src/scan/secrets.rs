@@ -32,20 +32,20 @@ const READS_AT_ONCE: usize = 32;
 /// The server's maximum number of paths in one request for capabilities.
 const PATHS_AT_ONCE: usize = 1_000;
 const SECRETS_MAX: usize = 100_000;
-/// The key of a secret's custom metadata that lists its fields that are not secret, or has `*` for all.
+/// The key in a secret's custom metadata that lists the fields that scans ignore. The value `*` stands for all fields.
 const IGNORE_LABEL: &str = "scan-ignore";
 
 /// The secrets that a scan looks for. The type has no `Debug`, since it holds values.
 #[derive(Default)]
 pub struct Known {
     pub matcher: Matcher,
-    /// The secret and the field for each of the matcher's numbers.
+    /// The secret's path and the field's name for each value in the matcher, indexed by the value's number.
     pub fields: Vec<(String, String)>,
     /// The paths of all secrets that were read.
     pub secrets: Vec<String>,
     /// The number of secrets that the caller may list, but not read.
     pub denied: u64,
-    /// As `fields`, but for the key names of the secrets that the caller may not read.
+    /// The path and the key name for each key of the secrets that the caller may not read, indexed as `fields` is.
     pub key_names: Vec<(String, String)>,
     /// The number of values that are too short or too ordinary to look for.
     pub ordinary: u64,
@@ -107,7 +107,7 @@ impl Known {
     }
 
     /// Reads the key names of the secrets whose values the caller may not read. A developer may not read
-    /// production's values, but the names of its keys give a `.env.production` away.
+    /// production's values, but the names of its keys are enough to recognise a `.env.production`.
     async fn read_key_names(&mut self, client: &Client, mut denied: Vec<Place<'_>>) -> Result<(), Failure> {
         self.denied = denied.len() as u64;
         denied.retain(|place| place.is_versioned);
@@ -243,7 +243,8 @@ fn is_below(path: &str, top: &str) -> bool {
     top.is_empty() || path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Splits places into those where the caller has a capability, and the others.
+/// Splits `places` into those at which the caller has `capability`, and the others. `folder` is the part of a KV v2
+/// path that follows the mount, such as `data` or `metadata`.
 async fn by_right<'a>(
     client: &Client,
     places: Vec<Place<'a>>,
@@ -317,7 +318,7 @@ impl Place<'_> {
         // References are expanded, because their targets may be shared with the caller, who cannot list them.
         let request = || Request::get(self.api_path("data"));
         let answer = match client.send(request()).await {
-            // A reference is broken. The other fields are still secret.
+            // A reference may be broken. Read the secret without expanding references, so that its other fields are scanned.
             Err(error) if concerns_one_secret(&error) => client.send(request().query("raw", "true")).await?,
             answer => answer?,
         };

@@ -54,7 +54,7 @@ pub fn walk(top: &Path, with_ignored: bool, feed: &mut Feed, gaps: &mut Gaps) {
         git::output(top, &["ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory"])
             .ok()
     };
-    // Outside of a repository nothing is ignored, nor in an ignored folder that was asked for.
+    // Nothing is ignored outside a repository, or inside an ignored folder that the user has named.
     let names = (top.is_dir() && !with_ignored).then(list).flatten().unwrap_or_default();
     let names = names.split(|byte| *byte == 0).filter(|name| !name.is_empty());
     let mut ignored: HashSet<PathBuf> = names.map(|name| top.join(platform::path_from_git(name))).collect();
@@ -85,7 +85,7 @@ pub fn walk(top: &Path, with_ignored: bool, feed: &mut Feed, gaps: &mut Gaps) {
     }
 }
 
-/// Files and folders in order, each with whether it is a folder.
+/// Returns the sorted files and folders in `folder`, each with whether it is a folder. Links and `.git` are left out.
 fn entries(folder: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
     let mut entries = Vec::new();
     for entry in fs::read_dir(folder)? {

@@ -106,7 +106,7 @@ fn a_login_without_a_token_fails() {
             "PUT auth/userpass/login/bob {\"password\":\"x\"}",
         ),
     ] {
-        // Neither shown as a success nor kept.
+        // A response with an empty token must be neither reported as a success nor stored.
         let outcome = run(&format!("{line} -token-only"), &[(asked, 200, nothing)]);
         assert!(outcome.code == 2 && outcome.text.contains("no token"), "{line}: {outcome:?}");
     }

@@ -42,7 +42,7 @@ fn run_at(address: &str, line: &str) -> Outcome {
     let arguments = Arguments::try_parse_from(with_two_dashes(words.map(Into::into).collect())).unwrap();
     let format = arguments.global.format.is_none().then_some(crate::output::Format::Table);
     let mut session = Session::new(arguments.global, false).unwrap();
-    // Not what the environment of the tests says.
+    // Ignore a format that the environment variables of the test run may set.
     session.format = format.unwrap_or(session.format);
     let server = crate::Server {
         main: |_| std::process::ExitCode::FAILURE,
@@ -67,7 +67,7 @@ fn run_at(address: &str, line: &str) -> Outcome {
     }
 }
 
-/// Answers until a connection brings nothing, and returns the steps that are left.
+/// Answers requests until a connection closes without one, and returns the unused steps.
 fn serve(listener: TcpListener, script: Vec<Step>) -> JoinHandle<Vec<String>> {
     std::thread::spawn(move || {
         let mut script = VecDeque::from(script);
@@ -226,7 +226,7 @@ fn a_refusal_has_the_servers_message() {
 
 #[test]
 fn a_server_that_cannot_be_reached_is_exit_code_2() {
-    // Bound, so that no other test gets the port, but not listening.
+    // The socket is bound, so that no other test gets the port, but it does not listen.
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let address = format!("http://{}", closed.local_addr().unwrap());
@@ -306,7 +306,7 @@ fn versions_are_deleted_brought_back_and_destroyed() {
 fn a_patch_falls_back_to_reading_and_writing_where_patching_is_not_allowed() {
     let patch = r#"PATCH secret/data/a {"data":{"n":null,"x":"y"},"options":{}}"#;
     let line = "kv patch -remove-data=n secret/a x=y";
-    // First of all it is read: what its client has encrypted must not be patched.
+    // The command reads the secret first, because a secret that a client has encrypted must not be patched.
     let read = ("GET secret/data/a", 200, SECRET);
     assert_eq!(run(line, &[MOUNT_OF_A, read, (patch, 200, WRITTEN)]).code, 0);
     let put = r#"PUT secret/data/a {"data":{"b":"c","x":"y"},"options":{"cas":1,"from_version":1}}"#;
@@ -335,7 +335,7 @@ fn a_rollback_writes_the_old_data_under_check_and_set() {
     let put = r#"PUT secret/data/a {"data":{"b":"c","n":1.50},"options":{"cas":5,"from_version":1}}"#;
     let script = [
         MOUNT_OF_A,
-        // Deleted, and still the newest.
+        // The newest version is deleted, but check-and-set still needs its number.
         ("GET secret/data/a", 404, newest),
         ("GET secret/data/a?version=1", 200, SECRET),
         (put, 200, WRITTEN),
@@ -420,7 +420,7 @@ fn a_join_token_comes_with_the_line_to_type() {
     let outcome = run("join-token --ttl 5m", &[asked]);
     assert!(outcome.text.contains("conclave join --addr http://127.0.0.1:"), "{}", outcome.text);
     assert!(outcome.text.contains("--token cj1.x"));
-    // Where others reach the member, which may not be where this command did.
+    // The member's advertised address is preferred, because it may differ from the address that this command used.
     let reply = r#"{"request_id":"r","data":{"token":"cj1.x","api_addr":"https://n1.example:8200"}}"#;
     let outcome = run("join-token --ttl 5m", &[(asked.0, 200, reply)]);
     assert!(
@@ -608,7 +608,7 @@ fn a_root_token_is_begun_and_made_step_by_step() {
         &[(r#"PUT sys/generate-root/attempt {"otp":"abcd"}"#, 200, status)],
     );
     assert!(begun.code == 0 && begun.text.contains("n-1") && begun.text.contains("1/3"), "{}", begun.text);
-    // Without a token: with a key, and a nonce that need not be asked for.
+    // Without a token, an attempt is begun with a key. If the nonce is given, the command does not ask for it.
     let by_key = (r#"PUT sys/generate-root/attempt {"key":"KEY"}"#, 200, status);
     assert_eq!(run("operator generate-root -init KEY", &[by_key]).code, 0);
     let given = (r#"PUT sys/generate-root/update {"key":"KEY","nonce":"n-1"}"#, 200, status);

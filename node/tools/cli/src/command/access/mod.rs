@@ -1,4 +1,5 @@
-//! `conclave access`, and `policy write -dry-run`: who may reach a path, what somebody may reach, and how that would change.
+//! `conclave access` shows who may access a path, and which paths a principal may access. `policy write -dry-run` shows how a
+//! new policy text would change those rights.
 
 mod request;
 
@@ -57,6 +58,7 @@ pub async fn run(access: Access, client: &Client) -> Result<Report, Failure> {
             let request = ReachRequest { secrets, ..ReachRequest::default() };
             let mut answer = Pages::ask(client, (Method::Get, &path), request.to_body(), "secrets").await?;
             let reach = ReachReport::from_json(&answer.data)?;
+
             let mut parts: Vec<String> = reach.principals.iter().map(reach_table).collect();
             if secrets {
                 let readable = reach.readable.unwrap_or_default();
@@ -72,8 +74,8 @@ pub async fn run(access: Access, client: &Client) -> Result<Report, Failure> {
     }
 }
 
-/// Replaces a token by its accessor, and returns any other name as it is. The name becomes part of a
-/// request's path, which audit logs record in clear.
+/// Replaces a token by its accessor, and returns any other name as it is. A token must not be used as the name,
+/// because the name becomes part of a request's path, which audit logs record in clear.
 async fn public_name(client: &Client, name: String) -> Result<String, Failure> {
     let token = match name.as_str() {
         "-" => input::hidden_value()?,
@@ -157,6 +159,7 @@ fn grouped<'a, Cells: Clone + Eq + std::hash::Hash>(
     principals: impl Iterator<Item = (&'a PrincipalName, Cells)>,
 ) -> Vec<(String, Cells)> {
     let mut rows = Vec::<(String, Cells)>::new();
+    // Maps a holder and its cells to the index of their row, and to the number of tokens in that row.
     let mut known = HashMap::new();
     for (principal, cells) in principals {
         if let Some(holder) = &principal.holder {

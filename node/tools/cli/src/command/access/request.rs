@@ -191,6 +191,7 @@ async fn list(client: &Client, project: Option<String>, state: Option<String>) -
         ]
     };
     let headings = ["ID", "State", "Requester", "Asks to", "Asked at", "Reason"];
+
     let mut report =
         api::report(&answer, table_or(headings, &list.requests, cells, "There are no requests."));
     if list.truncated {

@@ -82,9 +82,12 @@ async fn create(asked: Create, client: &Client) -> Result<Report, Failure> {
     if asked.key_type == "gcp" {
         return service_account_key::create(PATH, asked.into_request(), client).await;
     }
+
     let answer = client.send(Request::post(PATH, asked.into_request().to_body())).await?;
     let data = answer.data();
     let key = NewAccessKey::from_json(data)?;
+
+    // `-format=env` prints the key as the variables that AWS's clients read.
     let variables = json!({
         "AWS_ACCESS_KEY_ID": key.access_key_id,
         "AWS_SECRET_ACCESS_KEY": key.secret_access_key.to_json(),
@@ -102,6 +105,7 @@ async fn list(client: &Client) -> Result<Report, Failure> {
         answer => answer?,
     };
     let keys = KeysWithInfo::<AccessKeyInfo>::from_json(answer.data())?.key_info;
+
     let rows: Vec<_> = keys.values().map(row).collect();
     let headings =
         ["ID", "Type", "Status", "Entity", "Role", "Policies", "Created", "Expires", "Description"];
@@ -128,6 +132,7 @@ async fn revoke(id: &str, client: &Client) -> Result<Report, Failure> {
     if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
         return Err(Failure::usage("an access key ID has only letters and digits"));
     }
+
     match client.send(Request::delete(format!("{PATH}/{id}"))).await {
         Ok(_) => Ok(Report::done(format!("Success! Revoked the access key {id}"))),
         Err(error) if error.is_missing() => Err(Failure::refused(format!(

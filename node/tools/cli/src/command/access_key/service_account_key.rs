@@ -1,4 +1,4 @@
-//! `conclave access-key create -type=gcp`: a key file that Google's SDKs take for that of a service account.
+//! `conclave access-key create -type=gcp`: creates a key file that Google's SDKs accept as a service account's key.
 
 use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::rsa::{KeyPair, KeySize};
@@ -30,7 +30,7 @@ pub async fn create(path: &str, mut request: AccessKeyRequest, client: &Client) 
     let node = client.addresses().first().map_or("", |address| address.trim_end_matches('/'));
     let file = json!({
         "type": "service_account",
-        // The default mount, for programs that ask their SDK for the project.
+        // Google's project stands for a mount. Programs that ask their SDK for the project get the default mount.
         "project_id": "secret",
         "private_key_id": id,
         "private_key": private_key,

@@ -47,7 +47,7 @@ pub async fn run(args: ChangePassword, client: &Client) -> Result<Report, Failur
     sent.map_err(|error| Failure::with_permission_hint(error, &hint))?;
 
     let mut report = Report::done(format!("Success! Changed the password of {}", printable(user)));
-    // Only a person is warned: a script changes a password as a routine, not after a theft.
+    // Warn only a person, because a script changes passwords routinely, and not because one was stolen.
     if has_keyboard() {
         let account = format!("{}/{user}", mount.strip_prefix("auth/").unwrap_or(mount));
         report.warn(format!(
@@ -68,6 +68,7 @@ pub fn prompt_new(remedy: &str) -> Result<String, Failure> {
     Ok(password)
 }
 
+/// Prompts for a hidden value. If no prompt is possible, the error message ends with `remedy`.
 pub fn prompt(what: &str, remedy: &str) -> Result<String, Failure> {
     crate::terminal::prompt_hidden(&format!("{what} (will be hidden): "))
         .map_err(|error| Failure::usage(format!("cannot prompt on this terminal: {error}: {remedy}")))

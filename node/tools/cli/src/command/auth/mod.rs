@@ -153,7 +153,7 @@ pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
             Ok(change::report(&answer, &done, &nothing))
         }
         Auth::Move { source, destination } => {
-            // OpenBao requires the prefix for this request, and for no other.
+            // Accept both paths with or without `auth/`, because OpenBao requires that prefix for this command alone.
             let plain = |path: &str| trimmed(path.strip_prefix("auth/").unwrap_or(path)).to_owned();
             let from = plain(&source);
             let to = plain(&destination);

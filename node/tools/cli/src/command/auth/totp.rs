@@ -1,4 +1,4 @@
-//! `conclave auth totp`: sets up a TOTP second factor for a user: the method, the secret and the enforcement.
+//! `conclave auth totp`: sets up a user's TOTP second factor, by creating the MFA method, the secret and the login enforcement.
 
 use clap::Args;
 use conclave_api::identity::{
@@ -141,7 +141,7 @@ fn secret_request(action: &str, method: &str, entity: &str) -> Request {
     Request::post(format!("{METHODS}/{action}"), subject.to_body())
 }
 
-/// The entity of the user, if there is one.
+/// Returns the ID of the user's entity, if the user has one. `accessor` is the accessor of the login mount.
 async fn existing_entity(user: &str, accessor: &str, client: &Client) -> Result<Option<String>, Failure> {
     let alias = IdentityLookupRequest {
         alias_name: Some(user.to_owned()),
@@ -185,7 +185,7 @@ async fn remove_factor(user: &str, entity: Option<String>, client: &Client) -> R
     )))
 }
 
-/// Whether the group exists whose members need a code to log in.
+/// Whether [`GROUP`] exists.
 async fn has_group(client: &Client) -> Result<bool, Failure> {
     match client.send(Request::get(GROUP)).await {
         Ok(_) => Ok(true),

@@ -11,7 +11,7 @@ pub async fn send(client: &Client, request: Request) -> Result<Answer, Error> {
     client.send(request.header(HEADER_WARNINGS, WARNINGS_ALL)).await
 }
 
-/// Whether the server says that the request changed nothing. Vault and earlier releases never do.
+/// Whether the server says that the request changed nothing. Vault and earlier releases never say so.
 pub fn changed_nothing(answer: &Answer) -> bool {
     answer.warnings().contains(&WARNING_NOTHING_CHANGED)
 }
@@ -54,12 +54,12 @@ pub fn unchanged(answer: &Answer, message: &str) -> Report {
     report
 }
 
-/// As [`unchanged`], without an answer.
+/// Reports `message`, which says why nothing changed, if there is no response with warnings to pass on.
 pub fn nothing(message: &str) -> Report {
     Report::new(format!("{message}\n"), &json!({ "changed": false, "message": message }))
 }
 
-/// The result of a write to `path` that is answered without data.
+/// Reports a write to `path` whose response has no data.
 pub fn written(answer: &Answer, path: &str) -> Report {
     report(answer, &format!("Success! Data written to: {path}"), &format!("Nothing changed at: {path}"))
 }

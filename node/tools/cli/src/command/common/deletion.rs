@@ -54,7 +54,7 @@ impl Deletion {
             return Ok(());
         }
 
-        // A caller may have the right to disable a mount, and none to see it.
+        // Go on if the lookup fails, because a caller may be allowed to disable a mount but not to see it.
         let mount = client.send(Request::get(format!("sys/internal/ui/mounts/{path}"))).await.ok();
         let serving = mount.and_then(|answer| ServingMount::from_json(answer.data()).ok());
         let mount_type = serving.as_ref().map(|serving| serving.mount.r#type.as_str());
@@ -105,6 +105,7 @@ impl Deletion {
     }
 }
 
+/// Returns the request that deletes `path`. With `purge`, the item does not go to the trash.
 pub fn request(path: &str, purge: bool) -> Request {
     if purge { Request::delete(path).query("purge", "true") } else { Request::delete(path) }
 }

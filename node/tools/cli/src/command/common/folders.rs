@@ -13,7 +13,7 @@ use conclave_toolkit::mount::{Kind, Location, Version};
 use super::pages::{Pages, counted, with_query};
 use crate::terminal::Progress;
 
-/// Maximum number of a folder's secrets that are counted by lists, for a message.
+/// Counting a folder's secrets by list requests stops above this number, and the message then says "more than".
 const COUNTED_MAX: usize = 1_000;
 
 /// Returns the KV version of a mount, or `None` if it is not a key-value mount.
@@ -52,7 +52,7 @@ pub async fn check_searched_folder(client: &Client, path: Option<&str>) -> Resul
     Err(Failure::refused(format!("{empty}. Check the path, and write it without data/")))
 }
 
-/// Whether `folder` is that of one of the caller's projects, or of one of its environments.
+/// Whether `folder` is the top folder of one of the caller's projects, or of an environment in such a project.
 async fn is_in_project(client: &Client, folder: &str) -> bool {
     let Ok(answer) = client.send(Request::get("sys/projects")).await else { return false };
     let Ok(list) = ProjectList::from_json(answer.data()) else { return false };
@@ -85,7 +85,7 @@ pub async fn counted_below(location: &Location, client: &Client) -> Option<Strin
 }
 
 /// Returns all secrets below a folder by a scan, which needs no request for each folder in it. Returns `None`
-/// if there are none, or if the policies or a Vault allow no scan.
+/// if there are no secrets, if the policies forbid the scan, or if the server is a Vault, which has no scans.
 pub async fn scanned(top: &Location, client: &Client) -> Option<Vec<Location>> {
     let names = names(top, Request::scan, client).await.ok().filter(|names| !names.is_empty())?;
     Some(names.iter().map(|name| top.at(format!("{}/{name}", top.key()).trim_matches('/'))).collect())

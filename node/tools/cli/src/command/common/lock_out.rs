@@ -25,7 +25,8 @@ impl Guard {
         self.send_during(client, request, &mut None).await
     }
 
-    /// As `send`, while `progress` is shown. A question ends the line of progress, which would overwrite it.
+    /// Sends `request` as [`Self::send`] does, while `progress` is shown. The progress line is removed before a question,
+    /// because it would overwrite the question.
     pub async fn send_during(
         self,
         client: &Client,
@@ -42,8 +43,8 @@ impl Guard {
         .await
     }
 
-    /// As `send`, for a command whose data came by standard input. That alone does not make the command part
-    /// of a script, so a question is answered at the terminal's own device.
+    /// Sends `request` as [`Self::send`] does, for a command whose data came from standard input. A person may have typed
+    /// such a pipeline, so the answer to a question is read from the terminal's device instead.
     pub async fn send_piped(self, client: &Client, request: Request) -> Result<Answer, Failure> {
         let is_watched =
             !self.yes && terminal::is_interactive() && stdout().is_terminal() && stderr().is_terminal();

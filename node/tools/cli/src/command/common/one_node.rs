@@ -1,9 +1,9 @@
 //! Commands that are meant for one node, such as `operator seal`. Neither a list of addresses nor a load
 //! balancer may choose that node, so such a command sends its requests through a [`OneNode`].
 //!
-//! An address that the node does not advertise proves nothing, because `localhost` and port forwards are such
-//! addresses too. So a load balancer is recognised by several nodes answering at one address. The requests
-//! then name the node that has answered, and any other node refuses them.
+//! A load balancer is recognised by several nodes answering at one address. Comparing the address with the one that
+//! the node advertises would not work, because `localhost` and port forwards differ from it too. After that check, each
+//! request names the node that has answered, and any other node refuses the request.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,10 +22,10 @@ use crate::output::Report;
 use crate::session::Session;
 use crate::terminal::{printable, quoted};
 
-/// How many further connections ask which node answers at an address. A load balancer that picks one of two
+/// Number of extra connections that ask which node answers at an address. A load balancer that picks one of two
 /// nodes at random goes unnoticed once in 65,536 times.
 const PROBES: usize = 16;
-/// Time limit for a question whose answer the command can do without.
+/// Time limit for an optional request, such as a probe. The command goes on without the response.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The paths at which a write or a deletion changes only the node that receives it.
@@ -55,9 +55,9 @@ pub struct NodeFlag {
 /// A command line for a refusal to suggest, without the program's name and without secrets.
 #[derive(Clone, Copy)]
 pub enum Suggestion<'a> {
-    /// This command line, with the address of each node.
+    /// Suggests this command line once for each node, with the node's address.
     AtAddress(&'a str),
-    /// `remove-peer`, with the name of each node.
+    /// Suggests `remove-peer` once for each node, with the node's name.
     RemovePeer,
 }
 
@@ -75,8 +75,8 @@ struct Candidate {
 }
 
 impl OneNode {
-    /// Returns the addressed node, or else refuses with `suggestion`. If the user has named a node, it must be
-    /// that one.
+    /// Returns the addressed node. Fails with `suggestion` if the addresses lead to several nodes. Also fails if the
+    /// user has `named` a node and another one answers.
     pub async fn find(
         session: &Session,
         named: Option<&str>,
@@ -96,7 +96,7 @@ impl OneNode {
         named: Option<&str>,
         suggestion: Suggestion<'_>,
     ) -> Result<Self, Failure> {
-        // A preview prints the command's first request, which must not be a question of ours.
+        // A preview prints the command's first request, which must not be one of the probes below.
         let may_ask = !session.flags().previews();
         let address = match all.addresses().as_slice() {
             [only] => (*only).to_owned(),
@@ -108,6 +108,7 @@ impl OneNode {
         }
 
         let name = ask_name(&client).await?;
+        // Refuse an address at which several nodes answer.
         if let Some(name) = &name {
             let mut names = names_behind(&address, &client).await?;
             names.insert(name.clone());
@@ -199,7 +200,7 @@ async fn names_behind(address: &str, client: &Client) -> Result<BTreeSet<String>
     Ok(join_all(clients.iter().map(try_ask_name)).await.into_iter().flatten().collect())
 }
 
-/// Returns a candidate for each address, with the name of its node if that answers.
+/// Returns a candidate for each address, with the node's name if the node answers.
 async fn list_candidates(all: &Client, may_ask: bool) -> Result<Vec<Candidate>, Failure> {
     let describe = async |address: &str| {
         let client = all.connect_to(address)?;
@@ -209,7 +210,7 @@ async fn list_candidates(all: &Client, may_ask: bool) -> Result<Vec<Candidate>, 
     join_all(all.addresses().into_iter().map(describe)).await.into_iter().collect()
 }
 
-/// Returns the listed address of the node that the user has named, or else the refusal of the list.
+/// Returns the address of the node that the user has named. Fails if no node is named, or if that node is not `listed`.
 fn pick(listed: Vec<Candidate>, named: Option<&str>, suggestion: Suggestion<'_>) -> Result<String, Failure> {
     let Some(named) = named else {
         return Err(refusal(&format!("{} addresses are given", listed.len()), &listed, suggestion));
@@ -235,7 +236,7 @@ async fn with_own_addresses(names: BTreeSet<String>, client: &Client) -> Vec<Can
     names.into_iter().map(|name| Candidate { name: Some(name), address: None }).collect()
 }
 
-/// Returns the refusal to choose among `candidates`, with a command for each.
+/// Returns the error that asks the user to choose among `candidates`, with a command line for each candidate.
 fn refusal(problem: &str, candidates: &[Candidate], suggestion: Suggestion<'_>) -> Failure {
     let program = crate::called_as().unwrap_or("conclave");
     let mut message = format!(

@@ -67,6 +67,7 @@ impl Pages {
         items(&self.data[self.rows_name])
     }
 
+    /// Returns a report with `shown` as its table, and with the data and the warnings of all pages.
     pub fn report(self, shown: String) -> Report {
         let mut report = Report::new(shown, &self.data);
         self.warnings.into_iter().for_each(|warning| report.warn(warning));
@@ -80,7 +81,7 @@ pub fn with_query(request: Request, fields: &Value) -> Request {
     given.fold(request, |request, (name, field)| request.query(name, value::plain(field)))
 }
 
-/// A table with a line for each row, or the message `if_empty`.
+/// Formats `rows` as a table, or returns the message `if_empty` if there are no rows.
 pub fn table_or<T, const N: usize>(
     headings: [&str; N],
     rows: &[T],
@@ -111,7 +112,7 @@ fn json_cell(field: &Value) -> String {
     }
 }
 
-/// A time without the fraction of its second.
+/// Formats a UTC time without its fraction of a second.
 pub fn time_cell(time: &impl Encode) -> String {
     let time = &time.to_json();
     let whole = time.as_str().and_then(|text| text.split_once('.'));

@@ -1,4 +1,4 @@
-//! Asks which secrets refer to a path, and warns before they break.
+//! Asks which secrets refer to a path, and warns before a deletion or a move breaks those references.
 
 use conclave_api::kv::{ReferencesRequest, SecretReferences};
 use conclave_client::{Client, Request};
@@ -13,7 +13,7 @@ pub fn request(path: &str, is_recursive: bool) -> Request {
 }
 
 /// Returns a warning for a person who is about to delete or move `path`, if that breaks references. Returns
-/// `None` if no reference is known, also if the server does not say.
+/// `None` if nothing refers to the path, or if the request for the references fails.
 pub async fn warning(path: &str, is_recursive: bool, client: &Client) -> Option<String> {
     let answer = client.send(request(path, is_recursive).query("limit", "1")).await.ok()?;
     let found = SecretReferences::from_json(answer.data()).ok()?;

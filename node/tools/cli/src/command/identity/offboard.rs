@@ -1,11 +1,11 @@
-//! `conclave identity offboard`: ends everything that a person has, and lists the secrets to rotate.
+//! `conclave identity offboard`: revokes a person's logins and credentials, and lists the secrets to rotate.
 //!
 //! ```text
 //! dry run  ->  confirmation  ->  offboard, step by step  ->  search the audit logs
 //! ```
 //!
-//! The dry run always comes first: once the person is gone, there is no second page of what they could read. The audit logs come
-//! last, so that their search delays nothing and misses no read.
+//! The dry run always comes first, because the further pages of secrets that the person could read cannot be fetched once the
+//! person is removed. The audit logs are searched last, so that the search does not delay the revocation and misses no read.
 //!
 //! `-format=json` prints the answer of the dry run, with parts of the later answers copied into it as the server has sent them.
 
@@ -82,7 +82,7 @@ pub async fn run(args: Offboard, client: &Client) -> Result<Report, Failure> {
     let caller = person.entity_id.as_deref().unwrap_or(trimmed(&args.name));
     let searched = search_reads(&mut answer, person.read_queries(caller), client).await;
     let reads = searched.unwrap_or_else(|failure| {
-        // Only a warning: the person is gone all the same.
+        // A failed search is only a warning, because the offboarding does not depend on it.
         answer.warnings.push(format!("What this person has read is not known. {failure}"));
         Reads::default()
     });
@@ -137,7 +137,7 @@ fn with_retry_hint(failure: Failure) -> Failure {
 }
 
 /// Copies the last step's lists into the dry run's `output`. The last step knows of credentials that were
-/// made since the dry run, but not of those that earlier steps have revoked. So the longer list counts.
+/// made since the dry run, but not of those that earlier steps have revoked. So the longer list is kept.
 fn merge_last_step(output: &mut Value, last_step: &Value) -> Result<(), Failure> {
     let before = Belongings::from_json(output)?;
     let after = Belongings::from_json(last_step)?;
@@ -154,7 +154,7 @@ fn merge_last_step(output: &mut Value, last_step: &Value) -> Result<(), Failure>
     Ok(())
 }
 
-/// The secrets that the person has read, by the audit logs.
+/// The secrets that the person has read, according to the audit logs.
 #[derive(Default)]
 struct Reads {
     rows: Vec<AuditSummaryRow>,
@@ -175,7 +175,7 @@ async fn search_reads(
     output.data["has_read"] = Value::Null;
     for request in queries {
         let found = query::ask(client, &request.to_body()).await?;
-        // Drop repeated rows: as long as the entity exists, each of its IDs finds the reads of all.
+        // Drop repeated rows. While the entity exists, a query for any one of its IDs finds the reads under all its IDs.
         rows.extend(items(&found["summary"]).iter().filter(|row| seen.insert(row.to_string())).cloned());
 
         let (searched, warnings) = query::answer_coverage(&AuditQueryResponse::from_json(&found)?);

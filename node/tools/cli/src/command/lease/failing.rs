@@ -1,5 +1,5 @@
 //! `conclave lease failing`: lists the revocations and rotations that fail in other systems, and the
-//! passwords that do not log in there.
+//! stored passwords that those systems reject.
 
 use conclave_api::system::{FailingResponse, FailingWork, WorkKind};
 use conclave_client::{Client, Request};

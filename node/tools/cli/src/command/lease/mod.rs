@@ -89,13 +89,14 @@ pub async fn run(lease: Lease, client: &Client) -> Result<Report, Failure> {
 }
 
 impl Revoke {
-    /// The path and the body of the request, and the message for its success.
+    /// Returns the path and the body of the request, and the message to print if it succeeds.
     fn request(&self) -> (String, Value, String) {
         let id = trimmed(self.id.trim());
         if self.force {
             let done = format!("Success! Force revoked any leases with prefix: {id}");
             return (format!("sys/leases/revoke-force/{id}"), Value::Null, done);
         }
+
         let (path, what) = match self.prefix {
             true => ("revoke-prefix", "any leases with prefix"),
             false => ("revoke", "lease"),

@@ -42,8 +42,8 @@ pub async fn run(reconcile: Reconcile, client: &Client) -> Result<Report, Failur
             warnings.extend(answer.warnings().into_iter().map(str::to_owned));
             let round = DatabaseReconciliation::from_json(answer.data())?;
 
-            // One request drops a limited number of users, so repeat it while it reports new ones. A user who
-            // is reported again does not count, or one who keeps coming back would be dropped for ever.
+            // One request drops a limited number of users, so repeat it while it reports new users. A user who is
+            // reported again does not count, because a user who keeps reappearing would make this loop endless.
             let mut has_more = false;
             for (some, all) in [(&round.revoked, &mut revoked), (&round.pending, &mut pending)] {
                 has_more |= some.first().is_some_and(|user| !all.contains(user));

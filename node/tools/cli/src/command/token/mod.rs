@@ -22,7 +22,7 @@ use crate::command::common::lock_out::Guard;
 use crate::input;
 use crate::output::{Report, table, value};
 
-/// The warning about an unknown accessor, from Vault and from this server.
+/// The warning with which both Vault and Conclave answer the revocation of an unknown accessor.
 const NO_SUCH_ACCESSOR: &str = "No token found with this accessor";
 
 #[derive(Subcommand)]
@@ -178,6 +178,7 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
                 ),
                 _ => "Nothing was revoked: there is no such token".to_owned(),
             };
+
             let answer = revoke.guard.send(client, revoke.request()?).await?;
             if answer.warnings().contains(&NO_SUCH_ACCESSOR) {
                 return Ok(change::unchanged(&answer, &nothing));
@@ -221,7 +222,7 @@ impl Create {
 }
 
 impl TokenRef {
-    /// The request to `verb` the given token, or else the current one.
+    /// Builds the request that looks up, renews or revokes (`verb`) the given token, or else the current token.
     fn request(self, verb: &str, mut body: Map<String, Value>) -> Result<Request, Failure> {
         let path = match (self.token, self.accessor) {
             (None, true) => return Err(Failure::usage("Must give an accessor")),

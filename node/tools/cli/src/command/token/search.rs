@@ -50,8 +50,8 @@ impl Selection {
     }
 }
 
-/// Whether one of these names, which the server does not know, is not that of a user or role in the trash
-/// either. Returns false if the trash cannot be listed.
+/// Whether one of the names that the server does not know seems mistyped, because no deleted user or role in the trash
+/// has that name either. Returns false if the trash cannot be listed.
 async fn has_mistyped_name(unknown_names: &[String], client: &Client) -> bool {
     if unknown_names.is_empty() {
         return false;
@@ -122,8 +122,8 @@ pub async fn revoke(selection: &Selection, guard: Guard, client: &Client) -> Res
         fields.after = batch.next;
     }
 
-    // Children are revoked with their parent, so later batches do not find them any more. The first total
-    // counts them.
+    // Child tokens are revoked with their parent, so no later batch counts them. The total of the first batch
+    // includes them.
     let revoked = revoked.max(total.unwrap_or_default());
     if revoked == 0 {
         let mut report =
