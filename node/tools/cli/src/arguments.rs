@@ -254,11 +254,15 @@ pub fn with_two_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
         args.insert(at, "--".into());
     }
 
-    let mut plain = false;
+    let mut is_after_separator = false;
     args.into_iter()
         .filter_map(|argument| {
-            plain |= argument == "--";
-            let Some(text) = argument.to_str().filter(|_| !plain) else { return Some(argument) };
+            is_after_separator |= argument == "--";
+            if is_after_separator {
+                return Some(argument);
+            }
+
+            let Some(text) = argument.to_str() else { return Some(argument) };
             let text = if is_long_flag_with_one_dash(text) { format!("-{text}") } else { text.to_owned() };
             match text.split_once('=') {
                 Some((name, "true" | "True" | "TRUE" | "t" | "T" | "1")) if SWITCHES.contains(name) => {

@@ -26,8 +26,9 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
     }
 
     // Namespaces are not supported, except in an import, where the flag names a namespace of the source.
-    let namespace = session.flags().namespace.as_deref().filter(|_| !matches!(command, Command::Import(_)));
-    if namespace.is_some_and(|name| !matches!(name.trim_matches('/'), "" | "root")) {
+    let namespace = session.flags().namespace.as_deref().unwrap_or_default();
+    let is_root_namespace = matches!(namespace.trim_matches('/'), "" | "root");
+    if !is_root_namespace && !matches!(command, Command::Import(_)) {
         return Err(Failure::usage("namespaces are not supported: omit -namespace"));
     }
 

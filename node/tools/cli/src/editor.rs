@@ -60,9 +60,10 @@ impl Editor {
         std::fs::write(&file, text).map_err(unwritable)?;
 
         let failed = |error| Failure::local(format!("cannot run the editor: {error}"));
+        let flags: &[&str] = if is_vim(&self.command) { &VIM_FLAGS } else { &[] };
         let mut editor = Command::new("/bin/sh")
             .args(["-c", &format!("exec {} \"$@\"", self.command), "sh"])
-            .args(VIM_FLAGS.iter().filter(|_| is_vim(&self.command)))
+            .args(flags)
             .arg(&file)
             .kill_on_drop(true)
             .spawn()

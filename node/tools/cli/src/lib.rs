@@ -100,7 +100,9 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
             ));
         }
         let report = evaluate(command, &session, local).inspect_err(|failure| {
-            if let (Format::Json | Format::Yaml, Some(json)) = (session.format, failure.json()) {
+            if matches!(session.format, Format::Json | Format::Yaml)
+                && let Some(json) = failure.json()
+            {
                 println!("{json}");
             }
         })?;
@@ -126,9 +128,10 @@ fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
 
 fn evaluate(command: Command, session: &Session, local: &Local) -> Result<Report, Failure> {
     let runtime = runtime()?;
-    match session.flags().previews() {
-        true => runtime.block_on(preview::run(command, session, local)),
-        false => runtime.block_on(dispatch::run(command, session, local)),
+    if session.flags().previews() {
+        runtime.block_on(preview::run(command, session, local))
+    } else {
+        runtime.block_on(dispatch::run(command, session, local))
     }
 }
 

@@ -50,10 +50,16 @@ fn quoted(word: &str) -> String {
 
 /// Formats `request` as a curl command. The token is left out, because people paste such lines into tickets.
 fn curl(request: &Outgoing, session: &Session) -> Result<String, Failure> {
-    let (flags, environment) = (session.flags(), session.environment()?);
+    let flags = session.flags();
+    let environment = session.environment()?;
+
     let mut words = vec!["curl".to_owned()];
-    words.extend(environment.skip_verify.then(|| "--insecure".to_owned()));
-    words.extend(request.method.changes().then(|| format!("-X {:?}", request.method).to_uppercase()));
+    if environment.skip_verify {
+        words.push("--insecure".to_owned());
+    }
+    if request.method.changes() {
+        words.push(format!("-X {:?}", request.method).to_uppercase());
+    }
     for (flag, path) in [
         ("--cacert", environment.ca_cert),
         ("--capath", environment.ca_path),
@@ -68,13 +74,15 @@ fn curl(request: &Outgoing, session: &Session) -> Result<String, Failure> {
     let mut headers: Vec<_> = flags.header.iter().map(|header| header.replacen('=', ": ", 1)).collect();
     headers.extend(flags.wrap_ttl.iter().map(|ttl| format!("X-Vault-Wrap-Ttl: {ttl}")));
     headers.extend(flags.mfa.iter().map(|code| format!("X-Vault-Mfa: {code}")));
-    headers.extend(
-        (request.method == Method::Patch).then(|| "Content-Type: application/merge-patch+json".to_owned()),
-    );
+    if request.method == Method::Patch {
+        headers.push("Content-Type: application/merge-patch+json".to_owned());
+    }
     words.extend(headers.iter().map(|header| format!("-H {}", quoted(header))));
 
     words.extend(request.body.iter().map(|body| format!("-d {}", quoted(body))));
-    words.extend(request.is_upload.then(|| "--data-binary @FILE".to_owned()));
+    if request.is_upload {
+        words.push("--data-binary @FILE".to_owned());
+    }
     words.push(crate::terminal::quoted(&request.url));
     Ok(words.join(" ") + "\n")
 }
@@ -98,12 +106,12 @@ async fn policy(request: &Outgoing, session: &Session) -> Result<Report, Failure
         .ok()
         .and_then(|help| Some(help.body()["help"].as_str()?.contains(&format!("{operation} (sudo)"))));
 
-    let capabilities = [
-        (operation == "update").then_some("create"),
-        Some(operation),
-        (needs_sudo == Some(true)).then_some("sudo"),
-    ];
-    let capabilities: Vec<_> = capabilities.into_iter().flatten().collect();
+    // A write needs `create` if nothing exists at the path yet.
+    let mut capabilities = if operation == "update" { vec!["create", operation] } else { vec![operation] };
+    if needs_sudo == Some(true) {
+        capabilities.push("sudo");
+    }
+
     let mut report =
         Report::text(format!("path {} {{\n  capabilities = {capabilities:?}\n}}\n", json!(request.path)));
     if needs_sudo.is_none() {

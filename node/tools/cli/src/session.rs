@@ -153,7 +153,9 @@ impl Session {
             None => format_from(variable)?,
         };
 
-        let field = global.field.take().filter(|_| !global.previews());
+        // A preview prints a request and not a response, so there is no field to choose.
+        let field = global.field.take();
+        let field = if global.previews() { None } else { field };
         Ok(Self {
             format,
             field,
@@ -317,9 +319,9 @@ impl Session {
         let environment =
             self.with_project_cluster(Environment { token: self.request_token()?, ..Environment::read()? })?;
         let global = Global { address: vec![address.to_owned()], ..self.global.clone() };
-        Ok(self
-            .holding_back(self.build(Self::new(global, false)?.builder()?, environment)?)
-            .without_stale_fallback())
+        let builder = Self::new(global, false)?.builder()?;
+        let client = self.build(builder, environment)?;
+        Ok(self.holding_back(client).without_stale_fallback())
     }
 
     /// Returns a client without a token, for a node that is not yet in a cluster. The node's certificate is self-signed. It
@@ -370,14 +372,17 @@ impl Session {
 
     /// Returns the settings of the environment variables, overridden by the flags for the connection.
     pub fn environment(&self) -> Result<Environment, Failure> {
-        let (global, mut environment) = (self.global.clone(), Environment::read()?);
+        let global = self.global.clone();
+        let mut environment = Environment::read()?;
+
         if !global.address.is_empty() {
             let addresses = global.address.iter().flat_map(|list| list.split(',')).map(str::trim);
             environment.addresses =
                 addresses.filter(|address| !address.is_empty()).map(str::to_owned).collect();
         }
         if global.ca_cert.is_some() || global.ca_path.is_some() {
-            (environment.ca_cert, environment.ca_path) = (global.ca_cert, global.ca_path);
+            environment.ca_cert = global.ca_cert;
+            environment.ca_path = global.ca_path;
             environment.ca_cert_pem = None;
         }
 

@@ -111,7 +111,8 @@ impl Progress {
         }
 
         let (sender, updates) = sync_channel::<String>(1);
-        let (mut doing, started) = (doing.to_owned(), Instant::now());
+        let mut doing = doing.to_owned();
+        let started = Instant::now();
 
         // A thread draws the line, so that the seconds keep counting while the command waits or computes.
         let draw = move || {
@@ -122,7 +123,11 @@ impl Progress {
                     Err(RecvTimeoutError::Timeout) => {}
                     Err(RecvTimeoutError::Disconnected) => break,
                 }
-                if drawn.map_or(started.elapsed() >= PROGRESS_DELAY, |at| at.elapsed() >= PROGRESS_INTERVAL) {
+                let is_due = match drawn {
+                    None => started.elapsed() >= PROGRESS_DELAY,
+                    Some(at) => at.elapsed() >= PROGRESS_INTERVAL,
+                };
+                if is_due {
                     let line: String = printable(&doing).chars().take(PROGRESS_CHARS_MAX).collect();
                     eprint!("{ERASE_LINE}{line} ({} s) ", started.elapsed().as_secs());
                     drawn = Some(Instant::now());

@@ -44,7 +44,11 @@ pub async fn run(args: Leaked, client: &Client) -> Result<Report, Failure> {
     if args.revoke && terminal::asks(args.yes) {
         let leak = LeakReport::from_json(ask(client, &credential, false).await?.data())?;
         terminal::confirm(
-            &format!("{}\n{}\nRevoke all of this permanently?", identity(&leak), created(&leak.created)),
+            &format!(
+                "{}\n{}\nRevoke all of this permanently?",
+                identity_table(&leak),
+                created_table(&leak.created)
+            ),
             false,
         )?;
     }
@@ -62,18 +66,23 @@ pub async fn run(args: Leaked, client: &Client) -> Result<Report, Failure> {
     let activity = &leak.activity;
     let (covered, lacking) = query::node_coverage(&activity.nodes, &activity.lacking, activity.truncated);
     warnings.extend(lacking);
-    warnings.extend(
-        is_exposed.then(|| {
-            "A token on the command line stays in the shell's history: use standard input".to_owned()
-        }),
-    );
+    if is_exposed {
+        warnings
+            .push("A token on the command line stays in the shell's history: use standard input".to_owned());
+    }
 
-    let parts = [identity(&leak), created(&leak.created), requests(activity), covered, outcome(&leak.status)];
+    let parts = [
+        identity_table(&leak),
+        created_table(&leak.created),
+        activity_tables(activity),
+        covered,
+        outcome(&leak.status),
+    ];
     let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
     let mut report = Report::new(parts.join("\n"), &data);
     warnings.into_iter().for_each(|warning| report.warn(warning));
-    let is_over = leak.status.remaining == 0 && leak.status.active == Some(false);
-    Ok(report.with_code(if args.revoke && !is_over { CODE_NOT_ENDED } else { 0 }))
+    let is_all_revoked = leak.status.remaining == 0 && leak.status.active == Some(false);
+    Ok(report.with_code(if args.revoke && !is_all_revoked { CODE_NOT_ENDED } else { 0 }))
 }
 
 /// Repeats the revocation for as long as it revokes anything, because one request revokes only a limited
@@ -102,7 +111,7 @@ fn given(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| printable(text))
 }
 
-fn identity(leak: &LeakReport) -> String {
+fn identity_table(leak: &LeakReport) -> String {
     let mut rows = Vec::new();
     let mut add = |what: &str, which: String| rows.push([what.to_owned(), which]);
     for leaked in &leak.credentials {
@@ -156,7 +165,7 @@ fn sighting(seen: &AuditSighting, preposition: &str) -> String {
     format!("{} at {}, {preposition} {}{entity}", time_cell(&seen.time), cell(&seen.path), cell(&seen.who))
 }
 
-fn created(tally: &CredentialTally) -> String {
+fn created_table(tally: &CredentialTally) -> String {
     let row = |one: &CredentialSummary| {
         [cell(&one.kind), cell(&one.id), cell(&one.description), expiry_cell(&one.expire_time)]
     };
@@ -171,7 +180,7 @@ fn created(tally: &CredentialTally) -> String {
     table::columns(["Created with it", "ID", "Description", "Expires"], &rows) + &more
 }
 
-fn requests(activity: &LeakActivity) -> String {
+fn activity_tables(activity: &LeakActivity) -> String {
     let Some(reads) = &activity.has_read else {
         return "What it has read is not known: no audit log could be searched.\n".to_owned();
     };

@@ -144,10 +144,13 @@ async fn send(
 
     let data = input::data(&args.data)?;
     let request = request(path.to_owned(), Value::Object(data));
-    let answer = match args.data.iter().any(|word| word == "-" || word.ends_with("=-")) {
-        true => args.guard.send_piped(client, request).await?,
-        false => args.guard.send(client, request).await?,
+    let reads_stdin = args.data.iter().any(|word| word == "-" || word.ends_with("=-"));
+    let answer = if reads_stdin {
+        args.guard.send_piped(client, request).await?
+    } else {
+        args.guard.send(client, request).await?
     };
+
     let is_bare = answer.data().is_null() && answer.auth().is_none() && wrapped(&answer).is_none();
     Ok(if is_bare { change::written(&answer, path) } else { report(&answer) })
 }
@@ -189,10 +192,14 @@ pub async fn list(args: List, client: &Client) -> Result<Report, Failure> {
     }
 
     let answer = client.send(request).await.map_err(|error| Failure::of_list(path, error))?;
-    Ok(wrapped(&answer).unwrap_or_else(|| match args.detailed {
-        true => Report::answer(&answer, table::details(&answer.keys(), object(&answer.data()["key_info"]))),
-        false => Report::names(&answer),
-    }))
+    if let Some(report) = wrapped(&answer) {
+        return Ok(report);
+    }
+    if args.detailed {
+        let details = table::details(&answer.keys(), object(&answer.data()["key_info"]));
+        return Ok(Report::answer(&answer, details));
+    }
+    Ok(Report::names(&answer))
 }
 
 pub async fn path_help(args: Path, client: &Client) -> Result<Report, Failure> {

@@ -145,10 +145,11 @@ async fn init(args: &Init, client: &Client) -> Result<Report, Failure> {
 
     let mounts = all_mounts(client).await?;
     let mut setup = Setup { args, ttl_s, client, mounts, created: Vec::new() };
-    let chain = setup.all(&root, mount).await.map_err(|failure| match setup.created.join(", ") {
-        created if created.is_empty() => failure,
-        created => failure.with_hint(&format!("Created so far: {created}. Repeat the command to go on")),
-    })?;
+    let chain =
+        setup.create_missing(&root, mount).await.map_err(|failure| match setup.created.join(", ") {
+            created if created.is_empty() => failure,
+            created => failure.with_hint(&format!("Created so far: {created}. Repeat the command to go on")),
+        })?;
 
     let issue = quoted(&format!("{mount}/issue/{}", args.role));
     let shown = match &setup.created[..] {
@@ -168,7 +169,7 @@ async fn init(args: &Init, client: &Client) -> Result<Report, Failure> {
 
 impl Setup<'_> {
     /// Creates the missing mounts, issuers and role. Returns the chain that the role's certificates have.
-    async fn all(&mut self, root: &str, mount: &str) -> Result<Vec<String>, Failure> {
+    async fn create_missing(&mut self, root: &str, mount: &str) -> Result<Vec<String>, Failure> {
         let args = self.args;
         for path in [mount, root] {
             if self.mounts.get(&format!("{path}/")).is_some_and(|mount| mount.r#type != "pki") {
@@ -180,8 +181,8 @@ impl Setup<'_> {
 
         self.enable(mount, None).await?;
         if !self.has_issuer(mount).await? {
-            self.root(root).await?;
-            self.intermediate(root, mount).await?;
+            self.create_root(root).await?;
+            self.create_intermediate(root, mount).await?;
         }
 
         let role = format!("{mount}/roles/{}", args.role);
@@ -223,7 +224,7 @@ impl Setup<'_> {
     }
 
     /// Creates the root's mount and its issuer, unless they exist.
-    async fn root(&mut self, root: &str) -> Result<(), Failure> {
+    async fn create_root(&mut self, root: &str) -> Result<(), Failure> {
         self.enable(root, Some(self.args.root_ttl.clone())).await?;
         if !self.has_issuer(root).await? {
             let mut request =
@@ -234,12 +235,12 @@ impl Setup<'_> {
         }
 
         // The URLs are set only now, because the root's own certificate needs none.
-        self.urls(root).await
+        self.configure_urls(root).await
     }
 
     /// Creates an issuer in `mount`, whose certificate the issuer in `root` signs.
-    async fn intermediate(&mut self, root: &str, mount: &str) -> Result<(), Failure> {
-        self.urls(mount).await?;
+    async fn create_intermediate(&mut self, root: &str, mount: &str) -> Result<(), Failure> {
+        self.configure_urls(mount).await?;
         let request = NewCsrRequest { names: self.names("Issuing"), key: self.key(), ..Default::default() };
         let made = self.write(&format!("{mount}/intermediate/generate/internal"), request.to_body()).await?;
 
@@ -274,7 +275,7 @@ impl Setup<'_> {
 
     /// Configures the mount's URLs for issuers, CRLs and OCSP, unless it has some. Each issuer gets a CRL
     /// address of its own, so that another issuer can become the default.
-    async fn urls(&mut self, mount: &str) -> Result<(), Failure> {
+    async fn configure_urls(&mut self, mount: &str) -> Result<(), Failure> {
         let cluster = format!("{mount}/config/cluster");
         let urls = format!("{mount}/config/urls");
         if !PkiUrls::from_json(&self.read(&urls).await?)?.is_empty() {
@@ -359,10 +360,10 @@ async fn expiring(args: Expiring, client: &Client) -> Result<Report, Failure> {
     certificates.sort_by(|one, other| one.item.not_after.cmp(&other.item.not_after));
 
     let mut tables = Vec::new();
-    tables.extend(listed(&roles, ["Role fails from", "Mount", "Role", "Why"], |mount, role| {
+    tables.extend(table_if_any(&roles, ["Role fails from", "Mount", "Role", "Why"], |mount, role| {
         [cell(&role.fails_from), mount, cell(&role.name), cell(&role.reason)]
     }));
-    tables.extend(listed(
+    tables.extend(table_if_any(
         &issuers,
         ["Issuer expires", "Mount", "Common name", "Replaced at"],
         |mount, issuer| {
@@ -370,7 +371,7 @@ async fn expiring(args: Expiring, client: &Client) -> Result<Report, Failure> {
         },
     ));
     let headings = ["Certificate expires", "Mount", "Common name", "Other names", "Role", "Serial number"];
-    tables.extend(listed(&certificates, headings, |mount, certificate| {
+    tables.extend(table_if_any(&certificates, headings, |mount, certificate| {
         let PkiExpiringCertificate { not_after, common_name, alt_names, role, serial_number, .. } =
             certificate;
         [cell(not_after), mount, cell(common_name), cell(alt_names), cell(role), cell(serial_number)]
@@ -409,7 +410,7 @@ fn json_of<T>(rows: Vec<Row<T>>) -> Value {
 
 /// Formats `rows` as a table, or returns `None` if there are none. `cells` gets the mount's cell and the
 /// item.
-fn listed<T, const N: usize>(
+fn table_if_any<T, const N: usize>(
     rows: &[Row<T>],
     headings: [&str; N],
     cells: impl Fn(String, &T) -> [String; N],

@@ -45,10 +45,11 @@ pub async fn run(command: Plugin, client: &Client) -> Result<Report, Failure> {
                 .unzip();
 
             let mut data = json!({ "details": details });
-            TYPES
-                .into_iter()
-                .filter(|own| is_meant(own))
-                .for_each(|own| data[own] = answer.data()[own].clone());
+            for plugin_type in TYPES {
+                if is_meant(plugin_type) {
+                    data[plugin_type] = answer.data()[plugin_type].clone();
+                }
+            }
             Ok(Report::new(table::columns(["Name", "Type", "Version"], &rows), &data))
         }
         Plugin::Info { kind, name } => {

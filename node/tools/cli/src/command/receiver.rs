@@ -46,7 +46,7 @@ pub enum Receiver {
 fn name(text: &str) -> Result<String, &'static str> {
     let is_plain =
         !text.is_empty() && text.chars().all(|sign| sign.is_ascii_alphanumeric() || "_-.".contains(sign));
-    is_plain.then(|| text.to_owned()).ok_or("a name has letters, digits and _-.")
+    if is_plain { Ok(text.to_owned()) } else { Err("a name has letters, digits and _-.") }
 }
 
 pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> {

@@ -64,7 +64,7 @@ pub struct Enable {
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
-    marks: Marks,
+    compatibility: CompatibilityFlags,
 }
 
 #[derive(Args)]
@@ -112,7 +112,7 @@ pub(super) struct Settings {
 
 /// Flags for a new mount that exist only because scripts for Vault pass them.
 #[derive(Args)]
-pub(super) struct Marks {
+pub(super) struct CompatibilityFlags {
     /// Stored, without an effect: every mount is on all nodes
     #[arg(long)]
     local: bool,
@@ -127,10 +127,12 @@ pub(super) struct Marks {
     plugin_name: Option<String>,
 }
 
-impl Marks {
+impl CompatibilityFlags {
     /// Replaces the type `plugin` by the value of `-plugin-name`, which is Vault's older way to name a type.
     pub(super) fn resolve_type(&self, given: &mut String) {
-        if let Some(name) = self.plugin_name.as_ref().filter(|_| given == "plugin") {
+        if given == "plugin"
+            && let Some(name) = &self.plugin_name
+        {
             given.clone_from(name);
         }
     }
@@ -153,7 +155,7 @@ pub async fn run(secrets: Secrets, client: &Client) -> Result<Report, Failure> {
     match secrets {
         Secrets::List { detailed } => list("sys/mounts", detailed, client).await,
         Secrets::Enable(mut args) => {
-            args.marks.resolve_type(&mut args.engine);
+            args.compatibility.resolve_type(&mut args.engine);
             let path = trimmed(args.path.as_deref().unwrap_or(&args.engine)).to_owned();
             let body = args.body()?;
             client.send(Request::post(format!("sys/mounts/{path}"), body)).await?;
@@ -164,12 +166,9 @@ pub async fn run(secrets: Secrets, client: &Client) -> Result<Report, Failure> {
             let path = trimmed(&args.path);
             let body = args.settings.request()?.to_body();
             let request = Request::post(format!("sys/mounts/{path}/tune"), body);
+            let answer = change::send(client, request).await?;
             let done = format!("Success! Tuned the secrets engine at: {path}/");
-            Ok(change::report(
-                &change::send(client, request).await?,
-                &done,
-                &format!("Nothing changed at: {path}/"),
-            ))
+            Ok(change::report(&answer, &done, &format!("Nothing changed at: {path}/")))
         }
         Secrets::Move { source, destination } => {
             let from = trimmed(&source);
@@ -266,8 +265,10 @@ impl Enable {
             other => (other, None),
         };
 
-        let mut request = self.marks.request(engine, self.settings.request()?);
-        if let (Some(version), None) = (version, self.settings.version) {
+        let mut request = self.compatibility.request(engine, self.settings.request()?);
+        if let Some(version) = version
+            && self.settings.version.is_none()
+        {
             request.options.insert("version".to_owned(), version.to_owned());
         }
         Ok(request.to_body())

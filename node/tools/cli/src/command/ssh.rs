@@ -102,7 +102,7 @@ struct Destination {
 
 pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
     let program = setting(args.ssh_executable.as_ref(), "EXECUTABLE").unwrap_or_else(|| "ssh".to_owned());
-    let destination = Destination::of(&program, &args.arguments)?;
+    let destination = Destination::resolve(&program, &args.arguments)?;
     let mount = trimmed(&args.mount_point);
     let role = &args.role;
 
@@ -139,11 +139,13 @@ pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
             let otp = SshOtp::from_json(made.data())?;
             let mut ssh = with_password(&program, required(&otp.key, "key")?);
             // Use the role's port, unless the arguments or ssh's configuration have chosen one.
-            if destination.port == "22" && !args.arguments.iter().any(|word| word == "22" || word == "-p22") {
+            let is_port_chosen =
+                destination.port != "22" || args.arguments.iter().any(|word| word == "22" || word == "-p22");
+            if !is_port_chosen {
                 let port = if otp.port == 0 { 22 } else { otp.port };
                 ssh.args(["-p", &port.to_string()]);
             }
-            let is_typed = ssh.get_program() == SSHPASS;
+            let uses_sshpass = ssh.get_program() == SSHPASS;
             let ended = connect(ssh, &args, client).await;
 
             // Revoke the password, because it still works if the login has failed.
@@ -152,13 +154,15 @@ pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
             let revoked = client.send(Request::put("sys/leases/revoke", lease)).await;
 
             let mut report = ended?;
-            if is_typed && report.code() == CODE_UNKNOWN_HOST {
+            if uses_sshpass && report.code() == CODE_UNKNOWN_HOST {
                 report.warn(
                     "Unless the command has ended with 6, the host's key is not known: add it to known_hosts, or set \
                      -strict-host-key-checking=accept-new",
                 );
             }
-            if let (Err(error), 1..) = (revoked, report.code()) {
+            if let Err(error) = revoked
+                && report.code() != 0
+            {
                 report
                     .warn(format!("If the password was not used, it works until its lease expires: {error}"));
             }
@@ -169,18 +173,18 @@ pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
 
 impl Destination {
     /// Asks `ssh -G` where it would connect with these arguments.
-    fn of(program: &str, arguments: &[OsString]) -> Result<Self, Failure> {
+    fn resolve(program: &str, arguments: &[OsString]) -> Result<Self, Failure> {
         let output = Command::new(program).arg("-G").args(arguments).stdin(Stdio::null()).output();
         let output = output.map_err(|error| Failure::local(format!("cannot run {program}: {error}")))?;
         let settings = String::from_utf8_lossy(&output.stdout);
-        let of = |name: &str| {
+        let value_of = |name: &str| {
             let found = settings.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
             found.map(str::to_owned).ok_or_else(|| {
                 let said = String::from_utf8_lossy(&output.stderr);
                 Failure::usage(format!("{program} -G does not say where it would connect: {}", said.trim()))
             })
         };
-        Ok(Self { user: of("user")?, host: of("hostname")?, port: of("port")? })
+        Ok(Self { user: value_of("user")?, host: value_of("hostname")?, port: value_of("port")? })
     }
 
     fn address(&self) -> Result<String, Failure> {

@@ -135,14 +135,15 @@ fn node_count(dev: &Dev) -> Result<u16, Failure> {
         ));
     }
 
-    let count = u16::try_from(dev.zones.len()).ok();
-    count.filter(|count| *count <= NODES_MAX && dev.nodes.is_none_or(|nodes| nodes == *count)).ok_or_else(
-        || {
-            Failure::usage(format!(
-                "--zones needs one zone for each node, at most {NODES_MAX}, such as a,a,a,b,b,b"
-            ))
-        },
-    )
+    if let Ok(count) = u16::try_from(dev.zones.len())
+        && count <= NODES_MAX
+        && dev.nodes.is_none_or(|nodes| nodes == count)
+    {
+        return Ok(count);
+    }
+    Err(Failure::usage(format!(
+        "--zones needs one zone for each node, at most {NODES_MAX}, such as a,a,a,b,b,b"
+    )))
 }
 
 /// Returns the API port and the cluster port of each node, counted from `base`. Fails if a port is in use.
@@ -201,8 +202,11 @@ pub fn copy_authority(authority: &Path, folder: &Path, no_tls: bool) -> Result<O
 
 async fn join_token(client: &Client) -> Result<Zeroizing<String>, Failure> {
     let answer = client.send(Request::post("sys/cluster/join-token", json!({}))).await?;
-    let token = Some(NewJoinToken::from_json(answer.data())?.token).filter(|token| !token.is_empty());
-    token.ok_or_else(|| Failure::refused("the first node's response contains no join token"))
+    let token = NewJoinToken::from_json(answer.data())?.token;
+    if token.is_empty() {
+        return Err(Failure::refused("the first node's response contains no join token"));
+    }
+    Ok(token)
 }
 
 /// Waits until every node serves requests, and every node that is meant to vote has become a voter.

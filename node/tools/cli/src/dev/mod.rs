@@ -81,7 +81,7 @@ pub async fn run(dev: Dev, format: Format) -> Result<Report, Failure> {
         return if dev.zones.is_empty() { stop(dir).await } else { stop_zones(dir, &dev.zones).await };
     }
 
-    let folder = Folder::of(&dev)?;
+    let folder = Folder::prepare(&dev)?;
     let format = if dev.json { Format::Json } else { format };
 
     // Listen for signals before any server starts, so that an interrupt leaves no server running.
@@ -141,7 +141,7 @@ async fn supervise(folder: &Folder, servers: &mut Servers, interrupt: &mut Inter
             () = interrupt.received() => return Ok(()),
             () = tokio::time::sleep(WATCH_INTERVAL) => {}
         }
-        for (name, status) in servers.ended() {
+        for (name, status) in servers.take_exited() {
             eprintln!("{name} exited ({status})");
         }
 
@@ -193,7 +193,7 @@ struct Folder {
 
 impl Folder {
     /// Creates the folder that `--dir` names if it is missing, or a temporary folder without that flag.
-    fn of(dev: &Dev) -> Result<Self, Failure> {
+    fn prepare(dev: &Dev) -> Result<Self, Failure> {
         let Some(dir) = &dev.dir else {
             let created = tempfile::Builder::new()
                 .prefix("conclave-dev-")

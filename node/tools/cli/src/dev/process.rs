@@ -101,14 +101,14 @@ impl Servers {
 
     /// Fails if a server has exited. The error message includes the end of that server's log.
     pub fn check(&mut self, nodes: &[Node]) -> Result<(), Failure> {
-        let Some((name, status)) = self.ended().into_iter().next() else { return Ok(()) };
+        let Some((name, status)) = self.take_exited().into_iter().next() else { return Ok(()) };
         let log =
             nodes.iter().find(|node| node.id == name).map(|node| log_tail(&node.log)).unwrap_or_default();
         Err(Failure::refused(format!("{log}{name} exited during its start ({status})")))
     }
 
     /// Removes and returns the servers that have exited since the last call.
-    pub fn ended(&mut self) -> Vec<(String, ExitStatus)> {
+    pub fn take_exited(&mut self) -> Vec<(String, ExitStatus)> {
         let mut ended = Vec::new();
         self.running.retain_mut(|(name, child)| match child.try_wait() {
             Ok(Some(status)) => {
@@ -140,7 +140,7 @@ impl Servers {
         let deadline = Instant::now() + STOP_GRACE;
         while !self.running.is_empty() && Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
-            self.ended();
+            self.take_exited();
         }
 
         self.kill();

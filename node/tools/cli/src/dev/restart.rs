@@ -69,7 +69,8 @@ async fn unseal(file: &mut ClusterFile, new_keys: &[String], servers: &mut Serve
     let stored_keys = file.unseal_keys.clone();
     let mut refusals = Vec::new();
     for node in &file.nodes {
-        let (ca_cert, mut health) = (api::authority_of(node), Health::Unreachable);
+        let ca_cert = api::authority_of(node);
+        let mut health = Health::Unreachable;
         api::wait_until(&format!("{} answers", node.id), &file.nodes, servers, async || {
             health = api::health(node, &ca_cert).await;
             matches!(health, Health::Serving | Health::Sealed)
@@ -80,8 +81,10 @@ async fn unseal(file: &mut ClusterFile, new_keys: &[String], servers: &mut Serve
             let client = api::client(node, &ca_cert, None)?;
             let mut unsealed = api::unseal(&client, &stored_keys).await;
             if unsealed.is_err() && !new_keys.is_empty() {
-                unsealed =
-                    api::unseal(&client, new_keys).await.map(|()| file.unseal_keys = new_keys.to_vec());
+                unsealed = api::unseal(&client, new_keys).await;
+                if unsealed.is_ok() {
+                    file.unseal_keys = new_keys.to_vec();
+                }
             }
             refusals.extend(unsealed.err());
         }
@@ -89,8 +92,11 @@ async fn unseal(file: &mut ClusterFile, new_keys: &[String], servers: &mut Serve
 
     // A node that waits to be readmitted accepts no keys, and its peers unseal it afterwards. So only a
     // refusal by all nodes is an error.
-    let is_any_unsealed = refusals.len() < file.nodes.len();
-    refusals.pop().filter(|_| !is_any_unsealed).map(with_rekey_hint).map_or(Ok(()), Err)
+    let have_all_refused = refusals.len() == file.nodes.len();
+    if have_all_refused && let Some(refusal) = refusals.pop() {
+        return Err(with_rekey_hint(refusal));
+    }
+    Ok(())
 }
 
 fn with_rekey_hint(failure: Failure) -> Failure {

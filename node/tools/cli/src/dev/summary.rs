@@ -32,8 +32,10 @@ fn summary(folder: &Path, file: &ClusterFile) -> String {
     text.push_str(&format!("\nIts console, where you log in with the token below: {first}/ui/\n"));
     text.push_str("\nTo use it from this terminal (conclave, bao or vault):\n\n");
     text.push_str(&format!("  export VAULT_ADDR={}\n", quoted(first)));
-    let secure = first.starts_with("https://");
-    let ca_cert = file.ca_cert.as_ref().filter(|_| secure).map(|path| quoted(&path.to_string_lossy()));
+    let ca_cert = match &file.ca_cert {
+        Some(path) if first.starts_with("https://") => Some(quoted(&path.to_string_lossy())),
+        _ => None,
+    };
     if let Some(ca_cert) = &ca_cert {
         text.push_str(&format!("  export VAULT_CACERT={ca_cert}\n"));
     }

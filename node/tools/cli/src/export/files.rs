@@ -68,9 +68,11 @@ impl Files {
             })?;
         }
 
-        let note = has_references(&data)
-            .then(|| "exported with the present values in place of its references".to_owned());
-        Ok(Outcome::Written(Vec::from_iter(note)))
+        let mut notes = Vec::new();
+        if has_references(&data) {
+            notes.push("exported with the present values in place of its references".to_owned());
+        }
+        Ok(Outcome::Written(notes))
     }
 }
 

@@ -118,7 +118,7 @@ pub async fn run(args: Export, session: &Session) -> Result<Report, Failure> {
 
     let mut exporter = Exporter { client, target, summary: Summary::new(is_dry_run) };
     for path in &paths {
-        if let Err(failure) = exporter.all_at(path, &mounts).await {
+        if let Err(failure) = exporter.export_path(path, &mounts).await {
             eprintln!("{}", exporter.summary.report(&shown).render(Format::Table, None)?);
             return Err(failure.with_hint(match exporter.target {
                 Target::Vault(_) => "The export stopped early. Run the command again to continue it.",
@@ -166,17 +166,22 @@ async fn read(client: &Client, request: Request) -> Result<Option<Value>, Failur
 
 impl Exporter {
     /// Exports the policies and secrets at or below the path `selected`.
-    async fn all_at(&mut self, selected: &str, mounts: &BTreeMap<String, MountInfo>) -> Result<(), Failure> {
+    async fn export_path(
+        &mut self,
+        selected: &str,
+        mounts: &BTreeMap<String, MountInfo>,
+    ) -> Result<(), Failure> {
         let before = self.summary.found();
 
         // Policies are exported only to a server, not to files.
         for folder in ["sys/policies/acl", "sys/policies/password"] {
-            let (Target::Vault(vault), Some(name)) = (&self.target, part_of(folder, selected)) else {
-                continue;
-            };
+            let Target::Vault(vault) = &self.target else { continue };
+            let Some(name) = part_of(folder, selected) else { continue };
+
+            // An empty `name` selects all policies of the folder, which must then be listed.
             let listed =
                 if name.is_empty() { read(&self.client, Request::list(folder)).await } else { Ok(None) };
-            let listed = self.summary.or_left(folder, listed)?.flatten().unwrap_or_default();
+            let listed = self.summary.skip_if_refused(folder, listed)?.flatten().unwrap_or_default();
             let known = Keys::from_json(&listed)?.keys;
             for name in known.iter().map(String::as_str).chain([name]).filter(|name| !name.is_empty()) {
                 let path = format!("{folder}/{name}");
@@ -193,7 +198,7 @@ impl Exporter {
         for (path, entry) in mounts {
             let Some(key) = part_of(path.trim_end_matches('/'), selected) else { continue };
             match entry.r#type.as_str() {
-                "kv" | "generic" => self.mount(path, entry, key).await?,
+                "kv" | "generic" => self.export_mount(path, entry, key).await?,
                 "system" | "identity" | "cubbyhole" => {}
                 kind => self.summary.note(format!("{path}: only KV is exported, and this is {kind}")),
             }
@@ -201,17 +206,18 @@ impl Exporter {
 
         if !selected.is_empty() && self.summary.found() == before {
             self.summary
-                .leave(selected, "nothing to export was found there (paths of secrets are without data/)");
+                .skip(selected, "nothing to export was found there (paths of secrets are without data/)");
         }
         Ok(())
     }
 
     /// Exports the secrets at or below `key` in the KV mount at `path`.
-    async fn mount(&mut self, path: &str, entry: &MountInfo, key: &str) -> Result<(), Failure> {
+    async fn export_mount(&mut self, path: &str, entry: &MountInfo, key: &str) -> Result<(), Failure> {
         let mount = Location::find(&self.client, None, path).await;
-        let Some(mount) = self.summary.or_left(path, mount)? else { return Ok(()) };
-        let Some(mut keys) =
-            self.summary.or_left(&mount.at(key).shown(), keys_at(&self.client, &mount.at(key)).await)?
+        let Some(mount) = self.summary.skip_if_refused(path, mount)? else { return Ok(()) };
+        let Some(mut keys) = self
+            .summary
+            .skip_if_refused(&mount.at(key).shown(), keys_at(&self.client, &mount.at(key)).await)?
         else {
             return Ok(());
         };
@@ -247,7 +253,7 @@ impl Exporter {
                 return Ok(());
             };
             let listed = keys_in(client, &folder).await;
-            keys = self.summary.or_left(&format!("{}/", folder.shown()), listed)?.unwrap_or_default();
+            keys = self.summary.skip_if_refused(&format!("{}/", folder.shown()), listed)?.unwrap_or_default();
         }
     }
 }

@@ -47,19 +47,23 @@ impl Summary {
     }
 
     /// Lists `path` as not exported, with the reason on one line.
-    pub fn leave(&mut self, path: &str, why: &str) {
+    pub fn skip(&mut self, path: &str, why: &str) {
         let words: Vec<&str> = why.trim_start_matches("Error: ").split_whitespace().collect();
         self.left.push(format!("{path}: {}", words.join(" ")));
     }
 
     /// Lists `path` as not exported if `result` is a refusal, and returns `None`, so that the export goes on.
     /// A fault of a server or of this machine is returned as an error, and ends the export.
-    pub fn or_left<T>(&mut self, path: &str, result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    pub fn skip_if_refused<T>(
+        &mut self,
+        path: &str,
+        result: Result<T, Failure>,
+    ) -> Result<Option<T>, Failure> {
         match result {
             Ok(found) => Ok(Some(found)),
             Err(failure) if failure.is_outage() || failure.code() == CODE_LOCAL => Err(failure),
             Err(failure) => {
-                self.leave(path, &failure.to_string());
+                self.skip(path, &failure.to_string());
                 Ok(None)
             }
         }
@@ -72,7 +76,7 @@ impl Summary {
         path: &str,
         result: Result<Outcome, Failure>,
     ) -> Result<bool, Failure> {
-        let kind = match self.or_left(path, result)? {
+        let kind = match self.skip_if_refused(path, result)? {
             None | Some(Outcome::Nothing) => return Ok(false),
             Some(Outcome::Same) => format!("{kind} as they were"),
             Some(Outcome::Kept(note)) => {
@@ -81,7 +85,9 @@ impl Summary {
             }
             Some(Outcome::Written(notes)) => {
                 self.notes.extend(notes.iter().map(|note| format!("{path}: {note}")));
-                self.planned.extend(self.is_dry_run.then(|| path.to_owned()));
+                if self.is_dry_run {
+                    self.planned.push(path.to_owned());
+                }
                 kind.to_owned()
             }
         };

@@ -121,8 +121,9 @@ impl Vault {
         let mut outcome = self.put(path, &body, &|found| lenient::<AclPolicy>(found).policy == *text).await?;
 
         // A template that names an ID or an accessor of this cluster matches nothing at the target.
-        let has_ids = ["identity.entity.id", "identity.entity.aliases.", "identity.groups."];
-        if let (Outcome::Written(notes), true) = (&mut outcome, has_ids.iter().any(|id| text.contains(id))) {
+        let id_templates = ["identity.entity.id", "identity.entity.aliases.", "identity.groups."];
+        let may_depend_on_ids = id_templates.iter().any(|template| text.contains(template));
+        if may_depend_on_ids && let Outcome::Written(notes) = &mut outcome {
             notes.push("its templates may depend on IDs or accessors, which are different there".to_owned());
         }
         Ok(outcome)
@@ -175,7 +176,9 @@ impl Vault {
         self.write(&format!("sys/mounts/{path}"), request.to_body()).await?;
 
         // Copy the mount's settings, once the new mount is ready.
-        if let Some(config) = config.filter(|_| !self.is_dry_run).map(|config| members(&config, &SETTINGS)) {
+        if !self.is_dry_run
+            && let Some(config) = config
+        {
             for _ in 0..READY_ATTEMPTS {
                 match self.there.send(Request::get(&config_path)).await {
                     Err(error) if error.is_invalid() || error.is_missing() => {
@@ -184,7 +187,7 @@ impl Vault {
                     _ => break,
                 }
             }
-            self.write(&config_path, config).await?;
+            self.write(&config_path, members(&config, &SETTINGS)).await?;
         }
         Ok(Outcome::Written(Vec::new()))
     }
@@ -205,7 +208,7 @@ impl Vault {
 
     pub async fn secret(&self, secret: &Location) -> Result<Outcome, Failure> {
         if secret.version() == Version::Two {
-            return self.versioned(secret).await;
+            return self.export_versions(secret).await;
         }
 
         let path = secret.path(Kind::Data);

@@ -60,7 +60,7 @@ fn settings(metadata: &Value) -> Value {
 
 impl Vault {
     /// Exports a KV v2 secret with its settings, and with the versions that the target lacks.
-    pub async fn versioned(&self, secret: &Location) -> Result<Outcome, Failure> {
+    pub async fn export_versions(&self, secret: &Location) -> Result<Outcome, Failure> {
         let path = secret.path(Kind::Metadata);
         let Some(our_json) = read(&self.here, Request::get(&path)).await? else {
             return Ok(Outcome::Nothing);
@@ -106,11 +106,15 @@ impl Vault {
 
         // Write each missing version, so that the numbers stay the same. If that is impossible or too much,
         // write only the current value, under the target's next number.
-        if (is_behind || !has_value) && (written + 1..=written + REPLAYED_MAX).contains(&current) {
+        let can_keep_numbers = (written + 1..=written + REPLAYED_MAX).contains(&current);
+        if (is_behind || !has_value) && can_keep_numbers {
             for number in written + 1..=current {
                 let found = fields(&self.here, secret, &ours, number).await?;
                 let state = ours.versions.get(&number.to_string()).map(|version| &version.state);
-                if let Some(state) = state.filter(|state| found.is_null() && !state.destroyed) {
+                if found.is_null()
+                    && let Some(state) = state
+                    && !state.destroyed
+                {
                     let cause =
                         if state.deletion_time.is_empty() { "has a broken reference" } else { "is deleted" };
                     notes.push(format!(

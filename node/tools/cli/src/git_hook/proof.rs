@@ -34,6 +34,8 @@ pub fn run(site: &Site<'_>) -> Result<(), Failure> {
     // lefthook runs the other steps even after a failure, so flags must select only the scan. The flags of lefthook 2
     // are tried first, then those of lefthook 1.
     let attempts: &[&[&str]] = match site.manager {
+        // Git does not run a hook that is not executable.
+        _ if !is_executable(&site.entry) => &[],
         Manager::Lefthook(_) => &[
             &["--no-auto-install", "--job", SCRIPT],
             &["--no-auto-install", "--jobs", SCRIPT, "--commands", SCRIPT],
@@ -43,7 +45,7 @@ pub fn run(site: &Site<'_>) -> Result<(), Failure> {
 
     let mut problem = "does not run the scan";
     let mut printed = None;
-    for arguments in attempts.iter().filter(|_| is_executable(&site.entry)) {
+    for arguments in attempts {
         let output = run_hook(site, scratch.path(), &probe, arguments).map_err(cannot_test)?;
         printed.get_or_insert([output.stdout, output.stderr].concat());
         match (probe.exists(), output.status.success()) {

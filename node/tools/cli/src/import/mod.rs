@@ -100,7 +100,7 @@ pub struct Import {
 
 impl Import {
     /// Returns a client of the other server, which runs at `url`.
-    fn running(&self, url: &str) -> Result<Client, Failure> {
+    fn source_client(&self, url: &str) -> Result<Client, Failure> {
         let token = token(self.from_token_file.clone(), TOKEN_FLAG, TOKEN_VARIABLE)?;
         let mut builder = Client::builder().address(url).token(token.trim()).idempotency(false);
         if let Some(file) = &self.from_ca_cert {
@@ -137,13 +137,12 @@ impl From<conclave_import::Report> for Report {
 
 pub async fn run(args: Import, session: &Session, local: &Local) -> Result<Report, Failure> {
     let is_vault = args.key.is_none() && args.source == VAULT;
-    if !is_vault
-        && (args.stored.path().is_some()
-            || args.namespace.is_some()
-            || args.verify
-            || args.rehearse
-            || args.forget)
-    {
+    let has_vault_flag = args.stored.path().is_some()
+        || args.namespace.is_some()
+        || args.verify
+        || args.rehearse
+        || args.forget;
+    if has_vault_flag && !is_vault {
         return Err(Failure::usage(
             "-snapshot, -storage, -namespace, -verify, -rehearse and -forget are valid only in: conclave import vault",
         ));
@@ -192,7 +191,7 @@ async fn from_vault(args: Import, session: &Session, local: &Local) -> Result<Re
     }
     match (&args.from, args.stored.path()) {
         (Some(url), _) if args.verify => {
-            let from = args.running(url)?;
+            let from = args.source_client(url)?;
             conclave_import::check_servers(&from, &job.to).await?;
             Ok(job.verify(args.in_namespace(from)?, None).await?.into())
         }
@@ -212,7 +211,7 @@ async fn from_vault(args: Import, session: &Session, local: &Local) -> Result<Re
 }
 
 async fn from_server(args: &Import, mut job: Job, url: &str, local: &Local) -> Result<Report, Failure> {
-    let from = args.running(url)?;
+    let from = args.source_client(url)?;
     let can_rehearse = local.require_server().is_ok();
 
     // A dry run imports into a throwaway node, to learn what the cluster would refuse.
@@ -284,7 +283,7 @@ async fn rehearse(args: &Import, local: &Local) -> Result<Report, Failure> {
         ));
     };
 
-    let from = args.running(url)?;
+    let from = args.source_client(url)?;
     // Check the selection and the token before people are asked for their key shares.
     Selection::new(&args.only)?;
     conclave_import::check_token(&from).await?;
@@ -307,11 +306,14 @@ async fn from_cloud(args: Import, session: &Session) -> Result<Report, Failure> 
     let has_token =
         args.from_token_file.is_some() || std::env::var(TOKEN_VARIABLE).is_ok_and(|token| !token.is_empty());
     let is_partial = args.is_partial();
+    let given_token = if has_token {
+        Some(token(args.from_token_file, TOKEN_FLAG, TOKEN_VARIABLE)?.trim().to_owned())
+    } else {
+        None
+    };
+
     let flags = cloud::Flags {
-        token: has_token
-            .then(|| token(args.from_token_file, TOKEN_FLAG, TOKEN_VARIABLE))
-            .transpose()?
-            .map(|token| token.trim().to_owned()),
+        token: given_token,
         from: args.from,
         ca_cert: args.from_ca_cert,
         region: args.region,

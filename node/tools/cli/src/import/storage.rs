@@ -40,7 +40,8 @@ impl StorageArgs {
         platform::forbid_core_dumps()
             .map_err(|error| Failure::local(format!("cannot switch off core dumps: {error}")))?;
 
-        let (namespace, config) = (namespace.unwrap_or_default().to_owned(), self.config.clone());
+        let namespace = namespace.unwrap_or_default().to_owned();
+        let config = self.config.clone();
         let automatic = local.require_server().map(|server| server.vault_seal);
         let opened = tokio::task::spawn_blocking(move || {
             open(&path, &namespace, &config, &automatic).map_err(|error| {
@@ -95,7 +96,8 @@ fn too_few(seal: &SealConfig, shares: &Shares) -> String {
 fn prompt_for_shares(seal: &SealConfig) -> Result<Bytes, String> {
     let mut shares = Shares::new(seal.threshold);
     loop {
-        let (number, threshold) = (shares.count() + 1, seal.threshold);
+        let number = shares.count() + 1;
+        let threshold = seal.threshold;
         let prompt = format!("Key share {number} of {threshold} of {} (will be hidden): ", owner(seal));
         let line = prompt_hidden(&prompt).map_err(|error| format!("{}: {error}", too_few(seal, &shares)))?;
         if line.is_empty() {
@@ -113,19 +115,26 @@ fn prompt_for_shares(seal: &SealConfig) -> Result<Bytes, String> {
 /// Reads key shares until they give the key. No further lines are read, because the shares of a namespace may
 /// follow, or the input may stay open.
 fn read_shares(seal: &SealConfig, input: &mut dyn BufRead) -> Result<Bytes, String> {
-    let (mut shares, mut input, mut fault) = (Shares::new(seal.threshold), input.take(INPUT_BYTES_MAX), None);
+    let mut shares = Shares::new(seal.threshold);
+    let mut input = input.take(INPUT_BYTES_MAX);
+    let mut fault = None;
+
     for number in 1.. {
         let mut line = Bytes::default();
-        if input
+        let length = input
             .read_until(b'\n', &mut line)
-            .map_err(|error| format!("cannot read the key shares: {error}"))?
-            == 0
-        {
+            .map_err(|error| format!("cannot read the key shares: {error}"))?;
+        if length == 0 {
             break;
         }
 
-        let error = shares.add(&line).err().filter(|_| !line.trim_ascii().is_empty());
-        fault = fault.or(error.map(|error| format!(". Line {number} {error}")));
+        // Lines that are not key shares are skipped. The first of them is named if the shares do not suffice.
+        if let Err(error) = shares.add(&line)
+            && !line.trim_ascii().is_empty()
+            && fault.is_none()
+        {
+            fault = Some(format!(". Line {number} {error}"));
+        }
         if let Some(key) = shares.key() {
             return Ok(key);
         }

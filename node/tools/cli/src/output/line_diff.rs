@@ -32,32 +32,39 @@ fn compare<'t>(old: &[&'t str], new: &[&'t str]) -> Vec<(char, &'t str)> {
         .zip(new[head..].iter().rev())
         .take_while(|(one, other)| one == other)
         .count();
-    let (from, to) = (&old[head..old.len() - tail], &new[head..new.len() - tail]);
+    let from = &old[head..old.len() - tail];
+    let to = &new[head..new.len() - tail];
 
     let mut lines = Vec::from_iter(old[..head].iter().map(|line| (' ', *line)));
-    let (mut row, mut column) = (0, 0);
+    let mut row = 0;
+    let mut column = 0;
     if from.len() * to.len() <= CELLS_MAX {
         // `common[row][column]` is the length of the longest common subsequence of `from[row..]` and
         // `to[column..]`.
         let mut common = vec![vec![0_u16; to.len() + 1]; from.len() + 1];
         for (row, one) in from.iter().enumerate().rev() {
             for (column, other) in to.iter().enumerate().rev() {
-                common[row][column] = match one == other {
-                    true => common[row + 1][column + 1] + 1,
-                    false => common[row + 1][column].max(common[row][column + 1]),
+                common[row][column] = if one == other {
+                    common[row + 1][column + 1] + 1
+                } else {
+                    common[row + 1][column].max(common[row][column + 1])
                 };
             }
         }
 
         // Walk through both texts, and take the step that keeps the common subsequence longest.
         while let (Some(one), Some(other)) = (from.get(row), to.get(column)) {
-            let (sign, line) = match one == other {
-                true => (' ', one),
-                false if common[row + 1][column] >= common[row][column + 1] => ('-', one),
-                false => ('+', other),
-            };
-            lines.push((sign, *line));
-            (row, column) = (row + usize::from(sign != '+'), column + usize::from(sign != '-'));
+            if one == other {
+                lines.push((' ', *one));
+                row += 1;
+                column += 1;
+            } else if common[row + 1][column] >= common[row][column + 1] {
+                lines.push(('-', *one));
+                row += 1;
+            } else {
+                lines.push(('+', *other));
+                column += 1;
+            }
         }
     }
 

@@ -36,7 +36,9 @@ pub fn projects() -> Result<Vec<String>, Failure> {
 /// Installs the git hooks. If `is_strict`, no commit passes while the cluster cannot be asked.
 pub fn install(only: &[String], is_strict: bool) -> Result<Report, Failure> {
     let mut scope: Vec<_> = only.iter().map(|path| format!("-only={}", quoted_for_hook(path))).collect();
-    scope.extend(only.is_empty().then(|| "-projects".to_owned()));
+    if only.is_empty() {
+        scope.push("-projects".to_owned());
+    }
     let [commit, mut push] = git_hook::install(&scope.join(" "), is_strict)?;
 
     let shown = format!(
@@ -50,12 +52,14 @@ pub fn install(only: &[String], is_strict: bool) -> Result<Report, Failure> {
     let report =
         commit.notes.into_iter().chain(push.notes).fold(Report::new(shown, &json), Report::with_hint);
 
-    Ok(match only.is_empty().then(projects) {
-        None => report,
-        Some(Ok(folders)) if !folders.is_empty() => report.with_hint(format!(
+    if !only.is_empty() {
+        return Ok(report);
+    }
+    Ok(match projects() {
+    Ok(folders) if !folders.is_empty() => report.with_hint(format!(
             "It looks only for the secrets of this repository's projects, now in {}. For all that you may read, add -only=/",
             printable(&some_of(&folders))
         )),
-        Some(_) => report.with_hint(READS_ALL),
+        _ => report.with_hint(READS_ALL),
     })
 }

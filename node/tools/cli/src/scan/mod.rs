@@ -154,8 +154,8 @@ async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) 
     });
 
     // If the cluster cannot be asked, the scan still looks for credentials and for the values read so far.
-    let unasked = known.read(session, &tops).await.err();
-    if unasked.is_none() {
+    let read_failure = known.read(session, &tops).await.err();
+    if read_failure.is_none() {
         known.require(&args.only)?;
         // Finding no secret is not an error: a project may be new, or belong to a colleague.
         if known.secrets.is_empty() {
@@ -178,13 +178,13 @@ async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) 
     outcome?;
 
     let mut warnings = omissions(&results, &known, &gaps);
-    if let Some(failure) = &unasked {
+    if let Some(failure) = &read_failure {
         let lacking =
             if known.secrets.is_empty() { "your secrets were" } else { "some of your secrets were" };
         warnings.push(format!("the cluster could not be asked, so {lacking} NOT looked for.\n{failure}"));
     }
-    let mut report =
-        report(&results, &known, &tops, gaps.ignored, warnings.is_empty() && !results.is_truncated);
+    let is_complete = warnings.is_empty() && !results.is_truncated;
+    let mut report = report(&results, &known, &tops, gaps.ignored, is_complete);
     warnings.into_iter().for_each(|warning| report.warn(warning));
 
     if !results.finds.is_empty() {
@@ -195,7 +195,7 @@ async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) 
     // Nothing was found. The scan still fails if it was incomplete, unless the user allows that and will see the warning.
     let is_push = args.pre_push.is_some();
     let is_hook = args.staged || is_push;
-    Ok(match unasked {
+    Ok(match read_failure {
         Some(failure) if args.offline != Some(Offline::Warn) => report.with_code(failure.code()),
         _ if has_no_file || !gaps.unreadable.is_empty() => report.with_code(CODE_LOCAL),
         Some(failure) if is_run_by_pre_commit() => {
@@ -293,7 +293,8 @@ fn describe(find: &Find, known: &Known) -> (String, Value) {
     match find.what {
         What::Value(number) => {
             let (path, field) = &known.fields[number];
-            (json["secret"], json["field"]) = (json!(path), json!(field));
+            json["secret"] = json!(path);
+            json["field"] = json!(field);
             line += &format!("{field} of {path}");
         }
         What::KeyName(number) => {

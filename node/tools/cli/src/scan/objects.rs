@@ -112,9 +112,13 @@ impl Objects {
         for line in references.lines().filter(|line| !line.is_empty()) {
             match line.split(' ').collect::<Vec<_>>()[..] {
                 [_, .., new, _, old] if is_id(new) && is_id(old) => {
-                    objects.revisions.extend(exists(new).then(|| new.to_owned()));
+                    if exists(new) {
+                        objects.revisions.push(new.to_owned());
+                    }
                     let is_fetched = exists(old) && objects.ask(&["cat-file", "-e", old]).is_ok();
-                    known.extend(is_fetched.then(|| old.to_owned()));
+                    if is_fetched {
+                        known.push(old.to_owned());
+                    }
                 }
                 _ => return Err(Failure::usage("-pre-push needs the standard input of git's pre-push hook")),
             }
@@ -251,8 +255,11 @@ impl Objects {
                     // The last of the modes is the new one. It is all zeros for a deleted file.
                     let mode = words[words.len() / 2 - 1];
                     let is_submodule = mode == "160000";
-                    gaps.repositories.extend(is_submodule.then(|| name.clone()));
-                    if is_submodule || mode == "000000" || !seen.insert(format!("{id}{name}")) {
+                    if is_submodule {
+                        gaps.repositories.insert(name);
+                        continue;
+                    }
+                    if mode == "000000" || !seen.insert(format!("{id}{name}")) {
                         continue;
                     }
                     (*id, name)

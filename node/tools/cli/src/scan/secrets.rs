@@ -151,9 +151,10 @@ impl Known {
     fn add(&mut self, path: &str, fields: &Map<String, Value>) {
         self.secrets.push(path.to_owned());
         for (name, value) in fields {
-            match self.matcher.add(self.fields.len(), name, value) {
-                true => self.fields.push((path.to_owned(), name.clone())),
-                false => self.ordinary += 1,
+            if self.matcher.add(self.fields.len(), name, value) {
+                self.fields.push((path.to_owned(), name.clone()));
+            } else {
+                self.ordinary += 1;
             }
         }
     }

@@ -27,7 +27,10 @@ pub struct Gaps {
 
 /// Returns the paths to walk, by default the current folder. Fails if one of them cannot be scanned.
 pub fn tops(mut paths: Vec<PathBuf>) -> Result<Vec<PathBuf>, Failure> {
-    paths.extend(paths.is_empty().then(|| PathBuf::from(".")));
+    if paths.is_empty() {
+        paths.push(PathBuf::from("."));
+    }
+
     for path in &paths {
         path.metadata().map_err(|error| {
             let failure = Failure::usage(format!("cannot scan {}: {error}", path.display()));
@@ -50,12 +53,13 @@ fn is_bare_repository(folder: &Path) -> bool {
 /// Passes the files at or below `top` to `feed`. No link is followed except `top` itself, because git would
 /// store only the link.
 pub fn walk(top: &Path, with_ignored: bool, feed: &mut Feed, gaps: &mut Gaps) {
-    let list = || {
-        git::output(top, &["ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory"])
-            .ok()
-    };
+    let list_ignored = ["ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory"];
     // Nothing is ignored outside a repository, or inside an ignored folder that the user has named.
-    let names = (top.is_dir() && !with_ignored).then(list).flatten().unwrap_or_default();
+    let names = if top.is_dir() && !with_ignored {
+        git::output(top, &list_ignored).unwrap_or_default()
+    } else {
+        Vec::new()
+    };
     let names = names.split(|byte| *byte == 0).filter(|name| !name.is_empty());
     let mut ignored: HashSet<PathBuf> = names.map(|name| top.join(platform::path_from_git(name))).collect();
     if ignored.contains(top) {
@@ -70,14 +74,18 @@ pub fn walk(top: &Path, with_ignored: bool, feed: &mut Feed, gaps: &mut Gaps) {
             gaps.ignored += 1;
             Ok(())
         } else if is_folder {
-            gaps.repositories.extend(is_bare_repository(&path).then(|| name.to_string()));
+            if is_bare_repository(&path) {
+                gaps.repositories.insert(name.to_string());
+            }
             entries(&path).map(|entries| waiting.extend(entries.into_iter().rev()))
         } else {
             has_files = true;
             File::open(&path)
                 .and_then(|mut file| feed.add(Source { name: name.to_string(), commit: None }, &mut file))
         };
-        gaps.unreadable.extend(read.err().map(|error| format!("{name} ({error})")));
+        if let Err(error) = read {
+            gaps.unreadable.push(format!("{name} ({error})"));
+        }
     }
 
     if !has_files {

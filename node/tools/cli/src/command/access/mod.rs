@@ -89,11 +89,12 @@ async fn public_name(client: &Client, name: String) -> Result<String, Failure> {
     let found = found.map_err(|error| Failure::from(error).with_hint(hint))?;
 
     let accessor = TokenLookup::from_json(found.data())?.accessor;
-    Some(accessor).filter(|accessor| !accessor.is_empty()).ok_or_else(|| {
-        Failure::refused(
+    if accessor.is_empty() {
+        return Err(Failure::refused(
             "a batch token has no accessor: ask for its entity or role, which 'conclave token lookup' shows",
-        )
-    })
+        ));
+    }
+    Ok(accessor)
 }
 
 /// Reports who would gain and who would lose which rights, if the policy had this text.
@@ -103,9 +104,10 @@ pub async fn dry_run(client: &Client, name: &str, policy: String) -> Result<Repo
     let answer = Pages::ask(client, (Method::Post, &path), body, "principals").await?;
     let PolicyDryRun { principals, holders, .. } = PolicyDryRun::from_json(&answer.data)?;
 
-    let cells = principals.iter().map(|row| (&row.principal, Vec::from_iter(row.changes.iter().map(change))));
+    let cells =
+        principals.iter().map(|row| (&row.principal, Vec::from_iter(row.changes.iter().map(change_cells))));
     let mut rows = Vec::new();
-    for (who, changes) in grouped(cells) {
+    for (who, changes) in group_tokens(cells) {
         rows.extend(changes.into_iter().map(|[path, gains, loses]| [who.clone(), path, gains, loses]));
     }
 
@@ -117,7 +119,7 @@ pub async fn dry_run(client: &Client, name: &str, policy: String) -> Result<Repo
     Ok(answer.report(shown + "Nothing was written: this is a dry run.\n"))
 }
 
-fn change(change: &RightsChange) -> [String; 3] {
+fn change_cells(change: &RightsChange) -> [String; 3] {
     let mut path = cell(&change.path);
     if !change.except.is_empty() {
         path.push_str(&format!(" (except {})", names(&change.except)));
@@ -155,7 +157,7 @@ pub fn principal_name(principal: &PrincipalName) -> String {
 
 /// Returns each principal's name and cells. The tokens of one holder that have equal cells share one row,
 /// because a service may have thousands of tokens.
-fn grouped<'a, Cells: Clone + Eq + std::hash::Hash>(
+fn group_tokens<'a, Cells: Clone + Eq + std::hash::Hash>(
     principals: impl Iterator<Item = (&'a PrincipalName, Cells)>,
 ) -> Vec<(String, Cells)> {
     let mut rows = Vec::<(String, Cells)>::new();
@@ -176,16 +178,18 @@ fn grouped<'a, Cells: Clone + Eq + std::hash::Hash>(
 }
 
 fn who_table(access: &PathAccess) -> String {
-    let cells =
-        access.principals.iter().map(|row| (&row.principal, (may(&row.verdict), rules(&row.verdict.rules))));
-    let rows: Vec<_> = grouped(cells).into_iter().map(|(who, (may, rules))| [who, may, rules]).collect();
+    let cells = access
+        .principals
+        .iter()
+        .map(|row| (&row.principal, (rights_cell(&row.verdict), rules_cell(&row.verdict.rules))));
+    let rows: Vec<_> = group_tokens(cells).into_iter().map(|(who, (may, rules))| [who, may, rules]).collect();
     if rows.is_empty() {
         return "No rule that you may see matches this path\n".to_owned();
     }
     table::columns(["Who", "May", "By rule"], &rows)
 }
 
-fn may(verdict: &AccessVerdict) -> String {
+fn rights_cell(verdict: &AccessVerdict) -> String {
     if verdict.rules.iter().any(|rule| rule.policy == "root") {
         return "everything".to_owned();
     }
@@ -204,16 +208,16 @@ fn may(verdict: &AccessVerdict) -> String {
 }
 
 /// Formats rules, each with its policy and line, such as "shop:3 secret/data/shop/*".
-fn rules(rules: &[CitedRule]) -> String {
+fn rules_cell(rules: &[CitedRule]) -> String {
     let rule = |rule: &CitedRule| match &rule.path {
-        Some(path) => format!("{} {}", place(rule), cell(path)),
-        None => place(rule),
+        Some(path) => format!("{} {}", rule_location(rule), cell(path)),
+        None => rule_location(rule),
     };
     rules.iter().map(rule).collect::<Vec<_>>().join(", ")
 }
 
 /// Formats a rule's policy with its line or the number of its statement, such as "shop:3" or "shop#2".
-fn place(rule: &CitedRule) -> String {
+fn rule_location(rule: &CitedRule) -> String {
     let line = rule.line.map(|line| format!(":{line}"));
     let statement = rule.statement.map(|number| format!("#{number}"));
     cell(&rule.policy) + &line.or(statement).unwrap_or_default()
@@ -229,12 +233,12 @@ fn reach_table(reach: &PrincipalReach) -> String {
     let mut rows = Vec::new();
     for grant in &reach.paths {
         let capabilities = names(&grant.capabilities) + conditions_note(grant.conditions);
-        let places: Vec<_> = grant.rules.iter().map(place).collect();
+        let places: Vec<_> = grant.rules.iter().map(rule_location).collect();
         rows.push([grant.path.as_ref().map_or_else(hidden, cell), capabilities, places.join(", ")]);
     }
     for rule in &reach.templates {
         let capabilities = names(rule.capabilities.as_deref().unwrap_or_default());
-        rows.push([rule.path.as_ref().map_or_else(hidden, cell), capabilities, place(rule)]);
+        rows.push([rule.path.as_ref().map_or_else(hidden, cell), capabilities, rule_location(rule)]);
     }
 
     // The rules of the policy `default`, which everybody has, come last.

@@ -114,16 +114,16 @@ pub async fn run(command: Requests, client: &Client) -> Result<Report, Failure> 
 
     let body = DecisionRequest { comment: comment.unwrap_or_default(), force }.to_body();
     let request = Request::post(format!("{}/{verb}", path_of(&id)?), body);
-    let who = match verb {
+    let permission_hint = match verb {
         "cancel" => "Only the requester or a maintainer of the project can cancel a request",
         _ => "A request is decided by a maintainer of the project, and never by the requester",
     };
-    report(client, &send(client, request, who).await?, false).await
+    report(client, &send(client, request, permission_hint).await?, false).await
 }
 
-/// Sends `request`. If the caller's role does not allow it, the error gets the hint `who`.
-async fn send(client: &Client, request: Request, who: &str) -> Result<Answer, Failure> {
-    client.send(request).await.map_err(|error| Failure::with_permission_hint(error, who))
+/// Sends `request`. If the caller's role does not allow it, the error gets `permission_hint`.
+async fn send(client: &Client, request: Request, permission_hint: &str) -> Result<Answer, Failure> {
+    client.send(request).await.map_err(|error| Failure::with_permission_hint(error, permission_hint))
 }
 
 /// Returns the API path of a request, whose ID begins with the name of its project.

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use self::change_password::ChangePassword;
 use self::totp::Totp;
-use super::secrets::{Marks, Settings, list, relocate};
+use super::secrets::{CompatibilityFlags, Settings, list, relocate};
 use super::trimmed;
 use crate::command::common::change;
 use crate::command::common::deletion::Deletion;
@@ -66,7 +66,7 @@ pub struct Enable {
     #[command(flatten)]
     settings: AuthSettings,
     #[command(flatten)]
-    marks: Marks,
+    compatibility: CompatibilityFlags,
 }
 
 #[derive(Args)]
@@ -109,7 +109,7 @@ impl AuthSettings {
 
 impl Enable {
     fn body(&self) -> Result<Value, Failure> {
-        Ok(self.marks.request(&self.method, self.settings.request()?).to_body())
+        Ok(self.compatibility.request(&self.method, self.settings.request()?).to_body())
     }
 }
 
@@ -137,7 +137,7 @@ pub async fn run(auth: Auth, client: &Client) -> Result<Report, Failure> {
     match auth {
         Auth::List { detailed } => list("sys/auth", detailed, client).await,
         Auth::Enable(mut args) => {
-            args.marks.resolve_type(&mut args.method);
+            args.compatibility.resolve_type(&mut args.method);
             let path = trimmed(args.path.as_deref().unwrap_or(&args.method)).to_owned();
             client.send(Request::post(format!("sys/auth/{path}"), args.body()?)).await?;
             Ok(Report::done(format!("Success! Enabled {} auth method at: {path}/", args.method)))

@@ -57,15 +57,14 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
     let existing_entity = existing_entity(&user, accessor, client).await?;
 
     if remove {
-        let remedy = match is_userpass {
-            true => format!(
-                "revoke them and require a new device: conclave auth reset {}",
-                quoted(&format!("{path}/{user}"))
-            ),
-            false => format!(
+        let remedy = if is_userpass {
+            let account = quoted(&format!("{path}/{user}"));
+            format!("revoke them and require a new device: conclave auth reset {account}")
+        } else {
+            format!(
                 "repeat this command without -remove, and revoke the tokens: conclave token revoke -entity={}",
                 existing_entity.as_deref().unwrap_or("ID")
-            ),
+            )
         };
         let mut report = remove_factor(&user, existing_entity, client).await?;
         report.warn(format!(
@@ -84,7 +83,7 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
         }
     };
 
-    let method = method(client).await?;
+    let method = find_or_create_method(client).await?;
     // Enforce the code first: a failure in a later step must not leave logins without a second factor.
     enforce(&method, &entity, client).await?;
     let created = client.send(secret_request("admin-generate", &method, &entity)).await?;
@@ -103,8 +102,7 @@ pub async fn run(args: Totp, client: &Client) -> Result<Report, Failure> {
     let picture = qr_code(url)?;
     let shown = format!(
         "{picture}\n\n{url}\n\nLet {user} scan this QR code with an authenticator app now: it is shown only \
-         once. From now \
-         on logins as {user} at {path}/ require a code from the app.\n"
+         once. From now on logins as {user} at {path}/ require a code from the app.\n"
     );
     Ok(Report::new(shown, &json!({ "url": url, "method_id": method, "entity_id": entity })))
 }
@@ -178,7 +176,8 @@ async fn remove_factor(user: &str, entity: Option<String>, client: &Client) -> R
     {
         let leaving = GroupRequest { remove_member_entity_ids: vec![entity.clone()], ..Default::default() };
         client.send(Request::post(GROUP, leaving.to_body())).await?;
-        client.send(secret_request("admin-destroy", &method(client).await?, &entity)).await?;
+        let method = find_or_create_method(client).await?;
+        client.send(secret_request("admin-destroy", &method, &entity)).await?;
     }
     Ok(Report::done(format!(
         "Success! {user} no longer needs a code, unless another login enforcement requires one"
@@ -195,7 +194,7 @@ async fn has_group(client: &Client) -> Result<bool, Failure> {
 }
 
 /// Returns the ID of this command's TOTP method, and creates the method if it does not exist.
-async fn method(client: &Client) -> Result<String, Failure> {
+async fn find_or_create_method(client: &Client) -> Result<String, Failure> {
     let ids: Vec<String> = match client.send(Request::list(METHODS)).await {
         Ok(listed) => listed.keys().into_iter().map(str::to_owned).collect(),
         Err(error) if error.is_missing() => Vec::new(),

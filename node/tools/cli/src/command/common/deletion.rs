@@ -39,8 +39,8 @@ impl Deletion {
             return Ok(());
         }
 
-        let config = if self.purge { Ok(0) } else { retention_s(client).await };
-        let outcome = match config {
+        let retention = if self.purge { Ok(0) } else { retention_s(client).await };
+        let outcome = match retention {
             Ok(0) => FINAL.to_owned(),
             Ok(seconds) => format!("It can be restored from the trash for {}.", period(seconds)),
             Err(_) => "This cannot be undone unless the cluster has a trash.".to_owned(),
@@ -73,11 +73,11 @@ impl Deletion {
                 Ok(location) => folders::counted_below(&location, client).await,
                 Err(_) => None,
             },
-            Some("transit" | "totp") => listed(&format!("{path}/keys"), "key", client).await,
-            Some("userpass") => listed(&format!("{path}/users"), "user", client).await,
-            Some("cert") => listed(&format!("{path}/certs"), "certificate", client).await,
-            Some(_) if login_mount.is_some() => listed(&format!("{path}/role"), "role", client).await,
-            Some(_) => listed(&format!("{path}/roles"), "role", client).await,
+            Some("transit" | "totp") => count_listed(&format!("{path}/keys"), "key", client).await,
+            Some("userpass") => count_listed(&format!("{path}/users"), "user", client).await,
+            Some("cert") => count_listed(&format!("{path}/certs"), "certificate", client).await,
+            Some(_) if login_mount.is_some() => count_listed(&format!("{path}/role"), "role", client).await,
+            Some(_) => count_listed(&format!("{path}/roles"), "role", client).await,
             None => None,
         };
 
@@ -111,7 +111,7 @@ pub fn request(path: &str, purge: bool) -> Request {
 }
 
 /// Counts the names in the list at `path`, as in "3 keys". Returns `None` if the list cannot be read.
-async fn listed(path: &str, noun: &str, client: &Client) -> Option<String> {
+async fn count_listed(path: &str, noun: &str, client: &Client) -> Option<String> {
     let names = client.send(Request::list(path)).await.ok()?;
     Some(counted(names.keys().len() as u64, noun))
 }

@@ -38,7 +38,9 @@ pub async fn check_searched_folder(client: &Client, path: Option<&str>) -> Resul
     let search =
         SecretSearchRequest { text, words: false, folder: FolderRequest { path: Some(path.to_owned()) } };
     let request = with_query(Request::get("sys/secrets/search"), &search.to_body()).query("limit", "1");
-    if !client.send(request.long_running()).await.is_ok_and(|answer| answer.data()["total"] == 0) {
+    let is_known_empty =
+        client.send(request.long_running()).await.is_ok_and(|answer| answer.data()["total"] == 0);
+    if !is_known_empty {
         return Ok(None);
     }
 
@@ -100,7 +102,9 @@ pub async fn secrets_below(
 ) -> Result<Vec<Location>, Error> {
     let mut folders = vec![top.clone()];
     let mut secrets = Vec::new();
-    while let Some(folder) = folders.pop().filter(|_| secrets.len() <= count_max) {
+    while secrets.len() <= count_max
+        && let Some(folder) = folders.pop()
+    {
         for name in names(&folder, Request::list, client).await? {
             let below = folder.at(format!("{}/{name}", folder.key()).trim_matches('/'));
             let found = if name.ends_with('/') { &mut folders } else { &mut secrets };

@@ -48,13 +48,13 @@ impl Guard {
     pub async fn send_piped(self, client: &Client, request: Request) -> Result<Answer, Failure> {
         let is_watched =
             !self.yes && terminal::is_interactive() && stdout().is_terminal() && stderr().is_terminal();
-        match is_watched.then(|| File::open(platform::KEYBOARD)) {
-            Some(Ok(keyboard)) => {
-                send_asking(client, request, |question| terminal::ask(question, BufReader::new(keyboard)))
-                    .await
-            }
-            _ => self.send(client, request).await,
+        if is_watched && let Ok(keyboard) = File::open(platform::KEYBOARD) {
+            return send_asking(client, request, |question| {
+                terminal::ask(question, BufReader::new(keyboard))
+            })
+            .await;
         }
+        self.send(client, request).await
     }
 }
 

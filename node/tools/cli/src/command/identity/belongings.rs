@@ -13,7 +13,7 @@ use crate::terminal::{printable, quoted};
 const SHOWN_MAX: usize = 200;
 
 /// Describes the logins, the entity and the credentials that offboarding revokes.
-pub fn ending(report: &OffboardReport) -> String {
+pub fn describe_revoked(report: &OffboardReport) -> String {
     let Belongings { person, held, created, .. } = &report.belongings;
     let mut sections = vec![person_table(person)];
     if !held.credentials.is_empty() {
@@ -27,7 +27,7 @@ pub fn ending(report: &OffboardReport) -> String {
 }
 
 /// Describes the credentials that stay valid, because only `-revoke-created` would revoke them.
-pub fn staying(belongings: &Belongings) -> Option<String> {
+pub fn describe_remaining(belongings: &Belongings) -> Option<String> {
     if belongings.created.credentials.is_empty() {
         return None;
     }

@@ -69,7 +69,7 @@ pub async fn run(args: Offboard, client: &Client) -> Result<Report, Failure> {
     let mut answer = dry_run(&args, client).await?;
     if !args.dry_run {
         let preview = OffboardReport::from_json(&answer.data)?;
-        let mut question = vec![belongings::ending(&preview)];
+        let mut question = vec![belongings::describe_revoked(&preview)];
         question.extend(answer.warnings.iter().map(|warning| format!("{}\n", terminal::printable(warning))));
         question.push("Revoke all of this permanently?".to_owned());
         terminal::confirm(&question.join("\n"), args.yes)?;
@@ -88,9 +88,9 @@ pub async fn run(args: Offboard, client: &Client) -> Result<Report, Failure> {
     });
     answer.warnings.extend(belongings::unknown_makers_warning(&report.belongings, caller));
 
-    let mut sections = vec![headline(&args), belongings::ending(&report)];
+    let mut sections = vec![headline(&args), belongings::describe_revoked(&report)];
     if !args.revoke_created {
-        sections.extend(belongings::staying(&report.belongings));
+        sections.extend(belongings::describe_remaining(&report.belongings));
     }
     sections.push(rotation::secrets_table(&report.exposures(&reads.rows)));
     sections.extend(reads.coverage);

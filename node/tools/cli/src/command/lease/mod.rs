@@ -97,14 +97,9 @@ impl Revoke {
             return (format!("sys/leases/revoke-force/{id}"), Value::Null, done);
         }
 
-        let (path, what) = match self.prefix {
-            true => ("revoke-prefix", "any leases with prefix"),
-            false => ("revoke", "lease"),
-        };
-        let done = match self.sync {
-            true => format!("Success! Revoked {what}: {id}"),
-            false => QUEUED.to_owned(),
-        };
+        let (path, what) =
+            if self.prefix { ("revoke-prefix", "any leases with prefix") } else { ("revoke", "lease") };
+        let done = if self.sync { format!("Success! Revoked {what}: {id}") } else { QUEUED.to_owned() };
         (format!("sys/leases/{path}/{id}"), LeaseRevokeRequest { sync: self.sync }.to_body(), done)
     }
 }

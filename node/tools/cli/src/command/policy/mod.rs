@@ -91,7 +91,7 @@ pub enum Policy {
 pub async fn run(policy: Policy, session: &Session, format: PolicyFormat) -> Result<Report, Failure> {
     let client = || session.client();
     match policy {
-        Policy::Fmt { file } => formatted(&file, format),
+        Policy::Fmt { file } => format_file(&file, format),
         Policy::Explain(args) => explain::run(args, &client()?).await,
         Policy::List => {
             let answer = client()?.send(Request::list("sys/policies/acl")).await?;
@@ -120,11 +120,11 @@ pub async fn run(policy: Policy, session: &Session, format: PolicyFormat) -> Res
             Ok(Report::new(text, &json!({ "policy": answer.data()["policy"] })))
         }
         Policy::Write { name, file, dry_run: true, .. } => {
-            access::dry_run(&client()?, trimmed(&name), text_in(&file)?).await
+            access::dry_run(&client()?, trimmed(&name), read_policy(&file)?).await
         }
         Policy::Write { name, file, dry_run: false, guard } => {
             let name = trimmed(&name).to_owned();
-            let body = AclPolicyRequest { policy: Some(text_in(&file)?) }.to_body();
+            let body = AclPolicyRequest { policy: Some(read_policy(&file)?) }.to_body();
             let request = Request::put(path(&name), body);
             let answer = match file.as_str() {
                 "-" => guard.send_piped(&client()?, request).await?,
@@ -145,8 +145,8 @@ fn path(name: &str) -> String {
     format!("sys/policies/acl/{}", trimmed(name))
 }
 
-fn formatted(file: &str, format: PolicyFormat) -> Result<Report, Failure> {
-    let text = text_in(file)?;
+fn format_file(file: &str, format: PolicyFormat) -> Result<Report, Failure> {
+    let text = read_policy(file)?;
     let formatted = format(&text).map_err(|message| Failure::refused(format!("{file}: {message}")))?;
     if file == "-" {
         return Ok(Report::text(formatted));
@@ -158,7 +158,8 @@ fn formatted(file: &str, format: PolicyFormat) -> Result<Report, Failure> {
     Ok(Report::done(format!("Success! Formatted policy: {file}")))
 }
 
-fn text_in(file: &str) -> Result<String, Failure> {
+/// Reads a policy from `file`, or from standard input if `file` is `-`.
+fn read_policy(file: &str) -> Result<String, Failure> {
     let unreadable =
         |error: std::io::Error| Failure::usage(format!("cannot read the policy {file}: {error}"));
     let mut bytes = Vec::new();
