@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::arguments::Command;
 use crate::command::operator::Operator;
+use crate::command::policy::Policy;
 use crate::local::Local;
 use crate::output::Report;
 use crate::session::Session;
@@ -35,10 +36,9 @@ fn only_sends_requests(command: &Command) -> bool {
     use Command as C;
     match command {
         C::Operator(operator) => !matches!(operator, Operator::Recover(_) | Operator::RecoverRoot(_)),
+        C::Policy(policy) => !matches!(policy, Policy::Fmt { .. }),
         C::Read(_) | C::Write(_) | C::Delete(_) | C::List(_) | C::Patch(_) | C::Unwrap(_) | C::Kv(_) => true,
-        C::Secrets(_) | C::Auth(_) | C::Login(_) | C::Token(_) | C::Lease(_) | C::Policy(_) | C::Audit(_) => {
-            true
-        }
+        C::Secrets(_) | C::Auth(_) | C::Login(_) | C::Token(_) | C::Lease(_) | C::Audit(_) => true,
         C::Status | C::Members | C::Monitor(_) | C::PathHelp(_) | C::Plugin(_) | C::VersionHistory => true,
         _ => false,
     }

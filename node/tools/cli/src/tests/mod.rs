@@ -562,6 +562,18 @@ fn a_policys_file_is_formatted_where_it_lies() {
 }
 
 #[test]
+fn a_preview_does_not_format_a_policys_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "text").unwrap();
+
+    for flag in ["-output-curl-string", "-output-policy"] {
+        let outcome = run(&format!("policy fmt {flag} {}", file.path().display()), &[]);
+        assert!(outcome.code == 1 && outcome.text.contains(flag), "{outcome:?}");
+        assert_eq!(std::fs::read_to_string(file.path()).unwrap(), "text");
+    }
+}
+
+#[test]
 fn why_a_request_is_refused_is_shown_with_what_would_allow_it() {
     let reply = r#"{"request_id":"r","data":{"allowed":false,"needed":["update"],"reason":"why",
         "decided_by":{"path":"a/*","capabilities":["read"],"rules":[
