@@ -79,7 +79,7 @@ impl Editor {
         };
         if !status.success() {
             return Err(Failure::local(format!(
-                "the editor '{}' failed ({status}), so nothing was written. VISUAL or EDITOR names another",
+                "the editor '{}' failed ({status}), so nothing was written. To use another editor, set VISUAL or EDITOR",
                 self.command
             )));
         }

@@ -35,7 +35,7 @@ pub fn has_keyboard() -> bool {
 /// Prompts at the terminal, without echoing the answer.
 pub fn prompt_hidden(prompt: &str) -> std::io::Result<String> {
     if !is_interactive() {
-        return Err(std::io::Error::other("-non-interactive forbids asking for it"));
+        return Err(std::io::Error::other("-non-interactive forbids prompts"));
     }
     rpassword::prompt_password(prompt)
 }

@@ -97,7 +97,7 @@ pub async fn read(args: Read, client: &Client) -> Result<Report, Failure> {
     let answer = client.send(request).await.map_err(|error| {
         let failure = Failure::at(path, error);
         if path.contains('?') {
-            return failure.with_hint("A ? counts as a part of the path. Give parameters as arguments: conclave read PATH NAME=VALUE");
+            return failure.with_hint("A ? is treated as part of the path. Give parameters as arguments: conclave read PATH NAME=VALUE");
         }
         failure
     })?;

@@ -39,10 +39,10 @@ pub struct Init {
     /// Mount of the intermediate and the role
     #[arg(long, value_name = "PATH", default_value = "pki")]
     mount: String,
-    /// Mount of the root. If it has an issuer, that signs the intermediate [default: MOUNT-root]
+    /// Mount of the root. If the mount already has an issuer, that issuer signs the intermediate [default: MOUNT-root]
     #[arg(long, value_name = "PATH")]
     root_mount: Option<String>,
-    /// Address at which verifiers reach the cluster for CRLs and OCSP [default: that of this command]
+    /// Address at which verifiers reach the cluster for CRLs and OCSP [default: the address that this command uses]
     #[arg(long, value_name = "URL", value_parser = base_url)]
     url: Option<String>,
     /// Prefix of the common names of both CAs [default: the first domain]
@@ -76,7 +76,7 @@ pub struct Expiring {
     /// How far to look ahead
     #[arg(long, value_name = "DURATION", default_value = "720h")]
     within: String,
-    /// Also list certificates that have a later one with the same names
+    /// Also list certificates that were replaced by a later one with the same names
     #[arg(long)]
     include_replaced: bool,
 }
@@ -139,7 +139,7 @@ async fn init(args: &Init, client: &Client) -> Result<Report, Failure> {
     let ttl_s = duration::parse_s(&args.ttl).map_err(|error| Failure::usage(format!("--ttl: {error}")))?;
     if duration::parse_s(&args.intermediate_ttl).is_ok_and(|intermediate_s| ttl_s >= intermediate_s) {
         return Err(Failure::usage(
-            "--ttl must be shorter than --intermediate-ttl, and best 40 % of it at most",
+            "--ttl must be shorter than --intermediate-ttl, ideally at most 40 % of it",
         ));
     }
 
@@ -148,7 +148,9 @@ async fn init(args: &Init, client: &Client) -> Result<Report, Failure> {
     let chain =
         setup.create_missing(&root, mount).await.map_err(|failure| match setup.created.join(", ") {
             created if created.is_empty() => failure,
-            created => failure.with_hint(&format!("Created so far: {created}. Repeat the command to go on")),
+            created => {
+                failure.with_hint(&format!("Created so far: {created}. Repeat the command to continue"))
+            }
         })?;
 
     let issue = quoted(&format!("{mount}/issue/{}", args.role));
@@ -159,7 +161,7 @@ async fn init(args: &Init, client: &Client) -> Result<Report, Failure> {
     let data = json!({ "created": setup.created, "certificate": chain.last(), "ca_chain": chain });
     Ok(Report::new(shown, &data)
         .with_hint(format!(
-            "The chain, with the root for verifiers last: conclave read -field=ca_chain {mount}/cert/ca_chain"
+            "Print the chain, which ends with the root that verifiers must trust: conclave read -field=ca_chain {mount}/cert/ca_chain"
         ))
         .with_hint(format!(
             "Issue a certificate: conclave write {issue} common_name=www.{}",

@@ -46,7 +46,11 @@ pub enum Receiver {
 fn name(text: &str) -> Result<String, &'static str> {
     let is_plain =
         !text.is_empty() && text.chars().all(|sign| sign.is_ascii_alphanumeric() || "_-.".contains(sign));
-    if is_plain { Ok(text.to_owned()) } else { Err("a name has letters, digits and _-.") }
+    if is_plain {
+        Ok(text.to_owned())
+    } else {
+        Err("a name may contain only letters, digits and the characters _-.")
+    }
 }
 
 pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> {
@@ -61,9 +65,9 @@ pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> 
 
             if let Err(failure) = test(client, &name).await {
                 let remedy = if key.is_some() {
-                    "Correct it by the same command, with secret_key= to get a new signing key or give your own"
+                    "To correct its settings, repeat the command. Add an empty secret_key= to get a new signing key, or give your own"
                 } else {
-                    "Correct it by the same command"
+                    "To correct its settings, repeat the command"
                 };
                 return Err(failure.with_hint(&format!("The receiver was saved. {remedy}")));
             }

@@ -156,8 +156,8 @@ pub async fn run(args: Ssh, client: &Client) -> Result<Report, Failure> {
             let mut report = ended?;
             if uses_sshpass && report.code() == CODE_UNKNOWN_HOST {
                 report.warn(
-                    "Unless the command has ended with 6, the host's key is not known: add it to known_hosts, or set \
-                     -strict-host-key-checking=accept-new",
+                    "Exit code 6 means that the host's key is not known, unless the remote command returned 6 itself. Add \
+                     the key to known_hosts, or set -strict-host-key-checking=accept-new",
                 );
             }
             if let Err(error) = revoked
@@ -300,5 +300,9 @@ async fn write(client: &Client, path: &str, body: Value) -> Result<Answer, Failu
 /// Returns `text`, which is a field of a response, or fails if it is empty. A missing field is parsed as empty, and ssh
 /// must not run without its value.
 fn required<'a>(text: &'a str, field: &str) -> Result<&'a str, Failure> {
-    if text.is_empty() { Err(Failure::refused(format!("the answer has no {field}"))) } else { Ok(text) }
+    if text.is_empty() {
+        Err(Failure::refused(format!("the server's response has no {field}")))
+    } else {
+        Ok(text)
+    }
 }

@@ -54,7 +54,7 @@ pub async fn run(command: Transit, client: &Client) -> Result<Report, Failure> {
 
     let answer = client.send(Request::get(format!("{mount}/wrapping_key"))).await?;
     let wrapped = wrap(&key, &TransitWrappingKey::from_json(answer.data())?.public_key);
-    let wrapped = wrapped.ok_or_else(|| Failure::refused("the server's wrapping key is no RSA key"))?;
+    let wrapped = wrapped.ok_or_else(|| Failure::refused("the server's wrapping key is not an RSA key"))?;
     body.insert("ciphertext".to_owned(), STANDARD.encode(wrapped).into());
     body.insert("hash_function".to_owned(), "SHA256".into());
 

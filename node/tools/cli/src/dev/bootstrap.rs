@@ -131,7 +131,7 @@ fn node_count(dev: &Dev) -> Result<u16, Failure> {
     }
     if dev.non_voters.contains(first) {
         return Err(Failure::usage(
-            "the first node begins the cluster: name a zone of voters first in --zones",
+            "the first node initialises the cluster, so it must vote: name a zone of voters first in --zones",
         ));
     }
 

@@ -54,7 +54,7 @@ impl Files {
         let relative = name.as_str().replace(".json/", "%2Ejson/") + ".json";
         if !platform::is_literal_path(&relative) {
             return Err(Failure::refused(
-                "on this system its name cannot be that of a file: save it with 'conclave kv get'",
+                "on this system the secret's name cannot be that of a file: save it with 'conclave kv get'",
             ));
         }
 

@@ -108,12 +108,12 @@ impl Vault {
         }
         if info.expiration.is_some() {
             return Err(Failure::refused(
-                "it expires, which Vault would ignore: write it there if it is still needed",
+                "the policy expires, which Vault would ignore: write it on the other server if it is still needed",
             ));
         }
         if serde_json::from_str::<Value>(text).is_ok_and(|json| json.get("Statement").is_some()) {
             return Err(Failure::refused(
-                "it is in IAM's language: write it there with paths, above all if it denies",
+                "the policy is in IAM's language: rewrite it with paths on the other server, especially if it denies access",
             ));
         }
 
@@ -134,7 +134,7 @@ impl Vault {
     pub async fn policies_only_there(&self, folder: &str, known: &[String]) -> Option<String> {
         let Ok(listed) = read(&self.there, Request::list(folder)).await else {
             return Some(format!(
-                "{folder}: it cannot be listed there, so look for policies that you have deleted here"
+                "{folder}: it cannot be listed on the other server, so check there for policies that you have deleted here"
             ));
         };
 

@@ -23,7 +23,7 @@ const PROBE: &str = "CONCLAVE_HOOK_PROBE";
 pub fn answer_probe() -> Result<(), Failure> {
     let Some(file) = std::env::var_os(PROBE) else { return Ok(()) };
     File::create_new(file).map_err(cannot_test)?;
-    Err(Failure::refused(format!("This scan fails to test the hook, since {PROBE} is set")))
+    Err(Failure::refused(format!("This scan fails on purpose to test the hook, because {PROBE} is set")))
 }
 
 /// Tests the hook of `site`, and fails with a remedy unless the hook runs the scan and fails with it.

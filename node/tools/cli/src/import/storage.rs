@@ -141,7 +141,7 @@ fn read_shares(seal: &SealConfig, input: &mut dyn BufRead) -> Result<Bytes, Stri
     }
 
     Err(format!(
-        "{}. Give them on standard input, one a line{}",
+        "{}. Give them on standard input, one per line{}",
         too_few(seal, &shares),
         fault.unwrap_or_default()
     ))

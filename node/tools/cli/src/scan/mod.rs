@@ -24,10 +24,9 @@ use crate::output::Report;
 use crate::session::Session;
 use crate::terminal::{Progress, printable};
 
-const REMEDY: &str = "Take them out. If others could have seen one, replace it: 'conclave leaked -revoke' revokes a credential.\n\
-    A line that is meant so gets the comment conclave:allow.";
-const PUSH_REMEDY: &str =
-    "A further commit does not remove them from the history: use 'git commit --amend' or 'git rebase -i'.";
+const REMEDY: &str = "Remove these secrets. If others could have seen one, replace it: 'conclave leaked -revoke' revokes a credential.\n\
+    To allow a secret on purpose, add the comment conclave:allow to its line.";
+const PUSH_REMEDY: &str = "A further commit does not remove the secrets from the history: use 'git commit --amend' or 'git rebase -i'.";
 const HIDDEN_BY_PRE_COMMIT: &str = "pre-commit would hide this warning if the scan passed, so it fails. \
     For a hook that only warns, remove this entry of its configuration, and run: conclave scan -install-hook";
 const HIDDEN_BY_LEFTHOOK: &str = "lefthook's output setting could hide this warning if the scan passed, so it fails. \

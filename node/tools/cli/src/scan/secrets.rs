@@ -71,7 +71,7 @@ impl Known {
         let client = session.client()?.with_fast_failover();
         let limit = session.environment()?.timeout.unwrap_or(FIRST_ANSWER_TIMEOUT);
         let mounts = tokio::time::timeout(limit, Mounts::read(&client)).await.map_err(|_| {
-            Failure::refused(format!("No answer within {} s: -timeout allows more", limit.as_secs()))
+            Failure::refused(format!("No answer within {} s: set -timeout to wait longer", limit.as_secs()))
         })??;
 
         let paths = self.paths(&client, &mounts, only).await?;

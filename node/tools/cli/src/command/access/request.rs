@@ -234,7 +234,9 @@ async fn report(client: &Client, answer: &Answer, show_values: bool) -> Result<R
     let id = cell(&row.request.id);
     let hint = match row.request.state.known() {
         Some(ApprovalState::Pending) if row.stale => {
-            format!("It must be proposed again. To close this one: conclave access cancel {id}")
+            format!(
+                "The change is outdated and must be proposed again. To close this request: conclave access cancel {id}"
+            )
         }
         Some(ApprovalState::Pending) if row.can_approve => {
             format!("To approve it: conclave access approve {id}")

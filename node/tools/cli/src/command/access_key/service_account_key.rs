@@ -43,6 +43,6 @@ pub async fn create(path: &str, mut request: AccessKeyRequest, client: &Client) 
     let mut report = Report::new(format!("{file:#}\n"), &file);
     answer.warnings().into_iter().for_each(|warning| report.warn(warning));
     Ok(report.with_hint(
-        "The key is not shown again. Save it to a file, and name that in GOOGLE_APPLICATION_CREDENTIALS.",
+        "The key is not shown again. Save it to a file, and set GOOGLE_APPLICATION_CREDENTIALS to the file's path.",
     ))
 }

@@ -123,7 +123,7 @@ async fn enforce(method: &str, entity: &str, client: &Client) -> Result<(), Fail
     client.send(Request::post(GROUP, joining.to_body())).await?;
 
     let group = client.send(Request::get(GROUP)).await?;
-    let group_id = required_id(GroupResponse::from_json(group.data())?.id, "entity")?;
+    let group_id = required_id(GroupResponse::from_json(group.data())?.id, "group")?;
     let enforcement = LoginEnforcementRequest {
         mfa_method_ids: Some(vec![method.to_owned()]),
         identity_group_ids: Some(vec![group_id]),

@@ -20,7 +20,7 @@ pub fn describe_revoked(report: &OffboardReport) -> String {
         sections.push(credentials_table(held));
     }
     if report.revoke_created && !created.credentials.is_empty() {
-        sections.push("And what this person has made for others:\n".to_owned());
+        sections.push("And the credentials that this person has made for others:\n".to_owned());
         sections.push(credentials_table(created));
     }
     sections.join("\n")

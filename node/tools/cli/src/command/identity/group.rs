@@ -47,7 +47,7 @@ pub async fn run(command: Group, client: &Client) -> Result<Report, Failure> {
         let found = client.send(Request::post("identity/person", person.to_body())).await?;
         let PersonEntity { id, created, .. } = PersonEntity::from_json(found.data())?;
         if !adds && !members_before.contains(&id) {
-            warnings.push(format!("{} was no direct member of {group}", printable(name)));
+            warnings.push(format!("{} was not a direct member of {group}", printable(name)));
         } else if created && name.contains('/') {
             warnings.push(format!("{} has never logged in: check the spelling", printable(name)));
         }

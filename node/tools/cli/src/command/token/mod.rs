@@ -165,7 +165,7 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
         Token::Revoke(Revoke { which, own, mode, selection, guard }) if !selection.is_empty() => {
             if which.token.is_some() || which.accessor || own || mode.is_some() {
                 return Err(Failure::usage(
-                    "--user, --role, --entity and --mount exclude a token, --accessor, --self and --mode",
+                    "--user, --role, --entity and --mount cannot be combined with a token, --accessor, --self and --mode",
                 ));
             }
             search::revoke(&selection, guard, client).await
@@ -259,7 +259,9 @@ impl Revoke {
                 let body = ByTokenRequest { token: Some(token.into()) }.to_body();
                 Ok(Request::post("auth/token/revoke-orphan", body))
             }
-            _ => Err(Failure::usage("--mode requires a token or a path, and excludes --accessor and --self")),
+            _ => Err(Failure::usage(
+                "--mode requires a token or a path, and cannot be combined with --accessor or --self",
+            )),
         }
     }
 }

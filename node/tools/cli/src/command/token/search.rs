@@ -104,8 +104,10 @@ pub async fn revoke(selection: &Selection, guard: Guard, client: &Client) -> Res
         let answer =
             guard.send_during(client, request, &mut progress).await.map_err(|failure| match revoked {
                 0 => failure,
-                _ => failure
-                    .with_hint(&format!("Revoked {} before: repeat the command", counted(revoked, "token"))),
+                _ => failure.with_hint(&format!(
+                    "Revoked {} before the error: repeat the command",
+                    counted(revoked, "token")
+                )),
             })?;
         lock_out::pass_on_warning(&answer);
 
