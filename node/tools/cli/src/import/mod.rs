@@ -25,7 +25,8 @@ const VAULT: &str = "vault";
 const TOKEN_FLAG: &str = "--from-token-file";
 /// The environment variable with the other server's token. It is read only if no token file is given.
 const TOKEN_VARIABLE: &str = "CONCLAVE_FROM_TOKEN";
-const NO_NODE: &str = "This dry run has not checked what the cluster would refuse. That needs the program with the server, not the client-only one.";
+const NO_NODE: &str = "This dry run has not checked what the cluster would refuse. \
+    That needs the program with the server, not the client-only one.";
 const LEFT_BEHIND: &str =
     "Clients may need the items that are listed as not imported. Work through that list before you switch.";
 const NOTHING_DELETED: &str = "An import from a running server deletes nothing. Users, roles and policies that were deleted \

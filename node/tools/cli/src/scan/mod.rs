@@ -26,7 +26,8 @@ use crate::terminal::{Progress, printable};
 
 const REMEDY: &str = "Remove these secrets. If others could have seen one, replace it: 'conclave leaked -revoke' revokes a credential.\n\
     To allow a secret on purpose, add the comment conclave:allow to its line.";
-const PUSH_REMEDY: &str = "A further commit does not remove the secrets from the history: use 'git commit --amend' or 'git rebase -i'.";
+const PUSH_REMEDY: &str = "A further commit does not remove the secrets from the history: \
+    use 'git commit --amend' or 'git rebase -i'.";
 const HIDDEN_BY_PRE_COMMIT: &str = "pre-commit would hide this warning if the scan passed, so it fails. \
     For a hook that only warns, remove this entry of its configuration, and run: conclave scan -install-hook";
 const HIDDEN_BY_LEFTHOOK: &str = "lefthook's output setting could hide this warning if the scan passed, so it fails. \
