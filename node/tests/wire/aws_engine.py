@@ -151,7 +151,7 @@ def failures(account: Account) -> None:
     proxy.instead = lambda asked: throttled.pop() if throttled and "CreateUser" in asked else None
     made = send("GET", "aws/creds/app")
     # Access ends before the rest, and a success counts only if the user is gone.
-    for answer, words in (((403, error("AccessDenied")), "DeleteUser: AccessDenied"), ((200, "<html>"), "not one of AWS")):
+    for answer, words in (((403, error("AccessDenied")), "DeleteUser: AccessDenied"), ((200, "<html>"), "not come from AWS")):
         proxy.instead = lambda asked, answer=answer: answer if "Action=DeleteUser&" in asked else None
         refusal("POST", "sys/leases/revoke", {"lease_id": made["lease_id"]}, 502, words)
         check(account.users() and account.may(key_of(made), "list_users") == [False], "a user who is not deleted yet has access")

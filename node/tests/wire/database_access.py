@@ -191,7 +191,7 @@ def postgresql_urls(server: PostgreSql, mount: Mount) -> None:
         (f"sslmode=verify-full&sslrootcert={CA_CERT}", "ertificate"),
         (f"sslmode=verify-full&sslrootcert={server.folder}/password", "tls_ca"),
         ("sslmod=require", "sslmod"),
-        ("target_session_attrs=standby", "no standby"),
+        ("target_session_attrs=standby", "not a standby"),
     ):
         refused(config, {"connection_url": url(parameters)}, words)
 

@@ -174,7 +174,7 @@ def refuses_and_waits() -> None:
     shared, n3.config = n3.config, n3.config.with_name("other.hcl")
     n3.config.write_text(listed(n1.url, n2.url, n3.url) + static_seal(2))
     n3.start()
-    n3.says(n1.url, "says that it is of cluster", "static key is wrong")
+    n3.says(n1.url, "says that it belongs to cluster", "static key is wrong")
     n3.run(CONCLAVE, "operator", "init")
     n1.until(lambda: "conclave_foreign_peers 1" in n1.ask("GET", "sys/metrics?format=prometheus", token=token)[1], "no foreign peer")
     check(re.search(rf"another cluster.*{n3.url}", n1.log.read_text()), "the foreign peer is named")
@@ -313,7 +313,7 @@ def is_marked() -> None:
     host.empty()
     host.config.write_text(listed(host.url, stranger, NODES[0]["api_addr"]) + static_seal(1) + "founding {}")
     host.start()
-    host.says(f"{stranger}: it answers with status 403, and not as a Conclave node", f"{NODES[0]['api_addr']}: it says that it is of cluster")
+    host.says(f"{stranger}: it answers with status 403, and not as a Conclave node", f"{NODES[0]['api_addr']}: it says that it belongs to cluster")
 
 
 def joins_by_shares(scheme: str) -> None:

@@ -207,7 +207,7 @@ def a_lifted_denial_is_reported_for_rights_from_a_role_and_for_moved_secrets() -
     for path in "wages/kept", "wages/away", "attic/dev/app":
         aws("PutResourcePolicy", SecretId=path, ResourcePolicy=json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
     send("POST", "identity/entity/name/by-rule", {"policies": "no-wages"})
-    expected = ('"by-statement": read on secret/wages/kept', '"by-rule": what its logins give, where that was denied',
+    expected = ('"by-statement": read on secret/wages/kept', '"by-rule": rights of its logins that were denied before',
                 "secret/wages/moved: its resource policy is removed", "secret/loft/dev/app: its resource policy is removed")
     for exact in "false", "true":
         report = warnings(send("POST", f"sys/storage/raft/snapshot?dry_run=true&exact={exact}", saved))

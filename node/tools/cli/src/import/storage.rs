@@ -158,7 +158,7 @@ mod tests {
         for (input, expected) in [
             (String::new(), "got 0 of the 2"),
             (format!("{one}\n\n{one}\n"), "Line 3 repeats"),
-            (format!("canary\n{one}"), "Line 1 is no key share"),
+            (format!("canary\n{one}"), "Line 1 is not a key share"),
         ] {
             let error = read_shares(&seal, &mut input.as_bytes()).unwrap_err();
             assert!(
