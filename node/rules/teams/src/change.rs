@@ -40,7 +40,8 @@ pub fn handle(
     let mut proposal = draft(ctx, rights, &project, &asked)?;
     let needs_approval = match proposal.require_rights(ctx, table, caller) {
         Err(Error::Refused(_)) => true,
-        held => held.map(|()| project.approves_changes(table, environment))?,
+        Err(error) => return Err(error),
+        Ok(()) => project.approves_changes(table, environment),
     };
 
     let mut opened = None;
@@ -67,7 +68,8 @@ pub fn handle(
             request::open(ctx, actor, &project, environment, Asked::Change(&mut proposal, caller), grounds)?;
         txn.append(made.txn);
         opened = Some(made.shown);
-        (if asked.emergency { ChangeOutcome::Written } else { ChangeOutcome::Proposed }, made.warnings)
+        let outcome = if asked.emergency { ChangeOutcome::Written } else { ChangeOutcome::Proposed };
+        (outcome, made.warnings)
     } else {
         let written = proposal.write(ctx, rights, requester);
         txn.append(written.map_err(|error| with_remedies(ctx, rights, place, &proposal, error))?);
@@ -118,7 +120,7 @@ fn draft(
 ) -> Result<Proposal, Error> {
     let folder = |name: &str| Location::find(table, &format!("{}{}", project.mount, project.folder(name)));
     let to = project.environment(&asked.environment)?;
-    let from = (!asked.from.is_empty()).then(|| project.environment(&asked.from)).transpose()?;
+    let from = if asked.from.is_empty() { None } else { Some(project.environment(&asked.from)?) };
     if from == Some(to) {
         return Err(Error::invalid("an environment cannot be promoted to itself: name another"));
     }

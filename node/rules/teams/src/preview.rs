@@ -66,9 +66,10 @@ pub fn write(
     let folder = project.folder(name);
     let preview = find(actor, &project, name)?;
     let is_being_removed = is_due(ctx, actor.mounts, &project, preview)?;
-    let parent = project.parent(preview).filter(|_| !is_being_removed).cloned();
-    let parent = parent
-        .ok_or_else(|| Error::invalid(format!("{folder} is being removed: create it again in a moment")))?;
+    let parent = match project.parent(preview) {
+        Some(parent) if !is_being_removed => parent.clone(),
+        _ => return Err(Error::invalid(format!("{folder} is being removed: create it again in a moment"))),
+    };
     if from.is_some_and(|from| from != parent) {
         return Err(Error::invalid(format!(
             "{folder} exists, and inherits from {}: choose another name",
@@ -103,15 +104,20 @@ fn begin<'a>(
 
 /// Whether the caller may create, extend and remove the previews of `parent`.
 fn may_manage(actor: &Actor<'_>, project: &Project, parent: &Environment) -> bool {
+    let is_denied =
+        [&project.path(), "sys/previews"].iter().any(|path| actor.acl().denies(path, Operation::Write));
+    if is_denied {
+        return false;
+    }
+    if actor.is_administrator() {
+        return true;
+    }
+
     let writer = project.writer_policy(&parent.name);
     let secrets = format!("{}data/{}/*", project.mount, project.folder(&parent.name));
     let has_role = project.role_of(actor.policies()) >= Some(Role::Developer)
         || actor.policies().any(|policy| policy == writer);
-    let is_denied =
-        [&project.path(), "sys/previews"].iter().any(|path| actor.acl().denies(path, Operation::Write));
-    !is_denied
-        && (actor.is_administrator()
-            || (has_role && actor.acl().could(&Right::new(Operation::Write, secrets))))
+    has_role && actor.acl().could(&Right::new(Operation::Write, secrets))
 }
 
 fn refusal() -> Error {
@@ -127,7 +133,10 @@ fn find<'p>(actor: &Actor<'_>, project: &'p Project, name: &str) -> Result<&'p E
     if found.preview.is_none() {
         return Err(Error::invalid(format!("{} is no preview: choose another name", project.folder(name))));
     }
-    may_manage(actor, project, project.parent(found).unwrap_or(found)).then_some(found).ok_or_else(refusal)
+    if !may_manage(actor, project, project.parent(found).unwrap_or(found)) {
+        return Err(refusal());
+    }
+    Ok(found)
 }
 
 /// Builds a new preview. Without `from`, its parent is the first environment that is neither production nor a
@@ -158,9 +167,11 @@ fn create(
     }
     settings::check_unclaimed(ctx, project.require_mount(actor.mounts)?, &project.folder(name))?;
 
-    let person = actor.entity().filter(|_| project.role_of(actor.policies()).is_some());
-    let created_by = person
-        .map_or_else(|| actor.caller.requester("").name(), |entity| member::display_name(entity).to_owned());
+    let is_member = project.role_of(actor.policies()).is_some();
+    let created_by = match actor.entity() {
+        Some(entity) if is_member => member::display_name(entity).to_owned(),
+        _ => actor.caller.requester("").name(),
+    };
     let is_confined = ctx.view.format() >= format::IDENTITIES;
     let preview = Preview { parent: parent.fixed_name().to_owned(), expires_ms, created_by, is_confined };
     Ok(Environment { preview: Some(preview), ..project.new_environment(name) })

@@ -73,7 +73,7 @@ pub fn rename(
     let mut plan = draft.finish(Reply::of(&shown));
     if old != new {
         let differences = compare_access(ctx, actor, &plan.txn, mount, [&old, &new])?;
-        plan.reply.warnings.extend(admit(actor, &asked, &differences)?);
+        plan.reply.warnings.extend(check_differences(actor, &asked, &differences)?);
     }
 
     if asked.dry_run {
@@ -205,7 +205,11 @@ fn compare_access(
 
 /// Refuses a rename that changes access, unless an administrator forces it. Returns the differences as
 /// warnings.
-fn admit(actor: &Actor<'_>, asked: &RenameRequest, differences: &[String]) -> Result<Vec<String>, Error> {
+fn check_differences(
+    actor: &Actor<'_>,
+    asked: &RenameRequest,
+    differences: &[String],
+) -> Result<Vec<String>, Error> {
     if differences.is_empty() {
         return Ok(Vec::new());
     }
@@ -249,7 +253,7 @@ pub fn release_name(
         if asked.environment { &mut project.environment_mut(former)?.aliases } else { &mut project.aliases };
     if !aliases.former_names.contains(former) {
         return Err(Error::invalid(format!(
-            "that is no former name: 'conclave project show {name}' lists them"
+            "that is not a former name: 'conclave project show {name}' lists them"
         )));
     }
     aliases.former_names.retain(|own| own != former);
@@ -261,7 +265,7 @@ pub fn release_name(
     };
     if let Some((id, _)) = open.iter().find(has_name) {
         return Err(Error::invalid(format!(
-            "the request {id} still uses the name {former}. Wait for its end, or cancel it: conclave access cancel {id}"
+            "the request {id} still uses the name {former}. Wait until the request ends, or cancel it: conclave access cancel {id}"
         )));
     }
 

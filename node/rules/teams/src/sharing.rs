@@ -33,12 +33,15 @@ pub fn withdraw(
     let owner = Project::require(ctx, &mut txn, owner)?;
     let UnshareRequest { share: wanted, grounds } = payload.parse()?;
     let is_shared = share::outgoing(ctx, &owner)?.contains(&wanted);
-    let place = wanted.environment.split_once('/').filter(|_| is_shared).ok_or_else(|| {
-        Error::invalid(format!(
-            "that is not among what 'conclave project show {}' lists as shared",
-            owner.name
-        ))
-    })?;
+    let place = match wanted.environment.split_once('/') {
+        Some(place) if is_shared => place,
+        _ => {
+            return Err(Error::invalid(format!(
+                "there is no such share: 'conclave project show {}' lists the project's shares",
+                owner.name
+            )));
+        }
+    };
 
     let removal = ShareRequest { path: wanted.path, remove: true, grounds };
     // The response reveals nothing else about the project that loses the share.
@@ -127,7 +130,7 @@ fn grounds(actor: &Actor<'_>, folder: &str, given: &ShareGrounds) -> Result<Grou
         return Ok(Grounds { reason: "an administrator gave no reason".to_owned(), is_emergency: true });
     }
     Err(Error::refused(format!(
-        "changes need approval in {folder}, also those of what is shared with it. To ask for it, add -reason=TEXT. After a leak, add \
+        "changes need approval in {folder}, including changes of its shares. To ask for approval, add -reason=TEXT. After a leak, add \
          -emergency too"
     )))
 }

@@ -100,7 +100,7 @@ impl Position {
     pub fn parse(text: &str) -> Result<Self, Error> {
         let parsed = text.split_once(':').and_then(|(at_ms, id)| Some((at_ms.parse().ok()?, id.to_owned())));
         let (at_ms, id) =
-            parsed.ok_or_else(|| Error::invalid("after must be the next of an earlier page"))?;
+            parsed.ok_or_else(|| Error::invalid("after must be the value of next from the previous page"))?;
         Ok(Self { at_ms, id })
     }
 }

@@ -134,8 +134,11 @@ pub fn plan(
     let found = stored::load::<Progress>(ctx.view, ctx.barrier, &key, 0)?;
     let revision = found.as_ref().map_or(0, |found| found.revision);
     let start_ms = subscription.since_ms.max(project.created_ms);
-    let before = found.map(|found| found.value).filter(|before| before.start_ms == start_ms);
-    let before = before.unwrap_or(Progress { start_ms, ..Progress::default() });
+    let before = match found {
+        Some(found) if found.value.start_ms == start_ms => found.value,
+        // Progress from an earlier subscription, or for an earlier project of this name, does not count.
+        _ => Progress { start_ms, ..Progress::default() },
+    };
 
     let mounts = MountTable::load_shared(ctx.view, ctx.barrier)?;
     let reader = Reader { project: &project, mounts: &mounts, types, caller: &Caller::from(Acl::root()) };

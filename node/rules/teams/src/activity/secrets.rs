@@ -46,8 +46,9 @@ impl<'a> Reader<'a> {
         // A version can differ in more than its keys, for example in its parent. It must not look unchanged.
         let keys = comparison.and_then(|comparison| {
             let keys = comparison.keys;
-            let names_any = !(keys.added.is_empty() && keys.changed.is_empty() && keys.removed.is_empty());
-            (names_any || comparison.is_same).then_some(keys)
+            let has_changed_keys =
+                !(keys.added.is_empty() && keys.changed.is_empty() && keys.removed.is_empty());
+            (has_changed_keys || comparison.is_same).then_some(keys)
         });
         Ok(ActivityEntry {
             environment: Some(environment.name.clone()),

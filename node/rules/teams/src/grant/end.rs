@@ -83,7 +83,8 @@ pub fn delete_role(
     login: &ServiceLogin,
 ) -> Result<bool, Error> {
     let Some(path) = draft.read(ctx, |ctx| login.role_path(ctx))? else { return Ok(false) };
-    draft.login_method(ctx, Operation::Delete, &path, &Value::Null).map(|_| true)
+    draft.login_method(ctx, Operation::Delete, &path, &Value::Null)?;
+    Ok(true)
 }
 
 fn lower_member(
@@ -98,8 +99,9 @@ fn lower_member(
         let Some(group) = identity::group_by_name(ctx, &project.role_name(role))? else { continue };
         let id = &group.value.id;
         let is_in = entity.value.group_ids.contains(id);
-        if is_in != (left == Some(role)) {
-            draft.set_member(ctx, id, entity_id, !is_in)?;
+        let should_be_in = left == Some(role);
+        if is_in != should_be_in {
+            draft.set_member(ctx, id, entity_id, should_be_in)?;
         }
 
         // Temporary access ends with the membership.
@@ -122,9 +124,12 @@ fn lower_group(
             continue;
         };
         let mut members = own.value.member_group_ids;
-        if members.contains(group_id) != (left == Some(role)) {
+        let should_be_in = left == Some(role);
+        if members.contains(group_id) != should_be_in {
             members.retain(|id| id != group_id);
-            members.extend((left == Some(role)).then(|| group_id.clone()));
+            if should_be_in {
+                members.push(group_id.clone());
+            }
             draft.set_subgroups(ctx, &own.value.id, members)?;
         }
     }

@@ -119,9 +119,12 @@ fn keep_withdrawals(
             (None, Grant::Service(login)) if allowed.is_none() => {
                 let Some(path) = returning_role(ctx, replay, &planned, login)? else { continue };
                 let is_asked = replay.is_exact || path.eq_ignore_ascii_case(replay.named);
-                if (is_asked && list_again(ctx, draft, entry, login)?)
-                    || !end::delete_role(ctx, draft, login)?
-                {
+                if is_asked && list_again(ctx, draft, entry, login)? {
+                    continue;
+                }
+
+                let was_deleted = end::delete_role(ctx, draft, login)?;
+                if !was_deleted {
                     continue;
                 }
                 (Role::Viewer, Some(path))
@@ -130,7 +133,7 @@ fn keep_withdrawals(
         };
 
         let message = format!(
-            "This was withdrawn, and stays so unless you grant it again: {}",
+            "This access was withdrawn, and is not restored unless you grant it again: {}",
             grant.describe(ctx, project, role)?
         );
         kept.push(Kept { message, withheld });
@@ -176,7 +179,8 @@ fn list_again(
         .retain(|other| (&other.environment, &other.name) != (&service.environment, &service.name));
     project.services.push(service);
     project.services.sort_by(|one, other| one.name.cmp(&other.name));
-    project::put(ctx, draft, &project).map(|()| true)
+    project::put(ctx, draft, &project)?;
+    Ok(true)
 }
 
 /// Whether the request explicitly names the group of this role or team, by name or by ID.
@@ -209,7 +213,9 @@ fn keep_safeguards(
         let loosened = tighten(&mut project, &present.value).join(", and ");
         if loosened.is_empty() {
             continue;
-        } else if is_named(replay, &project) {
+        }
+
+        if is_named(replay, &project) {
             messages.push(format!(
                 "Access is gained in {}, which had stricter settings: {loosened}",
                 project.name
@@ -259,9 +265,8 @@ fn restore_approvals(
     let Some(backup_mounts) = replay.backup_mounts else { return Ok(Vec::new()) };
     let mut kept = Vec::new();
     for project in Project::all(ctx)? {
-        if !is_named(replay, &project)
-            && replay.present.stamp(&Project::key(ctx.barrier, project.fixed_name()))?.is_some()
-        {
+        let key = Project::key(ctx.barrier, project.fixed_name());
+        if !is_named(replay, &project) && replay.present.stamp(&key)?.is_some() {
             continue;
         }
 
@@ -323,7 +328,8 @@ fn narrow_policies(
             Ok(())
         })?;
         let message = format!(
-            "The policy {name} comes back without its rules for what is no longer shared, or has become production"
+            "The policy {name} comes back without its rules for secrets that are no longer shared, and for \
+             environments that have become production"
         );
         kept.push(Kept { message, withheld: None });
     }
@@ -363,7 +369,9 @@ fn tighten(project: &mut Project, present: &Project) -> Vec<String> {
 
     for one in project.environments.iter_mut().filter(|one| !one.production) {
         one.production = present.fixed_environment(one.fixed_name()).is_some_and(|now| now.production);
-        stricter.extend(one.production.then(|| format!("{} is production", one.name)));
+        if one.production {
+            stricter.push(format!("{} is production", one.name));
+        }
     }
     stricter
 }

@@ -59,7 +59,8 @@ pub fn accept(
     let InvitedPassword { password } = password_field.parse()?;
     invited::check_length(&password)?;
     draft.step(ctx, "identity", |ctx, _, txn| {
-        enrolment.plan(ctx, payload.json()).map(|planned| txn.append(planned))
+        txn.append(enrolment.plan(ctx, payload.json())?);
+        Ok(())
     })?;
 
     // After a reset, neither the old second factor nor the old password may be used again.
@@ -129,7 +130,8 @@ fn require_open(invitation: &Invitation, state: InvitationState) -> Result<(), E
     let name = &invitation.name;
     let time = time_text(ended_ms - ended_ms % 1_000);
     let noun = if invitation.reset.is_some() { "reset link" } else { "invitation" };
-    Err(Error::refused(match state {
+
+    let message = match state {
         InvitationState::Open => return Ok(()),
         InvitationState::Accepted => format!(
             "this {noun} was already used at {time}. If that was you, log in as {name}. If not, tell the sender at once"
@@ -141,5 +143,6 @@ fn require_open(invitation: &Invitation, state: InvitationState) -> Result<(), E
         InvitationState::Suspended => {
             "the sender of this invitation can no longer invite you, or its project or team is gone: ask for a new one".to_owned()
         }
-    }))
+    };
+    Err(Error::refused(message))
 }

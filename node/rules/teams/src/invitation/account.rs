@@ -70,8 +70,8 @@ fn require_free(ctx: &Context<'_>, mounts: &MountTable, name: &str) -> Result<()
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "somebody has the name {name} already. If that is the same person, they need no invitation and can be added as a \
-         member; else the invitation needs another name"
+        "somebody has the name {name} already. If that is the same person, add them as a member without an invitation. \
+         Otherwise, choose another name"
     )))
 }
 
@@ -90,9 +90,9 @@ fn meaning_of_name(ctx: &Context<'_>, name: &str, entity_id: &str) -> Result<Opt
     };
     for held in who.policies.iter().map(String::as_str).chain([policy::name::DEFAULT]) {
         let found = policy::store::named(ctx.view, ctx.barrier, held)?;
-        if found
-            .is_some_and(|found| found.policy.document.is_some() || found.policy.rules.iter().any(uses_name))
-        {
+        let may_use_name = found
+            .is_some_and(|found| found.policy.document.is_some() || found.policy.rules.iter().any(uses_name));
+        if may_use_name {
             return Ok(Some(format!("the policy {held} can give rights by a person's name")));
         }
     }

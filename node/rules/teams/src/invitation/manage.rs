@@ -61,7 +61,8 @@ pub fn create(
     let (common, mount) = requested(ctx, actor, &mut draft, first, &request)?;
     if names.len() * (common.projects.len() + common.teams.len()) > MEMBERSHIPS_MAX {
         return Err(Error::invalid(format!(
-            "people times projects can be at most {MEMBERSHIPS_MAX}: invite fewer at a time"
+            "the number of people times the number of projects and teams can be at most {MEMBERSHIPS_MAX}: invite fewer \
+             people at a time"
         )));
     }
 
@@ -149,7 +150,8 @@ fn requested(
     let teams = requested_teams(ctx, actor, request)?;
     let role = match (request.administrator, named.is_empty()) {
         (true, true) if request.role.is_none() => {
-            ensure_administrator_policy(ctx, actor, draft).map(|()| ADMINISTRATOR)?
+            ensure_administrator_policy(ctx, actor, draft)?;
+            ADMINISTRATOR
         }
         (true, _) => {
             return Err(Error::invalid("an administrator manages all projects: name no project and no role"));
@@ -216,13 +218,15 @@ fn present_name(ctx: &Context<'_>, typed: &str) -> Result<String, Error> {
 fn approval_warning(actor: &Actor<'_>, project: &Project) -> Option<String> {
     let demands_approval =
         project.environments.iter().any(|one| project.approves_changes(actor.mounts, &one.name));
-    (demands_approval && !actor.is_administrator()).then(|| {
-        format!(
-            "Where {0} demands approval, you cannot approve the changes of people whom you invite, since you could use their \
-             links yourself. After they have joined, an administrator can lift that: conclave project member confirm {0} PERSON",
-            project.name
-        )
-    })
+    if !demands_approval || actor.is_administrator() {
+        return None;
+    }
+
+    Some(format!(
+        "Where {0} demands approval, you cannot approve the changes of people whom you invite, since you could use their \
+         links yourself. After they have joined, an administrator can lift that: conclave project member confirm {0} PERSON",
+        project.name
+    ))
 }
 
 /// Builds an invitation that has no ID, projects, role or teams yet.
@@ -268,11 +272,12 @@ fn ensure_administrator_policy(
             return Ok(());
         };
         let acl = Acl::compile(&[present], &Subject::default(), ctx.now_ms)?;
-        lock_out::administers(&acl, [ADMINISTRATOR].into_iter()).then_some(()).ok_or_else(|| {
-            Error::invalid(format!(
+        if !lock_out::administers(&acl, [ADMINISTRATOR].into_iter()) {
+            return Err(Error::invalid(format!(
                 "a policy named {ADMINISTRATOR} exists, and does not let its holders write policies: widen or delete it"
-            ))
-        })
+            )));
+        }
+        Ok(())
     })
 }
 
@@ -297,7 +302,7 @@ pub(super) fn pending_within_limits(
     if all > STORED_MAX || own > STORED_BY_SPONSOR_MAX {
         return Err(Error::invalid(format!(
             "a cluster keeps at most {STORED_MAX} recent invitations, and {STORED_BY_SPONSOR_MAX} of a maintainer: revoke \
-             some, or map a group of OIDC or LDAP to the role"
+             some, or give the role to an OIDC or LDAP group"
         )));
     }
     Ok(pending)

@@ -55,7 +55,8 @@ pub fn reset(
         draft.step(ctx, "identity", |ctx, _, txn| identity::plan_refuse_tokens(ctx, txn, &entity.id))?;
     draft.step(ctx, &user_path, |ctx, _, txn| {
         let devices = mfa::fingerprints(ctx, &entity.id)?;
-        invited::end_password(ctx, mount, &name, &devices).map(|ended| txn.append(ended))
+        txn.append(invited::end_password(ctx, mount, &name, &devices)?);
+        Ok(())
     })?;
 
     let ttl_s = payload.parse()?.ttl.get()?.unwrap_or(TTL_S_DEFAULT);
@@ -176,8 +177,8 @@ fn left_open(mounts: &MountTable, own: &Mount, entity: &Entity, extent: &Extent)
         Vec::from_iter(extent.staying.iter().map(|(name, count)| format!("{name}: {count}"))).join(", ");
     if !counts.is_empty() {
         warnings.push(format!(
-            "What else the person holds or has made stays valid ({counts}). If a stranger may have used the account, list \
-             it with 'conclave identity offboard -dry-run {id}', and revoke their credentials with 'conclave leaked -revoke ID'"
+            "Everything else that the person holds or has made stays valid ({counts}). If a stranger may have used the account, list \
+             it all with 'conclave identity offboard -dry-run {id}', and revoke their credentials with 'conclave leaked -revoke ID'"
         ));
     }
 
@@ -207,9 +208,12 @@ pub fn finding(ctx: &Context<'_>, acl: &Acl, mounts: &MountTable) -> Result<Opti
         })?;
     }
 
+    if count == 0 {
+        return Ok(None);
+    }
+
     let commands = names.iter().map(|name| format!("conclave auth reset {}", quoted(name))).collect();
     names.insert(0, format!("Invited people who now log in with a password alone: {count}"));
     let remedy = "Have them set up a second factor in the console, or send them a reset link";
-    Ok((count > 0)
-        .then(|| Finding { commands, ..Finding::new("second-factor-removed", names.join("; "), remedy) }))
+    Ok(Some(Finding { commands, ..Finding::new("second-factor-removed", names.join("; "), remedy) }))
 }

@@ -36,7 +36,8 @@ pub fn state(
     mounts: &MountTable,
     invitation: &Invitation,
 ) -> Result<InvitationState, Error> {
-    if !invitation.is_pending(ctx.view.clock_jump().time_for_issued(invitation.created_ms, ctx.now_ms)) {
+    let now_ms = ctx.view.clock_jump().time_for_issued(invitation.created_ms, ctx.now_ms);
+    if !invitation.is_pending(now_ms) {
         return Ok(if invitation.accepted_ms.is_some() {
             InvitationState::Accepted
         } else {
@@ -148,8 +149,9 @@ fn could_make(
     }
 
     let administers = || lock_out::administers(&acl, policies.iter().map(String::as_str));
-    Ok(rights(invitation).iter().all(|right| acl.holds(right))
-        && (!invitation.sponsors.is_empty() || administers()))
+    let has_rights = rights(invitation).iter().all(|right| acl.holds(right));
+    let needs_administrator = invitation.sponsors.is_empty();
+    Ok(has_rights && (!needs_administrator || administers()))
 }
 
 /// Makes `txn` require that the record at `key` stays unchanged, or stays absent.

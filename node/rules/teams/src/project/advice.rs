@@ -46,7 +46,11 @@ pub fn without_mount(ctx: &Context<'_>, actor: &Actor<'_>, path: &str) -> Option
 /// Returns a warning for a successful write into an environment that the project does not have.
 pub fn written(ctx: &Context<'_>, actor: &Actor<'_>, api_path: &str) -> Option<String> {
     let Place { project, endpoint, environment, .. } = Place::find(ctx, actor, api_path)?;
-    let unknown = project.environment(environment).err().filter(|_| endpoint == "data")?;
+    if endpoint != "data" {
+        return None;
+    }
+
+    let unknown = project.environment(environment).err()?;
     Some(format!("No role or service reads {}, since {unknown}", quoted(&project.folder(environment))))
 }
 
@@ -59,14 +63,16 @@ pub fn moved(ctx: &Context<'_>, actor: &Actor<'_>, from: &str, to: &str) -> Resu
         }
         Ok(())
     })?;
+    if names.is_empty() {
+        return Ok(None);
+    }
+
     names.sort_unstable();
-    Ok((!names.is_empty()).then(|| {
-        format!(
-            "These projects still grant access to the old path: {}. Run for each: conclave project update NAME -mount={}",
-            names.join(", "),
-            quoted(to)
-        )
-    }))
+    Ok(Some(format!(
+        "These projects still grant access to the old path: {}. Run for each: conclave project update NAME -mount={}",
+        names.join(", "),
+        quoted(to)
+    )))
 }
 
 /// Returns advice for a request that policies have refused, or `None` if neither the caller's role nor an

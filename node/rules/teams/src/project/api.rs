@@ -132,9 +132,12 @@ pub fn read(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Reply<Pr
         drift: drift::of(ctx, mounts, &project)?.into_iter().map(|(problem, _)| problem).collect(),
     };
 
-    let warning = is_cut.then(|| format!("Only {} members of each group are shown", member::MEMBERS_MAX));
-    let waiting = super::expiry::waiting(ctx, mounts, &project)?.into_iter().map(|finding| finding.problem);
-    Ok(Reply { warnings: waiting.chain(warning).collect(), ..Reply::of(&shown) })
+    let waiting = super::expiry::waiting(ctx, mounts, &project)?;
+    let mut warnings = Vec::from_iter(waiting.into_iter().map(|finding| finding.problem));
+    if is_cut {
+        warnings.push(format!("Only {} members of each group are shown", member::MEMBERS_MAX));
+    }
+    Ok(Reply { warnings, ..Reply::of(&shown) })
 }
 
 pub fn write(
@@ -187,18 +190,22 @@ pub fn write(
             Err(error) => return Err(error),
         }
     }
-    names.map_or(Ok(()), |names| settings::set_environments(ctx, &mount, &mut project, &names))?;
+    if let Some(names) = names {
+        settings::set_environments(ctx, &mount, &mut project, &names)?;
+    }
     for name in request.add_environments.get()?.unwrap_or_default() {
         settings::add_environment(ctx, &mount, &mut project, &name)?;
     }
     settings::apply(&mut project, &request)?;
 
     // Check the caller's rights for the result, and plan the writes.
-    before.as_ref().map_or(Ok(()), |before| settings::check_change(ctx, actor, &mount, before, &project))?;
+    if let Some(before) = &before {
+        settings::check_change(ctx, actor, &mount, before, &project)?;
+    }
     if grants_anew {
-        let mut rights =
-            generated::paths(&project).into_iter().map(|path| Right::new(Operation::Write, path));
-        rights.try_for_each(|right| actor.acl().require(&right))?;
+        for path in generated::paths(&project) {
+            actor.acl().require(&Right::new(Operation::Write, path))?;
+        }
         draft.warnings.extend(moved::release_used_names(ctx, actor.mounts, &mut project)?);
     }
     generated::put_or_repair(ctx, &mut draft, &project, repairs)?;
@@ -288,13 +295,15 @@ fn first_environments(
 ) -> Result<Vec<String>, Error> {
     let found = settings::names_in_folder(ctx, actor, mount, name)?;
     let folder = format!("{}{name}/", mount.path());
-    if found.is_empty() == adopts {
-        return Err(Error::invalid(match adopts {
-            true => format!(
-                "{folder} has no secrets to adopt: check the name and the mount, or create the project"
-            ),
-            false => format!("{folder} has secrets already: adopt the folder, or choose another name"),
-        }));
+    if adopts && found.is_empty() {
+        return Err(Error::invalid(format!(
+            "{folder} has no secrets to adopt: check the name and the mount, or create the project"
+        )));
+    }
+    if !adopts && !found.is_empty() {
+        return Err(Error::invalid(format!(
+            "{folder} has secrets already: adopt the folder, or choose another name"
+        )));
     }
 
     let names = given.unwrap_or_else(|| match adopts {
@@ -353,12 +362,12 @@ fn unguarded_warnings(ctx: &Context<'_>, project: &Project) -> Result<Vec<String
             }
         })?;
     }
-    warnings.extend((count > 0).then(|| {
-        format!(
+    if count > 0 {
+        warnings.push(format!(
             "References that bypass an approval, which 'conclave doctor' lists: {count}. {}",
             unguarded::REMEDY
-        )
-    }));
+        ));
+    }
 
     for one in &project.environments {
         let shares = one
@@ -385,10 +394,14 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Pl
         let path = quoted(&path);
         format!("{environment} still reads {path}. To remove that share: conclave project share -remove {environment} {path}")
     }));
-    let former_folders = moved::folders(&project).into_iter();
-    warnings.extend(
-        former_folders
-            .map(|(former, present)| format!("{0}{former} no longer leads to {0}{present}, which locks out services whose secrets refer to the former path. To undo that: conclave trash restore sys/projects/{1}", project.mount, project.fixed_name())),
-    );
+
+    for (former, present) in moved::folders(&project) {
+        warnings.push(format!(
+            "{0}{former} no longer leads to {0}{present}, which locks out services whose secrets refer to the former path. \
+             To undo that: conclave trash restore sys/projects/{1}",
+            project.mount,
+            project.fixed_name()
+        ));
+    }
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::no_content() } })
 }

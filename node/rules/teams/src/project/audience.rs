@@ -84,7 +84,7 @@ impl Audiences {
         let is_wider = |project: &Project, one: &Environment| project.id != owner.id || !one.production;
         let Some((project, one, _)) = self.environments().find(|(.., folder)| is_at_or_below(target, folder))
         else {
-            return Some(format!("all whose policies allow {target}, which is in no environment"));
+            return Some(format!("everybody whose policies allow {target}, which is in no environment"));
         };
         if is_wider(project, one) {
             let people = if one.production { "the maintainers" } else { "all members" };

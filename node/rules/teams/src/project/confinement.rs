@@ -70,6 +70,6 @@ pub fn finding(ctx: &Context<'_>, acl: &Acl) -> Result<Option<Finding>, Error> {
     }
 
     problems.insert(0, format!("Services that read more than their preview inherits: {count}"));
-    let remedy = "Let the preview expire. Or, once all nodes are upgraded, remove all of its services and add them again";
+    let remedy = "Let the preview expire. Or, once all nodes are upgraded, remove all of the preview's services and add them again";
     Ok(Some(Finding { commands, ..Finding::new("preview-services", problems.join("; "), remedy) }))
 }

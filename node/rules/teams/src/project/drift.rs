@@ -79,11 +79,13 @@ pub(super) fn of(
 
     for service in &project.services {
         let role = project.service_role(service);
-        if !service
-            .mount(mounts)
-            .map_or(Ok(false), |mount| has_login_role(ctx, service.method, mount, &role))?
-        {
-            let (folder, name) = (project.folder(&service.environment), &service.name);
+        let can_log_in = match service.mount(mounts) {
+            Some(mount) => has_login_role(ctx, service.method, mount, &role)?,
+            None => false,
+        };
+        if !can_log_in {
+            let folder = project.folder(&service.environment);
+            let name = &service.name;
             let problem = format!("the service {name} of {folder} cannot log in, since its role is gone");
             let trashed =
                 mounts.trashed.iter().find(|trashed| trashed.record.accessor == service.mount_accessor);
@@ -98,12 +100,10 @@ pub(super) fn of(
         }
     }
 
-    all.extend(stray_roles(ctx, mounts, project)?.into_iter().map(|path| {
-        (
-            format!("{path} is no service of {}, and can still log in", project.name),
-            format!("conclave delete {}", quoted(&path)).into(),
-        )
-    }));
+    for path in stray_roles(ctx, mounts, project)? {
+        let problem = format!("{path} is not a service of {}, but can still log in", project.name);
+        all.push((problem, format!("conclave delete {}", quoted(&path)).into()));
+    }
     Ok(all)
 }
 
@@ -114,12 +114,8 @@ fn stray_roles(ctx: &Context<'_>, mounts: &MountTable, project: &Project) -> Res
     let mut paths = Vec::new();
     for mount in mounts.iter().filter(|mount| mount.is_auth()) {
         for kind in [Kind::AppRole, Kind::KubernetesRole, Kind::JwtRole] {
-            for role in stored::names_below(
-                ctx.view,
-                ctx.barrier,
-                &ctx.barrier.key(kind, [mount.uuid()]),
-                ctx.now_ms,
-            )? {
+            let roles_key = ctx.barrier.key(kind, [mount.uuid()]);
+            for role in stored::names_below(ctx.view, ctx.barrier, &roles_key, ctx.now_ms)? {
                 if role.starts_with(&prefix)
                     && project.services.iter().all(|service| project.service_role(service) != role)
                 {
@@ -134,7 +130,8 @@ fn stray_roles(ctx: &Context<'_>, mounts: &MountTable, project: &Project) -> Res
 /// Returns `doctor`'s finding about drift. Drift in projects that the caller may not read is only counted.
 pub fn finding(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Option<Finding>, Error> {
     let Review { acl, mounts, .. } = examiner.review;
-    let (mut count, mut named) = (0, Vec::new());
+    let mut count = 0;
+    let mut named = Vec::new();
     Project::each(ctx, |project| {
         let found = of(ctx, mounts, &project)?;
         count += found.len();
@@ -144,6 +141,9 @@ pub fn finding(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Option<Find
         }
         Ok(())
     })?;
+    if count == 0 {
+        return Ok(None);
+    }
 
     let mut problems = vec![format!("Parts of projects were changed from outside: {count}")];
     let mut commands = Vec::new();
@@ -163,6 +163,5 @@ pub fn finding(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Option<Find
 
     let remedy =
         "Restore them from the trash, or generate them again. Put rules of your own into another policy";
-    Ok((count > 0)
-        .then(|| Finding { commands, ..Finding::new("project-drift", problems.join("; "), remedy) }))
+    Ok(Some(Finding { commands, ..Finding::new("project-drift", problems.join("; "), remedy) }))
 }

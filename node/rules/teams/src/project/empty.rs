@@ -50,12 +50,14 @@ pub fn finding(
         }
         Ok(())
     })?;
+    if count == 0 {
+        return Ok(None);
+    }
 
     problems.insert(0, format!("Environments that have services but no secret: {count}"));
     let remedy = "Bring the secrets back, set new keys, or remove the services. 'conclave trash list' shows removed secrets. \
                   To rename a project, move its secrets back and use 'conclave project rename'";
-    Ok((count > 0)
-        .then(|| Finding { commands, ..Finding::new("empty-environment", problems.join("; "), remedy) }))
+    Ok(Some(Finding { commands, ..Finding::new("empty-environment", problems.join("; "), remedy) }))
 }
 
 /// Returns commands that give an empty environment secrets again: by undeleting them, by moving them back, or

@@ -65,8 +65,11 @@ pub(super) fn waiting(
             "The preview {folder} has expired, and is kept because the services of {} need its secrets",
             list_dependents(project, &dependents)
         );
-        let finding =
-            Finding::new("preview-in-use", problem, "Change the references to it. It is then removed");
+        let finding = Finding::new(
+            "preview-in-use",
+            problem,
+            "Change the references to the preview's secrets. The preview is then removed",
+        );
         findings.push(
             finding.with_command(format!("conclave kv references -recursive {}{folder}", project.mount)),
         );

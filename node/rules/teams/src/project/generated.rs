@@ -140,9 +140,11 @@ pub fn plan_write(
     // Write the policies that change, and delete those that are no longer generated.
     let mut earlier = before.as_ref().map(policies::of).unwrap_or_default();
     for (name, text) in policies::of(project) {
-        let (expected, present) =
-            (earlier.remove(&name), store::text(ctx.view, ctx.barrier, ctx.now_ms, &name)?);
-        if (if repairs { &present } else { &expected }).as_ref() == Some(&text) {
+        let expected = earlier.remove(&name);
+        let present = store::text(ctx.view, ctx.barrier, ctx.now_ms, &name)?;
+        // Without `repairs`, an edited policy is left alone as long as its generated text stays the same.
+        let baseline = if repairs { &present } else { &expected };
+        if baseline.as_ref() == Some(&text) {
             continue;
         }
         if !repairs && present != expected {
@@ -157,8 +159,10 @@ pub fn plan_write(
     delete_policies(ctx, txn, earlier.keys())?;
 
     // The groups are written only for a new project, or to repair them.
-    for name in Role::ALL.iter().map(|&role| project.role_name(role)).filter(|_| repairs || before.is_none())
-    {
+    if before.is_some() && !repairs {
+        return Ok(());
+    }
+    for name in Role::ALL.iter().map(|&role| project.role_name(role)) {
         let mut attached = match identity::group_by_name(ctx, &name)? {
             Some(_) if !repairs => return Err(taken("group", &name)),
             found => found.map(|found| found.value.policies).unwrap_or_default(),
@@ -195,14 +199,19 @@ pub fn plan_delete(
 /// leave a folder that needs approvals with nobody to approve its changes.
 fn check_removals(mounts: &MountTable, before: &Project, after: Option<&Project>) -> Result<(), Error> {
     for name in before.environments.iter().map(|one| &one.name) {
-        let (kept, folder) = (after.filter(|after| after.environment(name).is_ok()), before.folder(name));
-        if let Some(service) = before.services.iter().find(|one| kept.is_none() && one.environment == *name) {
+        let folder = before.folder(name);
+        let kept = after.filter(|after| after.environment(name).is_ok());
+        if kept.is_none()
+            && let Some(service) = before.services.iter().find(|one| one.environment == *name)
+        {
             return Err(Error::invalid(format!(
                 "{folder} still has services. Remove each first: conclave project service remove {folder} {}",
                 service.name
             )));
         }
-        if kept.is_none_or(|after| after.mount != before.mount) && before.approves_changes(mounts, name) {
+
+        let leaves_folder = kept.is_none_or(|after| after.mount != before.mount);
+        if leaves_folder && before.approves_changes(mounts, name) {
             return Err(Error::invalid(format!(
                 "{folder} demands the approval of changes: first take it out of -approve-changes with 'conclave project update'"
             )));

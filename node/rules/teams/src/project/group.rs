@@ -82,12 +82,9 @@ pub fn write(
 
     let raised = (wanted > before).then(|| project.role_name(role));
     let anybody = any_member(ctx, mount, &group.id, name.trim())?;
-    draft.warnings.extend(precedence::RoleCheck::default().run(
-        ctx,
-        actor,
-        anybody,
-        raised.as_deref().as_slice(),
-    )?);
+    let warning = precedence::RoleCheck::default().run(ctx, actor, anybody, raised.as_deref().as_slice())?;
+    draft.warnings.extend(warning);
+
     if wanted > before {
         let sponsors = sponsor::given_by(ctx, actor, &project)?;
         draft.step(ctx, &project.path(), |ctx, _, txn| {
@@ -143,7 +140,7 @@ fn find_or_create(
     let own = format!("{PREFIX}{accessor}.{name}");
     if identity::group_by_name(ctx, &own)?.is_some() {
         return Err(Error::invalid(format!(
-            "the group {own:?} stands for another one: ask an administrator to rename it"
+            "the group {own:?} exists, but does not stand for this external group: ask an administrator to rename it"
         )));
     }
 
@@ -171,7 +168,9 @@ pub(super) fn set(
     for &role in Role::ALL {
         let mut own = member::role_group(ctx, project, role)?;
         let is_in = own.member_group_ids.contains(id);
-        before = before.max(is_in.then_some(role));
+        if is_in {
+            before = before.max(Some(role));
+        }
         match (is_in, wanted == Some(role)) {
             (true, false) => own.member_group_ids.retain(|other| other != id),
             (false, true) if own.member_group_ids.len() < GROUPS_MAX => own.member_group_ids.push(id.clone()),

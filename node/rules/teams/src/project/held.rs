@@ -143,11 +143,9 @@ impl Grant {
             }
             Self::Service(login) => {
                 let mut parts = login.role.rsplit('.');
-                format!(
-                    "the service {} of {}",
-                    parts.next().unwrap_or_default(),
-                    folder(parts.next().unwrap_or_default())
-                )
+                let name = parts.next().unwrap_or_default();
+                let environment = parts.next().unwrap_or_default();
+                format!("the service {name} of {}", folder(environment))
             }
             Self::Share { environment, id } => {
                 let present = find(environment).and_then(|one| one.shared.by_id(id));

@@ -47,8 +47,11 @@ pub fn require_free(ctx: &Context<'_>, txn: &mut Txn, name: &str, id: &str) -> R
         let revision = ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision);
         txn.require(key, revision);
     }
-    let other = owner(ctx, name)?.filter(|other| other.id != id);
-    other.map_or(Ok(()), |other| Err(name_taken(name, &other)))
+
+    match owner(ctx, name)? {
+        Some(other) if other.id != id => Err(name_taken(name, &other)),
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn name_taken(name: &str, other: &Project) -> Error {

@@ -85,16 +85,11 @@ pub fn load(ctx: &Context<'_>, project: &str, grant: &Grant) -> Result<Option<En
 /// Returns all entries of the project with this fixed name.
 pub fn of_project(ctx: &Context<'_>, project: &str) -> Result<Vec<Entry>, Error> {
     let mut entries = Vec::new();
-    stored::each_below(
-        ctx.view,
-        ctx.barrier,
-        &ctx.barrier.key(Kind::Grant, [project]),
-        0,
-        |_, entry: Entry| {
-            entries.push(entry);
-            Ok(())
-        },
-    )?;
+    let prefix = ctx.barrier.key(Kind::Grant, [project]);
+    stored::each_below(ctx.view, ctx.barrier, &prefix, 0, |_, entry: Entry| {
+        entries.push(entry);
+        Ok(())
+    })?;
     Ok(entries)
 }
 
@@ -118,16 +113,16 @@ fn with_merged(ctx: &Context<'_>, grant: &Grant) -> Result<Vec<Grant>, Error> {
 
 /// Records in the ledger what a transaction grants and withdraws, whichever route it came from.
 pub fn track(ctx: &mut Context<'_>, txn: &mut Txn, maker: impl Fn() -> Maker) -> Result<(), Error> {
-    note(ctx, txn, &maker, false)
+    record_decisions(ctx, txn, &maker, false)
 }
 
 /// Like [`track`], for a restore, rollback or import. A grant that merely comes back keeps its maker.
 pub fn track_replay(ctx: &mut Context<'_>, txn: &mut Txn, maker: impl Fn() -> Maker) -> Result<(), Error> {
-    note(ctx, txn, &maker, true)
+    record_decisions(ctx, txn, &maker, true)
 }
 
 /// Compares the grants before and after `txn`, and appends a ledger entry for each decision to `txn`.
-fn note(
+fn record_decisions(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     maker: &dyn Fn() -> Maker,
@@ -163,9 +158,14 @@ fn note(
 
             // The time must grow with each change, because a restore keeps the later of two entries.
             let changed_ms = known.as_ref().map_or(0, |known| known.changed_ms + 1).max(ctx.now_ms);
+
+            // Keep only the raises that start below both the old and the new role.
             let mut raises = known.map(|known| known.raises).unwrap_or_default();
             raises.retain(|raise| raise.from < from.min(role));
-            raises.extend((from < role).then(|| Raise { from, maker: maker(), at_ms: ctx.now_ms }));
+            if from < role {
+                raises.push(Raise { from, maker: maker(), at_ms: ctx.now_ms });
+            }
+
             let service = held::service(ctx, &project, grant)?;
             let share = match from {
                 Some(_) => held::share(ctx, &project, grant)?,
@@ -175,6 +175,7 @@ fn note(
                 let Maker { entity_id, name, .. } = maker();
                 Maker { entity_id, name, ..Maker::default() }
             });
+
             for grant in with_merged(ctx, grant)? {
                 let key = key(ctx, &project, &grant);
                 notes.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
@@ -212,9 +213,11 @@ fn changed_projects(ctx: &Context<'_>, txn: &Txn) -> Result<BTreeSet<String>, Er
         } else if Kind::Group.matches(&write.key) {
             let group: Group = serde_json::from_slice(&ctx.barrier.open(&write.key, sealed)?.payload)
                 .map_err(|_| stored::unknown())?;
-            projects.extend(
-                group.name.strip_prefix("project.").and_then(|rest| Some(rest.split_once('.')?.0.to_owned())),
-            );
+            if let Some(rest) = group.name.strip_prefix("project.")
+                && let Some((fixed_name, _)) = rest.split_once('.')
+            {
+                projects.insert(fixed_name.to_owned());
+            }
             projects.extend(Team::of(group).map(|team| team.scope()));
         }
     }

@@ -164,6 +164,8 @@ pub(super) fn names(
 
     let unnamed = secrets.len() - names.len();
     names.dedup();
-    names.extend((unnamed > 0).then(|| format!("secrets that are not named here ({unnamed})")));
+    if unnamed > 0 {
+        names.push(format!("secrets that are not named here ({unnamed})"));
+    }
     Ok((!names.is_empty()).then(|| names.join(", ")))
 }

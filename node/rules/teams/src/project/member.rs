@@ -66,8 +66,10 @@ impl Rosters {
                 for id in ids.iter().take(MEMBERS_MAX) {
                     roster.by_id.entry(id.clone()).or_insert_with(|| (role, via.cloned()));
                 }
-                for id in group.member_group_ids.iter().filter(|id| seen.insert((*id).clone())) {
-                    open.extend(self.group(ctx, id)?);
+                for id in &group.member_group_ids {
+                    if seen.insert(id.clone()) {
+                        open.extend(self.group(ctx, id)?);
+                    }
                 }
             }
         }
@@ -127,7 +129,7 @@ fn by_name(ctx: &Context<'_>, mounts: &MountTable, project: &Project, name: &str
         Match::Entity(entity) => by_id(ctx, project, &entity.id)?,
         Match::Login(..) => None,
     };
-    found.ok_or_else(|| Error::invalid(format!("{name:?} is no member of {}", project.name)))
+    found.ok_or_else(|| Error::invalid(format!("{name:?} is not a member of {}", project.name)))
 }
 
 /// Returns the login mount at which a group is known, with its trailing slash, and the group's name there.
@@ -136,10 +138,8 @@ pub(crate) fn origin<'a>(mounts: &'a MountTable, group: &'a Group) -> [&'a str; 
     let Some(alias) = &group.alias else {
         return team::name_of(group).map_or(["", &group.name], |team| ["team/", team]);
     };
-    [
-        mounts.iter().find(|mount| mount.accessor() == alias.mount_accessor).map_or("", Mount::own_path),
-        &alias.name,
-    ]
+    let mount = mounts.iter().find(|mount| mount.accessor() == alias.mount_accessor);
+    [mount.map_or("", Mount::own_path), &alias.name]
 }
 
 /// Returns the display name of an entity, even if the entity was deleted.
@@ -206,16 +206,20 @@ pub fn set(
     for &role in Role::ALL {
         let group = draft.read(ctx, |ctx| role_group(ctx, project, role))?;
         let is_in = entity.group_ids.contains(&group.id);
-        before = before.max(is_in.then_some(role));
-        if is_in == (wanted == Some(role)) {
+        if is_in {
+            before = before.max(Some(role));
+        }
+        let should_be_in = wanted == Some(role);
+        if is_in == should_be_in {
             continue;
         }
-        if !is_in && identity::member_ids(ctx, &group.id, MEMBERS_MAX)?.len() >= MEMBERS_MAX {
+
+        if should_be_in && identity::member_ids(ctx, &group.id, MEMBERS_MAX)?.len() >= MEMBERS_MAX {
             return Err(Error::invalid(format!(
                 "a role has at most {MEMBERS_MAX} members by name: map a group instead"
             )));
         }
-        draft.set_member(ctx, &group.id, entity_id, !is_in)?;
+        draft.set_member(ctx, &group.id, entity_id, should_be_in)?;
         if wanted.is_none() {
             draft.step(ctx, &project.path(), |ctx, _, txn| timed::plan_end(ctx, txn, &entity, &group.id))?;
         }
@@ -237,12 +241,14 @@ pub fn set(
 pub(super) fn left_open(ctx: &Context<'_>, project: &Project) -> Result<Option<String>, Error> {
     let services = project.services.len();
     let shared = share::outgoing(ctx, project)?.len();
-    Ok((services + shared > 0).then(|| {
-        format!(
-            "What a maintainer has set up keeps working (services: {services}, shared secrets: {shared}). Review both, and give \
-             a new secret to each service whose secret they have seen"
-        )
-    }))
+    if services + shared == 0 {
+        return Ok(None);
+    }
+
+    Ok(Some(format!(
+        "The services and shares that a maintainer has set up keep working (services: {services}, shared secrets: {shared}). \
+         Review both, and give a new secret to each service whose secret the maintainer has seen"
+    )))
 }
 
 /// Finds or creates the entity of a person who is to join a project or a team.
@@ -288,7 +294,7 @@ pub(crate) fn is_for_programs(mount: &Mount) -> bool {
 pub(super) fn check_program(actor: &Actor<'_>, entity: &Entity) -> Result<(), Error> {
     let mut for_programs = actor.mounts.iter().filter(|mount| is_for_programs(mount));
     if for_programs.any(|mount| entity.alias_at(mount.accessor()).is_some()) {
-        actor.require_administrator("make a member of a program: add a service instead")?;
+        actor.require_administrator("add a program as a member: add a service instead")?;
     }
     Ok(())
 }
@@ -302,7 +308,7 @@ pub(super) fn invitation_warning(
     let name = display_name(entity);
     Ok(sponsor::is_invited_by_other(ctx, actor, &entity.id)?.then(|| {
         format!(
-            "Another maintainer has invited {name:?} and chosen that name: check that it is whom you mean"
+            "Another maintainer has invited {name:?} and chosen that name: check that this is the person you mean"
         )
     }))
 }
@@ -327,15 +333,11 @@ pub fn write(
     set(ctx, &mut draft, &project, &entity.id, Some(role), &sponsors)?;
     let member = draft.read(ctx, |ctx| by_id(ctx, &project, &entity.id))?.ok_or(Error::NotFound)?;
 
-    draft.warnings.extend(by_group(actor.mounts, &member));
+    draft.warnings.extend(group_role_warning(actor.mounts, &member));
     let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &mut sponsor::Lookup::new(&project)))?;
     let raised = (Some(role) > before).then(|| project.role_name(role));
-    draft.warnings.extend(RoleCheck::default().run(
-        ctx,
-        actor,
-        member.person,
-        raised.as_deref().as_slice(),
-    )?);
+    let warning = RoleCheck::default().run(ctx, actor, member.person, raised.as_deref().as_slice())?;
+    draft.warnings.extend(warning);
     Ok(draft.finish(Reply::of(&shown)))
 }
 
@@ -344,7 +346,7 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &st
     let id = by_name(ctx, actor.mounts, &project, name)?.person.entity.id;
     set(ctx, &mut draft, &project, &id, None, &Sponsors::new())?;
     let left = draft.read(ctx, |ctx| by_id(ctx, &project, &id))?;
-    draft.warnings.extend(left.and_then(|member| by_group(actor.mounts, &member)));
+    draft.warnings.extend(left.and_then(|member| group_role_warning(actor.mounts, &member)));
 
     // Nothing is written if the member has their role only through a group. The warning about that group then
     // becomes the error message.
@@ -353,7 +355,7 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &st
 }
 
 /// Returns a warning if a member keeps a role through a team or group.
-fn by_group(mounts: &MountTable, member: &Member) -> Option<String> {
+fn group_role_warning(mounts: &MountTable, member: &Member) -> Option<String> {
     let group = member.via.as_ref()?;
     let name = display_name(&member.person.entity);
     let way = match team::name_of(group) {

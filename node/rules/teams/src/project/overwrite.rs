@@ -23,9 +23,9 @@ pub fn warning(
     body: &Map<String, Value>,
 ) -> Result<Option<String>, Error> {
     let found = rights.table.resolve(api_path).filter(|(mount, _)| mount.is_versioned());
-    let found =
-        found.and_then(|(mount, rest)| Some((mount, SecretPath::parse(rest.strip_prefix("data/")?).ok()?)));
-    let Some((mount, path)) = found else { return Ok(None) };
+    let Some((mount, rest)) = found else { return Ok(None) };
+    let Some(secret) = rest.strip_prefix("data/") else { return Ok(None) };
+    let Ok(path) = SecretPath::parse(secret) else { return Ok(None) };
 
     let (name, below) = path.as_str().split_once('/').unwrap_or((path.as_str(), ""));
     let (environment, leaf) = below.split_once('/').unwrap_or((below, "."));

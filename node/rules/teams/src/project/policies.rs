@@ -47,7 +47,10 @@ pub fn check_literal(path: &str) -> Result<(), Error> {
 }
 
 fn of_role(project: &Project, role: Role) -> String {
-    let (mut rules, own, maintains) = (Rules::new(project), project.path(), role == Role::Maintainer);
+    let mut rules = Rules::new(project);
+    let own = project.path();
+    let maintains = role == Role::Maintainer;
+
     for one in &project.environments {
         rules.allow_names(one);
         if maintains || !one.production {
@@ -195,7 +198,7 @@ impl<'a> Rules<'a> {
         for (pattern, capabilities) in self.by_pattern {
             let capabilities = Vec::from_iter(capabilities).join("\", \"");
             writeln!(text, "path \"{pattern}\" {{ capabilities = [\"{capabilities}\"] }}")
-                .expect("it is in memory");
+                .expect("writing to a String cannot fail");
         }
         text
     }

@@ -45,7 +45,8 @@ impl RoleCheck {
         who: ResolvedEntity,
         raised: &[&str],
     ) -> Result<Option<String>, Error> {
-        let (who, role) = (Arc::new(who), self.policies.acl(ctx, raised, &Subject::default())?);
+        let who = Arc::new(who);
+        let role = self.policies.acl(ctx, raised, &Subject::default())?;
         let review = Review { acl: actor.acl(), mounts: actor.mounts, methods: METHODS };
         let logins = review.logins_among(ctx, &mut self.subjects, &who, &mut Vec::new())?;
 
@@ -200,7 +201,7 @@ fn find_lifted_denial(
     widened: &[Widened],
     denying: &BTreeSet<String>,
 ) -> Result<Option<String>, Error> {
-    let judge = |principal: &Principal| {
+    let lifted_denial_of = |principal: &Principal| {
         let mut held = principal.policies();
         let timed = principal.identity.iter().flat_map(|identity| &identity.timed);
         held.extend(timed.filter(|access| ctx.now_ms < access.ends_ms).map(|access| access.policy.as_str()));
@@ -224,7 +225,7 @@ fn find_lifted_denial(
         if found.is_some() {
             return Ok(());
         }
-        found = judge(&principal)?;
+        found = lifted_denial_of(&principal)?;
 
         // The denying or the widened policy may come from a role that the entity logs in with.
         if principal.kind == PrincipalKind::Entity
@@ -232,7 +233,7 @@ fn find_lifted_denial(
             && let Some(identity) = &principal.identity
         {
             for login in review.logins_among(ctx, &mut subjects, identity, &mut Vec::new())? {
-                found = found.take().or(judge(&login)?);
+                found = found.take().or(lifted_denial_of(&login)?);
             }
         }
         Ok(())

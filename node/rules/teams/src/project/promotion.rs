@@ -24,11 +24,11 @@ pub fn retarget(
     // the same name, or one on the side of production that the promotion leaves.
     let is_namesake = old.name == from.name;
     let changes_sides = old.production == from.production && old.production != to.production;
-    let Some(new) =
-        counterpart(&owner, to).filter(|new| new.name != old.name && (is_namesake || changes_sides))
-    else {
+    if !is_namesake && !changes_sides {
         return Ok(None);
-    };
+    }
+
+    let Some(new) = counterpart(&owner, to).filter(|new| new.name != old.name) else { return Ok(None) };
     let below = &reference.path[owner.mount.len() + owner.folder(&old.name).len()..];
     let path = [&owner.mount, &owner.folder(&new.name), below].concat();
 
@@ -37,13 +37,24 @@ pub fn retarget(
     let readers = Readers::load(ctx, table, project, to)?;
     let is_common =
         readers.may_use(reference.path, reference.field) && !readers.may_use(&path, reference.field);
-    Ok((!is_common || (is_namesake && to.production)).then_some(path))
+    let is_promoted_to_production = is_namesake && to.production;
+    if is_common && !is_promoted_to_production {
+        return Ok(None);
+    }
+    Ok(Some(path))
 }
 
 /// Returns the environment of `owner` that has the same name as `to`. If there is none and `to` is
 /// production, returns the owner's production environment, provided that it has only one.
 fn counterpart<'p>(owner: &'p Project, to: &Environment) -> Option<&'p Environment> {
     let namesake = owner.environment(&to.name).ok().filter(|one| one.preview.is_none());
-    let mut production = owner.environments.iter().filter(|one| one.production && to.production);
-    namesake.or_else(|| production.next().filter(|_| production.next().is_none()))
+    if namesake.is_some() || !to.production {
+        return namesake;
+    }
+
+    let mut production = owner.environments.iter().filter(|one| one.production);
+    match (production.next(), production.next()) {
+        (Some(only), None) => Some(only),
+        _ => None,
+    }
 }

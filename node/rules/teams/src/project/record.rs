@@ -207,7 +207,7 @@ impl Project {
     /// environment that is no preview.
     pub fn expiry_ms(&self, environment: &Environment) -> Option<u64> {
         let preview = environment.preview.as_ref()?;
-        Some(self.parent(environment).map_or(0, |_| preview.expires_ms))
+        Some(if self.parent(environment).is_some() { preview.expires_ms } else { 0 })
     }
 
     /// Returns an environment's own shares, and those that it inherits as a preview.

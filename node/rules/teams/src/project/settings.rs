@@ -104,7 +104,11 @@ pub fn add_environment(
     let new = new_environment(ctx, mount, project, name)?;
     let mut names = Vec::from_iter(project.environments.iter().map(|one| one.name.clone()));
     let first_production = project.environments.iter().position(|one| one.production);
-    names.insert(first_production.filter(|_| !new.production).unwrap_or(names.len()), new.name);
+    let index = match first_production {
+        Some(index) if !new.production => index,
+        _ => names.len(),
+    };
+    names.insert(index, new.name);
     set_environments(ctx, mount, project, &names)
 }
 
@@ -161,11 +165,13 @@ pub fn apply(project: &mut Project, request: &ProjectRequest) -> Result<(), Erro
     }
     if let Some(who) = &request.emergency {
         let found = EMERGENCY.iter().find(|(rule, _)| who.known_ignoring_case() == Some(*rule));
-        (project.emergency_role, project.has_emergency_reads) = found
-            .ok_or_else(|| {
-                Error::invalid("emergency must be maintainers, developers-read, developers or nobody")
-            })?
-            .1;
+        let Some(&(_, (role, has_reads))) = found else {
+            return Err(Error::invalid(
+                "emergency must be maintainers, developers-read, developers or nobody",
+            ));
+        };
+        project.emergency_role = role;
+        project.has_emergency_reads = has_reads;
     }
     Ok(())
 }

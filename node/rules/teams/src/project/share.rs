@@ -52,7 +52,7 @@ fn split_key(typed: &str) -> (&str, Option<&str>) {
 }
 
 /// Rewrites a share, as people type it, with the present names of renamed projects and environments.
-fn present(table: &MountTable, typed: &str) -> String {
+fn with_present_names(table: &MountTable, typed: &str) -> String {
     let (path, _) = split_key(typed);
     table.moved_to(path).map_or_else(|| typed.to_owned(), |moved| moved + &typed[path.len()..])
 }
@@ -83,10 +83,12 @@ impl ShareChange {
         typed: &str,
         removes: bool,
     ) -> Result<Self, Error> {
-        let typed = present(actor.mounts, typed.trim_start_matches('/'));
+        let typed = with_present_names(actor.mounts, typed.trim_start_matches('/'));
         let (path, key) = split_key(&typed);
         policies::check_literal(path)?;
-        key.map_or(Ok(()), policies::check_literal)?;
+        if let Some(key) = key {
+            policies::check_literal(key)?;
+        }
 
         let present = &project.environment(environment)?.shared;
         let shared = if removes {
@@ -201,7 +203,9 @@ impl ShareChange {
         if self.removes {
             let lacking =
                 |ctx: &mut Context<'_>| unshared::of_environment(ctx, actor.mounts, (&project, &changed));
-            if !draft.read(ctx, lacking)?.is_subset(&lacking(ctx)?) {
+            let lacking_after = draft.read(ctx, lacking)?;
+            let lacking_before = lacking(ctx)?;
+            if !lacking_after.is_subset(&lacking_before) {
                 draft.warnings.push(self.admit_lockout(&project, &changed)?);
             }
         }
@@ -219,7 +223,9 @@ impl ShareChange {
             return Err(lockout::refusal(&[format!("{problem}: change those references first")]));
         }
         let command = unshared::command(&folder, &path);
-        Ok(format!("{problem}, so its services and members lose these too. To undo that: {command}"))
+        Ok(format!(
+            "{problem}, so its services and members cannot read those secrets either. To undo that: {command}"
+        ))
     }
 
     /// Checks that the author may share the secret, and returns the environment that contains it. Being able
@@ -290,11 +296,16 @@ pub(super) fn follow_rename(
             };
 
             let is_allowed = actor.acl().holds(&right) && !project.approves_changes(actor.mounts, name);
-            let outcome = match is_allowed.then(|| append_planned(ctx, txn, replace)) {
-                None | Some(Err(Error::Refused(_) | Error::Invalid(_))) => RenamedShare::Unchanged,
-                Some(Err(error)) => return Err(error),
-                Some(Ok(())) if shared.iter().any(|one| one.shown() == new) => RenamedShare::Redundant,
-                Some(Ok(())) => RenamedShare::Moved,
+            if !is_allowed {
+                receivers.push((project.folder(name), RenamedShare::Unchanged));
+                continue;
+            }
+
+            let outcome = match append_planned(ctx, txn, replace) {
+                Err(Error::Refused(_) | Error::Invalid(_)) => RenamedShare::Unchanged,
+                Err(error) => return Err(error),
+                Ok(()) if shared.iter().any(|one| one.shown() == new) => RenamedShare::Redundant,
+                Ok(()) => RenamedShare::Moved,
             };
             receivers.push((project.folder(name), outcome));
         }
@@ -370,9 +381,10 @@ pub(super) fn earlier_warning(
 
 /// Validates the secret, folder or key that a new share names.
 fn shared_at(location: &Location<'_>, is_folder: bool, key: Option<&str>) -> Result<Shared, Error> {
-    let path = location.path.as_ref().filter(|_| location.mount.is_versioned());
-    let path =
-        path.ok_or_else(|| Error::invalid("name a secret or a folder in a mount that keeps versions"))?;
+    let path = match location.path.as_ref() {
+        Some(path) if location.mount.is_versioned() => path,
+        _ => return Err(Error::invalid("name a secret or a folder in a mount that keeps versions")),
+    };
     let end = match key {
         None if is_folder => "/".to_owned(),
         None => String::new(),

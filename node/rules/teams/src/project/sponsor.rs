@@ -97,7 +97,8 @@ impl<'a> Lookup<'a> {
         person: &ResolvedEntity,
     ) -> Result<Sponsors, Error> {
         let own_role = member::role_of(self.project, person);
-        let (mut all, mut cleared) = (Sponsors::new(), Sponsors::new());
+        let mut all = Sponsors::new();
+        let mut cleared = Sponsors::new();
         for id in person.entity.ids().chain(&person.direct_group_ids).chain(&person.inherited_group_ids) {
             if !self.known.contains_key(id) {
                 let loaded = self.load(ctx, txn, id)?;
@@ -150,7 +151,7 @@ pub fn given_by(ctx: &Context<'_>, actor: &Actor<'_>, project: &Project) -> Resu
     }
     let person = actor.caller.resolved.as_deref().ok_or_else(|| {
         Error::refused(
-            "permission denied: this token belongs to nobody. Log in as yourself to let somebody in",
+            "permission denied: this token does not belong to a person. Log in as yourself to add or invite somebody",
         )
     })?;
     let mut sponsors = of(ctx, &mut Txn::default(), project, person)?;

@@ -47,7 +47,8 @@ impl Verdict {
     ) -> Result<Self, Error> {
         let writes = |kind: Kind| txn.writes.iter().any(|write| kind.matches(&write.key));
         let preview = Preview::new(ctx.view, &txn.writes, None);
-        let new_table = writes(Kind::Mounts).then(|| MountTable::load(&preview, ctx.barrier)).transpose()?;
+        let new_table =
+            if writes(Kind::Mounts) { Some(MountTable::load(&preview, ctx.barrier)?) } else { None };
         let after = Rights { caller: rights.caller, table: new_table.as_ref().unwrap_or(rights.table) };
 
         let mut reach = Reach::of(ctx, [rights.table, after.table], txn)?;
@@ -161,13 +162,15 @@ impl Comparison<'_> {
                 changed.push((old.value, new.value));
             }
         }
-        let tables = [self.before.table, self.after.table];
-        let is_lost = |path: &str| tables[0].find(path).is_some() && tables[1].find(path).is_none();
+
+        let old_table = self.before.table;
+        let new_table = self.after.table;
+        let is_lost = |path: &str| old_table.find(path).is_some() && new_table.find(path).is_none();
         if txn.writes.iter().any(|write| Kind::Mounts.matches(&write.key))
             && self.before.table.iter().any(|mount| mount.is_kv() && is_lost(mount.path()))
         {
-            let homeless = Project::all(ctx)?.into_iter().filter(|project| is_lost(&project.mount));
-            changed.extend(homeless.map(|project| (project.clone(), project)));
+            let without_mount = Project::all(ctx)?.into_iter().filter(|project| is_lost(&project.mount));
+            changed.extend(without_mount.map(|project| (project.clone(), project)));
         }
 
         for (old, new) in &changed {
@@ -178,7 +181,9 @@ impl Comparison<'_> {
                     let path = main_path(&on_view(ctx, self.preview), self.after.table, new, one)?;
                     reach.secrets.insert(path, former_path);
                 }
-                if !own_services(new, one).is_subset(&own_services(old, earlier)) {
+
+                let has_new_service = !own_services(new, one).is_subset(&own_services(old, earlier));
+                if has_new_service {
                     let ctx = &on_view(ctx, self.preview);
                     // A new environment often gets its service before its first key.
                     match Obstacle::find(ctx, self.after.table, new, one)? {
@@ -186,6 +191,7 @@ impl Comparison<'_> {
                         Some(obstacle) => self.cautions.add(Some(obstacle.warning(&new.folder(&one.name)))),
                     }
                 }
+
                 if earlier.production != one.production {
                     let folder = format!("{}{}", new.mount, new.folder(&one.name));
                     references::each_with_targets(ctx, self.before.table, &folder, |secret| {

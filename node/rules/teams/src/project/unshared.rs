@@ -149,7 +149,7 @@ impl Unshared {
     pub fn warning(&self, ctx: &Context<'_>, table: &MountTable) -> Result<String, Error> {
         let Self { secret, target, folder, .. } = self;
         let remedy = match self.remedy(ctx, table)? {
-            Remedy::Command(command) => format!("To let them: {command}"),
+            Remedy::Command(command) => format!("To share it: {command}"),
             Remedy::Advice(advice) => advice.to_owned(),
         };
         Ok(format!(
@@ -202,13 +202,13 @@ pub(crate) fn diff(
     is_pending: bool,
 ) -> Result<Vec<ChangeRow>, Error> {
     let edits = proposal.rows(ctx, table, is_pending)?;
-    let environment = project
-        .environment(environment)
-        .ok()
-        .filter(|_| proposal.targets().any(|targets| !targets.is_empty()));
-    let readers = environment.map(|one| Readers::load(ctx, table, project, one)).transpose()?;
-    let audiences =
-        (is_pending && !proposal.sources().is_empty()).then(|| Audiences::load(ctx)).transpose()?;
+    let has_references = proposal.targets().any(|targets| !targets.is_empty());
+    let readers = match project.environment(environment) {
+        Ok(environment) if has_references => Some(Readers::load(ctx, table, project, environment)?),
+        _ => None,
+    };
+    let needs_audiences = is_pending && !proposal.sources().is_empty();
+    let audiences = if needs_audiences { Some(Audiences::load(ctx)?) } else { None };
 
     let mut rows = Vec::new();
     for (edit, targets) in edits.into_iter().zip(proposal.targets()) {
@@ -267,6 +267,10 @@ pub fn finding(ctx: &Context<'_>, caller: &Caller, table: &MountTable) -> Result
     })?;
 
     let Tally { count, named } = tally;
+    if count == 0 {
+        return Ok(None);
+    }
+
     let mut problems =
         vec![format!("References lock out the services and members of an environment: {count}")];
     problems.extend(named.iter().map(|one| format!("{} refers to {}", one.secret, one.target)));
@@ -282,5 +286,5 @@ pub fn finding(ctx: &Context<'_>, caller: &Caller, table: &MountTable) -> Result
     let remedy =
         "Change the reference, or share its target with the environment if that bypasses no approval";
     let finding = Finding::new("unshared-reference", problems.join("; "), remedy);
-    Ok((count > 0).then(|| commands.into_iter().fold(finding, Finding::with_command)))
+    Ok(Some(Finding { commands: commands.into_iter().collect(), ..finding }))
 }

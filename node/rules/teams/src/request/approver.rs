@@ -36,12 +36,13 @@ pub(super) fn person<'a>(actor: &Actor<'a>, action: &str) -> Result<&'a Resolved
         }
     });
 
-    actor.caller.resolved.as_deref().filter(|_| is_person).ok_or_else(|| {
-        Error::refused(format!(
+    match actor.caller.resolved.as_deref() {
+        Some(person) if is_person => Ok(person),
+        _ => Err(Error::refused(format!(
             "permission denied: only a person can {action}, with the token of their own login by password, OIDC, LDAP or GitHub. \
              Root tokens, created tokens and services cannot: log in as yourself"
-        ))
-    })
+        ))),
+    }
 }
 
 /// Checks that the caller may approve a request, and returns the requester. Makes `txn` require everything
@@ -93,8 +94,10 @@ pub(super) fn candidates(
     project: &Project,
     request: &Request,
 ) -> Result<Vec<String>, Error> {
-    let (requester, mut names) = (request.person(ctx)?, Vec::new());
+    let requester = request.person(ctx)?;
     let is_mutual = needs_two_people(&MountTable::load(ctx.view, ctx.barrier)?, project, request);
+
+    let mut names = Vec::new();
     for found in member::all(ctx, project)? {
         if found.role != Role::Maintainer || found.person.entity.disabled {
             continue;
@@ -132,7 +135,10 @@ fn compare(
     is_mutual: bool,
 ) -> Result<(), Error> {
     txn.preconditions.extend(other.preconditions.iter().cloned());
-    let (you, they, name) = (&approver.entity, &other.entity, display_name(&other.entity));
+    let you = &approver.entity;
+    let they = &other.entity;
+    let name = display_name(they);
+
     let is_same =
         if planted::is(Bug::SecondLoginApproves) { you.id == they.id } else { is_same_person(you, they) };
     if is_same {
@@ -185,7 +191,8 @@ fn sponsors(
 /// Whether two entities could be one person, judged by their IDs and login names. `ann` and `ann@example.com`
 /// count as one person, but `ann@example.com` and `ann@example.org` do not.
 fn is_same_person(one: &Entity, other: &Entity) -> bool {
-    let (own, others) = (login_names(one), login_names(other));
+    let own = login_names(one);
+    let others = login_names(other);
     let has_address_of = |addresses: &BTreeSet<String>, names: &BTreeSet<String>| {
         addresses.iter().any(|address| address.split_once('@').is_some_and(|(name, _)| names.contains(name)))
     };
@@ -202,8 +209,9 @@ fn login_names(entity: &Entity) -> BTreeSet<String> {
         .iter()
         .flat_map(|alias| [&alias.metadata, &alias.custom_metadata])
         .chain([&entity.metadata]);
-    let told = metadata
+    let in_metadata = metadata
         .flat_map(|metadata| ["email", "username", "preferred_username"].map(|field| metadata.get(field)));
-    let names = entity.aliases.iter().map(|alias| &alias.name).chain(told.flatten()).chain([&entity.name]);
+    let names =
+        entity.aliases.iter().map(|alias| &alias.name).chain(in_metadata.flatten()).chain([&entity.name]);
     names.map(|name| name.trim().to_lowercase()).filter(|name| !name.is_empty()).collect()
 }

@@ -183,10 +183,11 @@ impl<'a> RecordingView<'a> {
         if let Some(ends_ms) = first_end_ms {
             plan.reply.access_ttl_ms = Some(ends_ms - ctx.now_ms);
             plan.reply.warnings.push(end_warning(ends_ms - ctx.now_ms));
-            plan.reply.warnings.extend(
-                copied_to
-                    .map(|to| format!("The copy in {to} outlasts your access, and your request names it")),
-            );
+            if let Some(to) = copied_to {
+                let warning =
+                    format!("The copy in {to} outlasts your access, and is recorded in your access request");
+                plan.reply.warnings.push(warning);
+            }
         }
         Ok(())
     }

@@ -240,7 +240,9 @@ fn each_stored(
 pub(crate) fn open_ids(ctx: &Context<'_>, project: &Project) -> Result<Vec<(String, String)>, Error> {
     let mut open = Vec::new();
     each_stored(ctx, project, |request| {
-        open.extend(request.can_be_cancelled(ctx.now_ms).then_some((request.id, request.environment)));
+        if request.can_be_cancelled(ctx.now_ms) {
+            open.push((request.id, request.environment));
+        }
         Ok(())
     })?;
     Ok(open)

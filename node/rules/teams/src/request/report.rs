@@ -29,9 +29,12 @@ pub(super) fn require(
 ) -> Result<Request, Error> {
     let key = Request::key(ctx, project, id);
     let found = stored::load::<Request>(ctx.view, ctx.barrier, &key, ctx.now_ms)?;
-    let found = found.filter(|found| found.value.is_of(actor) || manages(actor, project)).ok_or_else(|| {
-        Error::invalid("there is no such request, or it is not for you to see: 'conclave access requests' lists yours")
-    })?;
+    let found =
+        found.filter(|found| found.value.is_of(actor) || manages(actor, project)).ok_or_else(|| {
+            Error::invalid(
+                "there is no such request, or you may not see it: 'conclave access requests' lists yours",
+            )
+        })?;
     txn.require(key, found.revision);
     found.value.with_present_names(ctx, project)
 }
@@ -111,7 +114,10 @@ pub fn list(
             if wanted.is_none_or(|wanted| wanted == state) {
                 let rank = (state != ApprovalState::Pending, Reverse(request.created_ms), request.id.clone());
                 first.insert(rank, (project, request, state));
-                is_truncated |= first.len() > LISTED_MAX && first.pop_last().is_some();
+                if first.len() > LISTED_MAX {
+                    first.pop_last();
+                    is_truncated = true;
+                }
             }
             Ok(())
         })?;
@@ -134,12 +140,16 @@ fn row(
     let is_pending = state == ApprovalState::Pending;
     let proposal = if is_pending && request.is_change() { request.proposal(ctx)? } else { None };
     let is_stale = proposal.map_or(Ok(false), |proposal| proposal.is_stale(ctx, actor.mounts))?;
-    let obstacle =
-        match is_pending.then(|| approver::check(ctx, &mut Txn::default(), actor, project, request)) {
-            Some(Err(Error::Refused(why))) => Some(why.trim_start_matches("permission denied: ").to_owned()),
-            Some(Err(error)) => return Err(error),
-            Some(Ok(_)) | None => is_stale.then(|| "a secret has changed since this was proposed".to_owned()),
+
+    let mut obstacle = None;
+    if is_pending {
+        obstacle = match approver::check(ctx, &mut Txn::default(), actor, project, request) {
+            Err(Error::Refused(why)) => Some(why.trim_start_matches("permission denied: ").to_owned()),
+            Err(error) => return Err(error),
+            Ok(_) if is_stale => Some("a secret has changed since this was proposed".to_owned()),
+            Ok(_) => None,
         };
+    }
 
     Ok(ApprovalRow {
         request: request.show(state, ctx.now_ms),
@@ -167,7 +177,10 @@ pub(super) fn details(
         && let Some(shown) = &mut row.request.share
     {
         shown.warning = Some(match change.removes {
-            true => Some("Services and members lose it, and all secrets that refer to it".to_owned()),
+            true => Some(
+                "Services and members lose access to this path, and to all secrets that refer to it"
+                    .to_owned(),
+            ),
             false => share::unguarded_warning(actor.mounts, project, &request.environment, &change.shared),
         });
     }
@@ -176,7 +189,7 @@ pub(super) fn details(
     let diff = |proposal| unshared::diff(ctx, actor.mounts, place, proposal, is_pending);
     let gives_access =
         !request.is_change() && matches!(state, ApprovalState::Pending | ApprovalState::Active);
-    let readable = project.environment(&request.environment).ok().filter(|_| gives_access);
+    let readable = if gives_access { project.environment(&request.environment).ok() } else { None };
     Ok(ApprovalDetails {
         row,
         approvers: is_pending.then(|| approver::candidates(ctx, project, request)).transpose()?,

@@ -119,7 +119,7 @@ pub fn open(
         project: project.name.clone(),
         environment: environment.to_owned(),
         subject,
-        reason: line(grounds.reason, "reason")?,
+        reason: single_line(grounds.reason, "reason")?,
         is_emergency: grounds.is_emergency,
         requester: name_of(actor),
         requester_id: actor.entity().map(|entity| entity.id.clone()).unwrap_or_default(),
@@ -141,13 +141,10 @@ pub fn open(
         match &mut change {
             Some((proposal, rights)) => txn.append(apply(ctx, actor, rights, &mut request, proposal)?),
             None if request.is_change() => request.written_state = ApprovalState::Applied,
-            None => grant(
-                ctx,
-                &mut txn,
-                project,
-                &mut request,
-                actor.caller.resolved.as_deref().ok_or(Error::Denied)?,
-            )?,
+            None => {
+                let person = actor.caller.resolved.as_deref().ok_or(Error::Denied)?;
+                grant(ctx, &mut txn, project, &mut request, person)?;
+            }
         }
 
         let client = Client {
@@ -250,7 +247,7 @@ pub fn decide(
     let mut request = report::require(ctx, &mut txn, actor, &project, id)?;
     let mut proposal = request.proposal(ctx)?;
     let DecisionRequest { comment, force } = payload.parse()?;
-    let comment = line(comment, "comment")?;
+    let comment = single_line(comment, "comment")?;
 
     let mut warnings = Vec::new();
     let step = Some(Step { by: name_of(actor), at_ms: ctx.now_ms, comment });
@@ -286,13 +283,18 @@ pub fn decide(
                 (None, _) => grant(ctx, &mut txn, &project, &mut request, &requester)?,
             }
         }
-        (Verdict::Refuse, true) => (request.written_state, request.decided) = (ApprovalState::Refused, step),
+        (Verdict::Refuse, true) => {
+            request.written_state = ApprovalState::Refused;
+            request.decided = step;
+        }
         (Verdict::Cancel, true) => {
-            (request.written_state, request.decided) = (ApprovalState::Cancelled, step)
+            request.written_state = ApprovalState::Cancelled;
+            request.decided = step;
         }
         (Verdict::Cancel, false) if request.can_be_cancelled(ctx.now_ms) => {
             txn.delete(timed::key(ctx.barrier, &request.id));
-            (request.written_state, request.ended) = (ApprovalState::Ended, step);
+            request.written_state = ApprovalState::Ended;
+            request.ended = step;
         }
         (_, false) => return Err(report::closed(&request, request.state(ctx)?)),
     }
@@ -322,7 +324,10 @@ fn grant(
     for &role in Role::ALL {
         group_ids.push(member::role_group(ctx, project, role)?.id);
     }
-    if !person.direct_group_ids.iter().chain(&person.inherited_group_ids).any(|id| group_ids.contains(id)) {
+
+    let is_member =
+        person.direct_group_ids.iter().chain(&person.inherited_group_ids).any(|id| group_ids.contains(id));
+    if !is_member {
         return Err(Error::invalid(format!(
             "{} is not a member of {}: add them first",
             request.requester, project.name
@@ -384,7 +389,7 @@ fn name_of(actor: &Actor<'_>) -> String {
 }
 
 /// Normalises a text that other people will read to a single line.
-fn line(text: String, field: &str) -> Result<String, Error> {
+fn single_line(text: String, field: &str) -> Result<String, Error> {
     let text = bounded(text, field, TEXT_BYTES_MAX)?;
     let words =
         text.split(|sign: char| sign.is_whitespace() || sign.is_control()).filter(|word| !word.is_empty());

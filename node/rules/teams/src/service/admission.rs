@@ -159,7 +159,10 @@ impl<'a> Admission<'a> {
             };
             format!("-{flag}={}", quoted(value))
         }));
-        flags.extend(self.service.writes.then(|| "-write".to_owned()));
+        if self.service.writes {
+            flags.push("-write".to_owned());
+        }
+
         [
             format!("conclave project service remove {named}"),
             format!("conclave project service add {} {named}", flags.join(" ")),
@@ -193,9 +196,12 @@ pub fn finding(ctx: &Context<'_>, acl: &Acl, mounts: &MountTable) -> Result<Opti
         }
         Ok(())
     })?;
+    if count == 0 {
+        return Ok(None);
+    }
 
     problems.insert(0, format!("Services in CI that admit too much: {count}"));
-    let remedy = "Remove each, add it again, and run its job once. The lines in its workflow stay the same";
-    Ok((count > 0)
-        .then(|| Finding { commands, ..Finding::new("github-services", problems.join("; "), remedy) }))
+    let remedy =
+        "Remove each service, add it again, and run its job once. The lines in its workflow stay the same";
+    Ok(Some(Finding { commands, ..Finding::new("github-services", problems.join("; "), remedy) }))
 }

@@ -69,9 +69,10 @@ impl ServiceRequest<'_> {
             return Ok(unfinished(draft));
         }
 
-        if end_tokens_if(ctx, &mut draft, |token| {
+        let had_tokens = end_tokens_if(ctx, &mut draft, |token| {
             is_login_of(token, mount, &role) && token.maker.accessor() == Some(id)
-        })? {
+        })?;
+        if had_tokens {
             return Ok(unfinished(draft));
         }
 
@@ -118,7 +119,9 @@ fn tokens_by_credential(
     let mut all = BTreeMap::<String, Tokens>::new();
     live::each(ctx, None, |token| {
         let entry = &token.entry;
-        if let Some(id) = entry.maker.accessor().filter(|_| is_login_of(entry, mount, role)) {
+        if is_login_of(entry, mount, role)
+            && let Some(id) = entry.maker.accessor()
+        {
             let tokens = all.entry(id.to_owned()).or_default();
             tokens.count += 1;
             tokens.last_used_ms = tokens.last_used_ms.max(Some(entry.created_ms.max(entry.renewed_ms)));

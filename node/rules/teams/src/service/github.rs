@@ -19,12 +19,13 @@ pub fn check(bound: &Bound, environment: &Environment) -> Result<(), Error> {
     let is_repository = |text: &String| {
         text.split('/').map(str::is_empty).eq([false, false]) && text.strip_suffix(".git").is_none()
     };
-    Err(Error::invalid(if !bound.get("repository").is_some_and(is_repository) {
+
+    let problem = if !bound.get("repository").is_some_and(is_repository) {
         "name the repository as OWNER/NAME, without .git"
     } else if !ID_CLAIMS.iter().filter_map(|field| bound.get(*field)).all(|id| ci::is_id(id)) {
         "the IDs of a repository and its owner are numbers: gh api repos/OWNER/NAME --jq '.id, .owner.id'"
     } else if !allowed_events(bound).all(|event| FORK_EVENTS[1..].contains(&event)) {
-        "only workflow_run and issue_comment can be allowed: pull_request_target is always refused, and other events never are"
+        "only workflow_run and issue_comment can be allowed: pull_request_target is always refused, and other events are never refused"
     } else if environment.production
         && reference(bound).is_none()
         && !bound.contains_key("github_environment")
@@ -32,7 +33,8 @@ pub fn check(bound: &Bound, environment: &Environment) -> Result<(), Error> {
         "name a branch, a tag or a GitHub environment: else everybody who can push a branch could read production"
     } else {
         return Ok(());
-    }))
+    };
+    Err(Error::invalid(problem))
 }
 
 /// Returns a warning to protect the branch of a production service. It is only given for a new service,

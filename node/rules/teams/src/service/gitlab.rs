@@ -23,7 +23,8 @@ pub fn issuer(bound: &Bound) -> &str {
 
 pub fn check(bound: &Bound, environment: &Environment) -> Result<(), Error> {
     ci::check_reference(bound)?;
-    Err(Error::invalid(if !bound.get("gitlab_project_id").is_some_and(|id| ci::is_id(id)) {
+
+    let problem = if !bound.get("gitlab_project_id").is_some_and(|id| ci::is_id(id)) {
         "name the GitLab project by its ID, since a stranger can take over a path. It is the number under Settings, General"
     } else if !is_url(issuer(bound)) {
         "gitlab_url must be a URL, such as https://gitlab.example.com"
@@ -36,7 +37,8 @@ pub fn check(bound: &Bound, environment: &Environment) -> Result<(), Error> {
         "name a protected branch, tag or GitLab environment: else everybody who can push a branch could read production"
     } else {
         return Ok(());
-    }))
+    };
+    Err(Error::invalid(problem))
 }
 
 /// Checks that the login mount trusts the service's GitLab instance. At another instance, the same ID is a

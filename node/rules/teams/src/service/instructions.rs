@@ -75,7 +75,7 @@ impl Instructions<'_> {
         };
 
         if self.service.writes {
-            blocks.push(("write", "To change a key, in the service's shell", self.write()));
+            blocks.push(("write", "To change a key, in the service's shell", self.write_command()));
         }
         blocks
             .into_iter()
@@ -141,7 +141,7 @@ impl Instructions<'_> {
         .fold(template.trim_end().to_owned(), |text, (placeholder, value)| text.replace(placeholder, value))
     }
 
-    fn write(&self) -> String {
+    fn write_command(&self) -> String {
         let role = self.project.service_role(self.service);
         let proof = match self.service.method {
             ServiceMethod::AppRole => {

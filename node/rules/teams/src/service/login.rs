@@ -58,10 +58,13 @@ pub fn bound(
         let text = given.as_deref().unwrap_or_default().trim().to_owned();
         if text.is_empty() {
             continue;
-        } else if !owners.contains(&method) {
+        }
+
+        if !owners.contains(&method) {
             let names = Vec::from_iter(owners.iter().map(|owner| format!("{:?}", owner.name())));
             return Err(Error::invalid(format!("{field} is only for the method {}", names.join(" or "))));
-        } else if !text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign)) {
+        }
+        if !text.chars().all(|sign| sign.is_ascii_alphanumeric() || signs.contains(sign)) {
             return Err(Error::invalid(format!(
                 "{field} must be one name, of letters, digits and {signs:?}"
             )));
@@ -168,7 +171,9 @@ pub fn role(project: &Project, environment: &Environment, service: &Service) -> 
     };
 
     let mut policies = vec![project.reader_policy(&environment.name)];
-    policies.extend(service.writes.then(|| project.writer_policy(&environment.name)));
+    if service.writes {
+        policies.push(project.writer_policy(&environment.name));
+    }
     role["token_policies"] = policies.into();
     role["token_type"] = "service".into();
     role["token_ttl"] = "1h".into();

@@ -230,7 +230,7 @@ impl ServiceRequest<'_> {
     fn approle_mount(&self, ctx: &Context<'_>, project: &Project) -> Result<&Mount, Error> {
         match self.find(project)?.method {
             ServiceMethod::AppRole => self.working_mount(ctx, project),
-            _ => Err(Error::invalid("this service has no secret: its platform proves who it is")),
+            _ => Err(Error::invalid("this service has no secret: it logs in with a token from its platform")),
         }
     }
 

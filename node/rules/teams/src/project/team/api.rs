@@ -156,14 +156,17 @@ fn after_leaving(
     let name = display_name(&after.entity);
     for (project, lost) in roles {
         let left = member::role_of(project, &after);
-        draft.warnings.extend(left.map(|role| {
-            format!("{name:?} stays a {} of {}, by name or through another team or group", role, project.name)
-        }));
-        if *lost == Role::Maintainer && left != Some(Role::Maintainer) {
-            let warning = member::left_open(ctx, project)?;
-            draft
-                .warnings
-                .extend(warning.map(|warning| format!("{name:?} maintained {}. {warning}", project.name)));
+        if let Some(role) = left {
+            draft.warnings.push(format!(
+                "{name:?} stays a {role} of {}, by name or through another team or group",
+                project.name
+            ));
+        }
+        if *lost == Role::Maintainer
+            && left != Some(Role::Maintainer)
+            && let Some(warning) = member::left_open(ctx, project)?
+        {
+            draft.warnings.push(format!("{name:?} maintained {}. {warning}", project.name));
         }
     }
     Ok(())

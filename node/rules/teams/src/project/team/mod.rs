@@ -31,7 +31,10 @@ pub struct Team {
 
 /// Returns the name of the team that a group stands for, or `None` if the group is no team.
 pub(super) fn name_of(group: &Group) -> Option<&str> {
-    group.name.strip_prefix(GROUP_PREFIX).filter(|_| group.kind == GroupKind::Internal)
+    if group.kind != GroupKind::Internal {
+        return None;
+    }
+    group.name.strip_prefix(GROUP_PREFIX)
 }
 
 fn group_name(team: &str) -> Result<String, Error> {

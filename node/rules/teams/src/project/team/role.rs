@@ -96,10 +96,14 @@ fn people(ctx: &Context<'_>, team: &Team) -> Result<Vec<ResolvedEntity>, Error> 
     let mut ids = BTreeSet::new();
     let mut seen = BTreeSet::new();
     let mut open = vec![team.group.clone()];
-    while let Some(group) = open.pop().filter(|_| ids.len() <= MEMBERS_MAX) {
+    while ids.len() <= MEMBERS_MAX
+        && let Some(group) = open.pop()
+    {
         ids.extend(identity::member_ids(ctx, &group.id, MEMBERS_MAX)?);
-        for id in group.member_group_ids.iter().filter(|id| seen.insert((*id).clone())) {
-            open.extend(identity::group_by_id(ctx.view, ctx.barrier, id)?.map(|found| found.value));
+        for id in &group.member_group_ids {
+            if seen.insert(id.clone()) {
+                open.extend(identity::group_by_id(ctx.view, ctx.barrier, id)?.map(|found| found.value));
+            }
         }
     }
 
