@@ -37,7 +37,8 @@ pub struct Disturbed {
 impl Calm {
     /// Injects no fault into the healed cluster for the episode's rest, and counts its elections.
     pub async fn rest(&mut self, cluster: &Cluster, episode: &Episode, recorder: &Recorder) {
-        let (began, began_us) = (Timestamp::now(), recorder.now());
+        let began = Timestamp::now();
+        let began_us = recorder.now();
         let before = term(cluster).await;
         tokio::time::sleep(Duration::from_millis(episode.rest_ms)).await;
         let (Some(before), Some(after)) = (before, term(cluster).await) else { return };
@@ -45,7 +46,8 @@ impl Calm {
         self.ms += episode.rest_ms;
         if after > before {
             self.elections += after - before;
-            let (began, times_us) = (format!("{began:.3}"), (began_us, recorder.now()));
+            let began = format!("{began:.3}");
+            let times_us = (began_us, recorder.now());
             self.disturbed.push(Disturbed { after_episode: episode.number, began, times_us, waited: None });
         }
     }
@@ -64,7 +66,8 @@ impl Calm {
     }
 
     pub fn write_markdown(&self, text: &mut String) -> std::fmt::Result {
-        let (seconds, elections) = (self.ms / MS_PER_S, self.elections);
+        let seconds = self.ms / MS_PER_S;
+        let elections = self.elections;
         writeln!(
             text,
             "While nothing was done to the clusters, in {seconds} s, there were {elections} elections.\n"

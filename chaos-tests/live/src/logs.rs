@@ -30,10 +30,11 @@ pub fn search_except(log: &Path, excused: &[Range<u64>], expected: &[&str]) -> a
     let mut at = 0;
     for line in BufReader::new(std::fs::File::open(log)?).split(b'\n') {
         let line = line?;
-        let (place, text) = (at, String::from_utf8_lossy(&line));
+        let offset = at;
+        let text = String::from_utf8_lossy(&line);
         at += line.len() as u64 + 1;
 
-        let excused = excused.iter().any(|range| range.contains(&place));
+        let excused = excused.iter().any(|range| range.contains(&offset));
         let alarming = ALARMS.iter().any(|alarm| text.contains(alarm) && !expected.contains(alarm));
         let complains = !excused && COMPLAINTS.iter().any(|complaint| text.contains(complaint));
         if (alarming || complains) && found.len() < REPORTED_MAX {

@@ -39,11 +39,9 @@ pub fn all(bounds: &Bounds) -> Vec<Property<Bounds>> {
     all.push(Property::sometimes(
         "the whole budget is spent, and a new leader commits",
         |_, cluster: &Cluster| {
-            cluster.budget == Budget::NONE
-                && cluster
-                    .nodes
-                    .iter()
-                    .any(|node| node.raft.is_established() && node.raft.vote.leader.term > 1)
+            let has_new_leader =
+                cluster.nodes.iter().any(|node| node.raft.is_established() && node.raft.vote.leader.term > 1);
+            cluster.budget == Budget::NONE && has_new_leader
         },
     ));
     all

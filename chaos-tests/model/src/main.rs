@@ -59,7 +59,9 @@ fn holds(bounds: Bounds, threads: usize) -> bool {
         match (property.expectation, checker.discovery(property.name)) {
             (Expectation::Always, Some(trace)) => {
                 println!("{name}: VIOLATED: {}", property.name);
-                trace.into_actions().iter().for_each(|step| println!("  {step:?}"));
+                for step in trace.into_actions() {
+                    println!("  {step:?}");
+                }
                 return false;
             }
             (Expectation::Sometimes, None) => {

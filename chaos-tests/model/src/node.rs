@@ -126,7 +126,9 @@ impl Node {
     /// does not lead runs a third faster than a leader's, so its promise ends early.
     pub fn tick(&mut self, tick: Duration) {
         if let Role::Leader { ages, .. } = &mut self.raft.role {
-            ages.iter_mut().for_each(|age| *age = older(*age, tick));
+            for age in ages {
+                *age = older(*age, tick);
+            }
             self.machine.advance(tick);
         } else {
             self.machine.advance(Duration::from_nanos((tick.as_nanos() as u64 * 4).div_ceil(3)));
@@ -134,10 +136,9 @@ impl Node {
     }
 
     pub fn has_lease(&self, bounds: &Bounds) -> bool {
-        self.raft.quorum_age().is_some_and(|age| {
-            bounds.tick * age.into()
-                < self.machine.lease.length(&bounds.members(self.raft.effective()).voter_sets)
-        })
+        let Some(age) = self.raft.quorum_age() else { return false };
+        let members = bounds.members(self.raft.effective());
+        bounds.tick * u32::from(age) < self.machine.lease.length(&members.voter_sets)
     }
 }
 

@@ -124,7 +124,10 @@ impl Raft {
     /// Returns the newest committed membership. A membership counts as committed as soon as another follows
     /// it.
     pub fn committed(&self) -> (LogId, Membership) {
-        self.memberships().nth(1).filter(|(id, _)| id.index > self.commit as u64).unwrap_or(self.applied())
+        match self.memberships().nth(1) {
+            Some((id, previous)) if id.index > self.commit as u64 => (id, previous),
+            _ => self.applied(),
+        }
     }
 
     pub fn is_leader(&self) -> bool {

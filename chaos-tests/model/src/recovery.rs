@@ -18,17 +18,15 @@ pub fn recovers(bounds: &Bounds, cluster: &Cluster) -> bool {
         memberships.all(|(_, membership)| electing.is_majority_of(membership.voters))
     };
 
-    bounds
-        .nodes()
-        .iter()
-        .map(|dead| bounds.nodes().without(dead))
-        .chain([bounds.nodes()])
-        .filter(is_majority)
-        .all(|living| {
-            let mut calm = Calm { bounds, cluster: cluster.clone(), living };
-            calm.cluster.budget.elections = u8::MAX;
-            (0..ROUNDS).any(|_| calm.serves_in_this_round())
-        })
+    let recovers_with = |living: Nodes| {
+        let mut calm = Calm { bounds, cluster: cluster.clone(), living };
+        calm.cluster.budget.elections = u8::MAX;
+        (0..ROUNDS).any(|_| calm.serves_in_this_round())
+    };
+
+    let all = bounds.nodes();
+    let all_but_one = all.iter().map(|dead| all.without(dead));
+    all_but_one.chain([all]).filter(is_majority).all(recovers_with)
 }
 
 /// Returns whether the node is a non-voter whose log is ahead of all other living nodes. This is a limit of

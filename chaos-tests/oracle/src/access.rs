@@ -97,8 +97,13 @@ impl fmt::Display for Access {
         match self {
             Self::CreateToken { token, parent, policy, ttl_ms, role } => {
                 write!(f, "create token {token} for {ttl_ms} ms with policy {policy}")?;
-                parent.as_ref().map_or(Ok(()), |parent| write!(f, " by {parent}"))?;
-                role.as_ref().map_or(Ok(()), |role| write!(f, " by role {role}"))
+                if let Some(parent) = parent {
+                    write!(f, " by {parent}")?;
+                }
+                if let Some(role) = role {
+                    write!(f, " by role {role}")?;
+                }
+                Ok(())
             }
             Self::RenewToken { token } => write!(f, "renew token {token}"),
             Self::UseToken { token, what: Use::Secret } => write!(f, "read a secret with token {token}"),

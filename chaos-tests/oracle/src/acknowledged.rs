@@ -26,7 +26,11 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
 
         let mut finals = 0;
         for read in &register.reads {
-            let Some(moment_us) = moment(read).filter(|&moment_us| moment_us > ended_us) else { continue };
+            let Some(moment_us) = moment(read) else { continue };
+            if moment_us <= ended_us {
+                continue;
+            }
+
             finals += 1;
             if let Some(outdated) = order.outdated(read, moment_us) {
                 let operations = outdated.operations.into_iter().chain([read.operation]);

@@ -65,24 +65,27 @@ fn works(set: &[usize], effects: &[Effect]) -> bool {
 
 /// Returns the time that the longest link and the slowest node of the set add to a request, or to a takeover.
 fn delays(set: &[usize], effects: &[Effect]) -> Duration {
-    let (mut ways, mut slowest) = (Vec::new(), Duration::ZERO);
+    let mut link_delays = Vec::new();
+    let mut slowest = Duration::ZERO;
     for node in set {
-        let (mut way, mut own) = (Duration::ZERO, Duration::ZERO);
+        let mut link_delay = Duration::ZERO;
+        let mut own = Duration::ZERO;
         for effect in effects {
             match *effect {
-                Effect::Delay(at, delay) if at == *node => way += delay,
+                Effect::Delay(at, delay) if at == *node => link_delay += delay,
                 Effect::Sync(at, sync) | Effect::AuditSync(at, sync) if at == *node => own += SYNCS * sync,
                 Effect::Throttle(at, times) if at == *node => own += WORK * times.saturating_sub(1),
                 _ => {}
             }
         }
-        ways.push(way);
+        link_delays.push(link_delay);
         slowest = slowest.max(own);
     }
 
     // The longest link is between the two most delayed nodes, and a round trip crosses it twice.
-    ways.sort();
-    ROUND_TRIPS * 2 * ways.iter().rev().take(2).sum::<Duration>() + slowest
+    link_delays.sort();
+    let longest_link: Duration = link_delays.iter().rev().take(2).sum();
+    ROUND_TRIPS * 2 * longest_link + slowest
 }
 
 #[cfg(test)]

@@ -17,11 +17,16 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     for register in registers.values() {
         let mut winners: BTreeMap<u64, &Write<'_>> = BTreeMap::new();
         for write in &register.writes {
-            let Some(cas) = write.cas.filter(|_| write.effective_by_us().is_some()) else { continue };
+            let Some(cas) = write.cas else { continue };
+            if write.effective_by_us().is_none() {
+                continue;
+            }
             verdict.checked += 1;
 
             let told = write.acknowledged_version.or(write.seen.and_then(|seen| seen.version));
-            if let Some(version) = told.filter(|&version| version != cas.saturating_add(1)) {
+            if let Some(version) = told
+                && version != cas.saturating_add(1)
+            {
                 let reason = format!("check-and-set against version {cas} made version {version}");
                 verdict.violated(register.key, reason, evidence(write));
             }
@@ -40,8 +45,13 @@ pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
 
 /// Returns the operations that prove that `write` took effect.
 fn evidence<'h>(write: &Write<'h>) -> impl Iterator<Item = &'h Operation> {
-    let seen = write.seen.filter(|_| write.acknowledged_us.is_none());
-    write.attempts.clone().into_iter().chain(seen.map(|seen| seen.operation))
+    let mut operations = write.attempts.clone();
+    if write.acknowledged_us.is_none()
+        && let Some(seen) = write.seen
+    {
+        operations.push(seen.operation);
+    }
+    operations.into_iter()
 }
 
 #[cfg(test)]

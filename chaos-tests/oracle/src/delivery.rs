@@ -98,9 +98,9 @@ struct State {
 
 /// Extends the outage by `step_us`, or starts one if there is none. Returns the outage's start exactly once,
 /// when the outage first exceeds the grace period.
-fn prolong(lack: &mut Option<Outage>, now_us: u64, step_us: u64, grace_us: u64) -> Option<u64> {
-    let Some(Outage { since_us, counted_us }) = lack else {
-        *lack = Some(Outage { since_us: now_us, counted_us: 0 });
+fn prolong(outage: &mut Option<Outage>, now_us: u64, step_us: u64, grace_us: u64) -> Option<u64> {
+    let Some(Outage { since_us, counted_us }) = outage else {
+        *outage = Some(Outage { since_us: now_us, counted_us: 0 });
         return None;
     };
 
@@ -127,11 +127,13 @@ pub fn judge(samples: &[Sample]) -> Verdict {
 
         // First rule: while the cluster serves, the credential must work.
         if is_there && validity == Validity::Alive {
-            verdict.recoveries_us.extend(state.unusable.take().map(|lack| lack.counted_us));
+            if let Some(outage) = state.unusable.take() {
+                verdict.recoveries_us.push(outage.counted_us);
+            }
         } else if !is_there || validity == Validity::Dead {
             let served = cluster_serves && last.is_some_and(|last| last.cluster_serves);
-            if let Some(since_us) = prolong(&mut state.unusable, at_us, step_us * u64::from(served), GRACE_US)
-            {
+            let served_us = if served { step_us } else { 0 };
+            if let Some(since_us) = prolong(&mut state.unusable, at_us, served_us, GRACE_US) {
                 violated(Rule::Works, since_us);
             }
         }
@@ -146,8 +148,10 @@ pub fn judge(samples: &[Sample]) -> Verdict {
                 Credential::DatabaseUser => validity == Validity::Alive,
             };
         if is_there {
-            let lack = state.missing.take().filter(|_| !cluster_serves);
-            verdict.from_cache_us.extend(lack.map(|lack| at_us.saturating_sub(lack.since_us)));
+            let ended_outage = state.missing.take();
+            if !cluster_serves && let Some(outage) = ended_outage {
+                verdict.from_cache_us.push(at_us.saturating_sub(outage.since_us));
+            }
         } else if !cache_may_serve {
             state.missing = None;
         } else if let Some(since_us) = prolong(&mut state.missing, at_us, step_us, CACHE_GRACE_US) {

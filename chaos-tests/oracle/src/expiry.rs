@@ -56,8 +56,11 @@ impl Span {
         };
 
         let gone_us = write.effective_by_us()?.saturating_add(self.after_us + self.slack_us);
-        let late_us = read.operation.invoked_us.checked_sub(gone_us).filter(|late_us| *late_us > 0)?;
-        let late_ms = late_us / US_PER_MS + SLACK_MS;
+        if read.operation.invoked_us <= gone_us {
+            return None;
+        }
+
+        let late_ms = (read.operation.invoked_us - gone_us) / US_PER_MS + SLACK_MS;
         Some((format!("is still there {late_ms} ms after its time"), write.attempts.clone()))
     }
 
@@ -71,21 +74,19 @@ impl Span {
         })?;
 
         // A delete or a destroy explains the empty read, unless it was acknowledged before the write began.
-        let hidden = register.marks.iter().any(|mark| {
-            let over = mark.acknowledged_us.is_some_and(|us| us < write.invoked_us);
-            !matches!(mark.act, Act::Undelete { .. })
-                && !over
-                && mark.invoked_us <= read.operation.returned_us
+        let may_be_hidden = register.marks.iter().any(|mark| {
+            let hides = !matches!(mark.act, Act::Undelete { .. });
+            let preceded_write = mark.acknowledged_us.is_some_and(|us| us < write.invoked_us);
+            hides && !preceded_write && mark.invoked_us <= read.operation.returned_us
         });
+        if may_be_hidden {
+            return None;
+        }
 
         let age_ms = read.operation.returned_us.saturating_sub(write.invoked_us) / US_PER_MS;
-        (!hidden).then(|| {
-            let reason = format!(
-                "is gone after {age_ms} ms at most, and was to last {} ms",
-                self.after_us / US_PER_MS
-            );
-            (reason, write.attempts.clone())
-        })
+        let reason =
+            format!("is gone after {age_ms} ms at most, and was to last {} ms", self.after_us / US_PER_MS);
+        Some((reason, write.attempts.clone()))
     }
 }
 

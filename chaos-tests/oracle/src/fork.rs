@@ -36,15 +36,16 @@ impl Fork {
     #[must_use]
     pub fn judge(&self, history: &[Operation]) -> [Report; 2] {
         let [mut old, promoted] = [false, true].map(|promoted| {
-            judge(
-                &history.iter().filter_map(|operation| self.seen_by(promoted, operation)).collect::<Vec<_>>(),
-            )
+            let branch: Vec<Operation> =
+                history.iter().filter_map(|operation| self.seen_by(promoted, operation)).collect();
+            judge(&branch)
         });
 
         // The old branch ends without final reads, so it cannot be expected to prove that no write was lost.
-        for verdict in old.verdicts.iter_mut().filter(|verdict| verdict.checker == Checker::LostWrites.name())
-        {
-            verdict.undecided.clear();
+        for verdict in &mut old.verdicts {
+            if verdict.checker == Checker::LostWrites.name() {
+                verdict.undecided.clear();
+            }
         }
         [old, promoted]
     }
@@ -53,7 +54,8 @@ impl Fork {
     fn seen_by(&self, promoted: bool, operation: &Operation) -> Option<Operation> {
         // An answer without an index is attributed to the old branch, after any cut.
         let (epoch, index) = position(operation).unwrap_or((self.old_epoch, u64::MAX));
-        if !matches!(operation.outcome, Outcome::Ok(_)) || (epoch > self.old_epoch) == promoted {
+        let is_from_this_branch = (epoch > self.old_epoch) == promoted;
+        if !matches!(operation.outcome, Outcome::Ok(_)) || is_from_this_branch {
             return Some(operation.clone());
         }
 

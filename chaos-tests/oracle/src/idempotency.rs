@@ -17,22 +17,17 @@ use crate::verdict::Verdict;
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     let mut verdict = Verdict::new(Checker::IdempotentOnce.name());
-    let mut used: HashMap<&str, (&str, &Write<'_>)> = HashMap::new();
+    let mut used: HashMap<&str, &Write<'_>> = HashMap::new();
     for register in registers.values() {
         verdict.checked += register.writes.len();
 
         // Two different writes under one idempotency key must not both be acknowledged.
         for write in &register.writes {
             let Some(name) = write.idempotency_key else { continue };
-            if let Some((_, other)) = used.insert(name, (register.key, write)) {
+            let Some(other) = used.insert(name, write) else { continue };
+            if write.acknowledged_us.is_some() && other.acknowledged_us.is_some() {
                 let reason = format!("{name} names two different writes, and both may have been done");
-                if write.acknowledged_us.is_some() && other.acknowledged_us.is_some() {
-                    verdict.violated(
-                        register.key,
-                        reason,
-                        write.attempts.iter().chain(&other.attempts).copied(),
-                    );
-                }
+                verdict.violated(register.key, reason, write.attempts.iter().chain(&other.attempts).copied());
             }
         }
 
@@ -70,7 +65,7 @@ fn two_versions(register: &Register<'_>, verdict: &mut Verdict) {
 /// Reports a value that came back: a linearizable read of another value lies between two reads of it. If the
 /// register has undeletes or destroys, an empty read in between proves nothing.
 fn came_back(register: &Register<'_>, verdict: &mut Verdict) {
-    let undeletes = register.marks.iter().any(|mark| mark.act != crate::register::Act::Delete);
+    let has_undelete_or_destroy = register.marks.iter().any(|mark| mark.act != crate::register::Act::Delete);
     let mut reads: Vec<&Read<'_>> = register.linearizable_reads().collect();
     reads.sort_by_key(|read| read.operation.invoked_us);
 
@@ -91,7 +86,7 @@ fn came_back(register: &Register<'_>, verdict: &mut Verdict) {
         let between = reads[from..].iter().take_while(|read| read.operation.invoked_us < last.invoked_us);
         let other = between
             .filter(|read| read.operation.returned_us < last.invoked_us)
-            .find(|read| read.value != Some(value) && (read.value.is_some() || !undeletes));
+            .find(|read| read.value != Some(value) && (read.value.is_some() || !has_undelete_or_destroy));
         if let Some(other) = other {
             let reason = format!("value {value} came back after it had been replaced");
             verdict.violated(register.key, reason, [first, other.operation, last]);
@@ -102,9 +97,11 @@ fn came_back(register: &Register<'_>, verdict: &mut Verdict) {
 /// Reports if the highest version that was seen exceeds the number of writes that had been sent by then.
 fn too_many_versions(register: &Register<'_>, verdict: &mut Verdict) {
     let acknowledged = register.writes.iter().filter_map(|write| {
-        Some((write.acknowledged_version?, write.attempts.iter().find(|attempt| {
-            matches!(&attempt.outcome, Outcome::Ok(answer) if answer.version == write.acknowledged_version)
-        })?))
+        let version = write.acknowledged_version?;
+        let acknowledgement = write.attempts.iter().find(
+            |attempt| matches!(&attempt.outcome, Outcome::Ok(answer) if answer.version == Some(version)),
+        )?;
+        Some((version, acknowledgement))
     });
     let read = register.reads.iter().filter_map(|read| Some((read.version?, &read.operation)));
     let Some((version, operation)) = acknowledged.chain(read).max_by_key(|(version, _)| *version) else {

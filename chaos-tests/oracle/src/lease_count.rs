@@ -31,8 +31,8 @@ pub fn check(history: &[Operation]) -> Verdict {
     let tokens = Tokens::of(history);
     let commits: Vec<&Operation> = history.iter().filter(|operation| is_commit(operation)).collect();
     for (name, asked) in roles {
-        let Some(most) = most(name) else { continue };
-        let role = Role { name, most, asked, tokens: &tokens, commits: &commits };
+        let Some(quota) = parse_quota(name) else { continue };
+        let role = Role { name, quota, asked, tokens: &tokens, commits: &commits };
         role.judge(&mut verdict);
     }
     verdict
@@ -49,14 +49,14 @@ fn is_commit(operation: &Operation) -> bool {
 }
 
 /// Parses the quota from a role's name.
-fn most(role: &str) -> Option<usize> {
+fn parse_quota(role: &str) -> Option<usize> {
     role.strip_prefix(MOST)?.split_once('-')?.0.parse().ok()
 }
 
 /// A role with a quota, and the parts of the history that it is judged by.
 struct Role<'t, 'h> {
     name: &'h str,
-    most: usize,
+    quota: usize,
     /// All requests for tokens, whatever their outcome.
     asked: Vec<&'h Operation>,
     tokens: &'t Tokens<'h>,
@@ -72,17 +72,18 @@ impl<'h> Role<'_, 'h> {
                     verdict.checked += 1;
                     // The number of leases is highest right after a token was added.
                     let there = self.surely_there(operation.returned_us);
-                    if there.len() > self.most {
+                    if there.len() > self.quota {
                         let reason =
-                            format!("has {} leases at once, and may have {}", there.len(), self.most);
+                            format!("has {} leases at once, and may have {}", there.len(), self.quota);
                         verdict.violated(self.name, reason, there);
                     }
                 }
                 Outcome::Failed { status: STATUS_FULL } => {
                     verdict.checked += 1;
                     let there = self.perhaps_there(operation);
-                    if there.len() < self.most {
-                        let (count, most) = (there.len(), self.most);
+                    if there.len() < self.quota {
+                        let count = there.len();
+                        let most = self.quota;
                         let reason = format!("is refused a lease when there are {count} at most of {most}");
                         verdict.violated(self.name, reason, there.into_iter().chain([*operation]));
                     }
@@ -95,8 +96,8 @@ impl<'h> Role<'_, 'h> {
     /// Returns the creations of the tokens that certainly existed at `at_us`.
     fn surely_there(&self, at_us: u64) -> Vec<&'h Operation> {
         let holds = |name: &str| {
-            let line = self.tokens.line(name);
-            line.is_some_and(|line| line.iter().all(|token| token.surely_holds_at(at_us)))
+            let ancestry = self.tokens.ancestry(name);
+            ancestry.is_some_and(|ancestry| ancestry.iter().all(|token| token.surely_holds_at(at_us)))
         };
         self.tokens.of_role(self.name).filter(|token| holds(token.name)).map(|token| token.made).collect()
     }

@@ -47,16 +47,19 @@ pub fn check(history: &[Operation], registers: &BTreeMap<&str, Register<'_>>) ->
         }
 
         for name in listed {
-            match names.get(name).map(|presence| presence.surely_absent(operation)) {
-                None => verdict.violated(folder, format!("shows {name}, which nobody wrote"), [operation]),
-                Some(Some(None)) => {
+            let Some(presence) = names.get(name) else {
+                verdict.violated(folder, format!("shows {name}, which nobody wrote"), [operation]);
+                continue;
+            };
+            match presence.surely_absent(operation) {
+                Some(Absence::NotYetWritten) => {
                     verdict.violated(folder, format!("shows {name} before it was written"), [operation]);
                 }
-                Some(Some(Some(delete))) => {
+                Some(Absence::DeletedBy(delete)) => {
                     let reason = format!("shows {name}, which was deleted before");
                     verdict.violated(folder, reason, [delete, operation]);
                 }
-                Some(None) => {}
+                None => {}
             }
         }
     }
@@ -68,6 +71,12 @@ pub fn check(history: &[Operation], registers: &BTreeMap<&str, Register<'_>>) ->
 struct Presence<'h> {
     writes: Vec<Change<'h>>,
     deletes: Vec<Change<'h>>,
+}
+
+/// The reason why a list must not show a name.
+enum Absence<'h> {
+    NotYetWritten,
+    DeletedBy(&'h Operation),
 }
 
 #[derive(Clone, Copy)]
@@ -106,18 +115,17 @@ impl<'h> Presence<'h> {
         (!hidden).then_some(write.operation)
     }
 
-    /// Returns `Some` if `list` cannot show the name. The inner value is the delete that removed the name, or
-    /// `None` if the name had not been written yet.
-    fn surely_absent(&self, list: &Operation) -> Option<Option<&'h Operation>> {
+    /// Returns the reason why `list` must not show the name, or `None` if it may.
+    fn surely_absent(&self, list: &Operation) -> Option<Absence<'h>> {
         let mut asked = self.writes.iter().filter(|write| write.invoked_us <= list.returned_us).peekable();
         if asked.peek().is_none() {
-            return Some(None);
+            return Some(Absence::NotYetWritten);
         }
 
         let before = |delete: &&Change<'_>| delete.effective_by_us.is_some_and(|us| us < list.invoked_us);
         let delete = self.deletes.iter().filter(before).max_by_key(|delete| delete.invoked_us)?;
         let all_before = asked.all(|write| write.effective_by_us.is_some_and(|us| us < delete.invoked_us));
-        all_before.then_some(Some(delete.operation))
+        all_before.then_some(Absence::DeletedBy(delete.operation))
     }
 }
 

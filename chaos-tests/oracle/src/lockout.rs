@@ -41,7 +41,9 @@ pub fn check(history: &[Operation]) -> Verdict {
         };
         logins.sort_by_key(|login| login.operation.invoked_us);
         let user = User { name, rules, logins };
-        user.logins.iter().for_each(|login| user.judge(login, &mut verdict));
+        for login in &user.logins {
+            user.judge(login, &mut verdict);
+        }
     }
     verdict
 }
@@ -86,7 +88,11 @@ impl Rules {
     fn of(user: &str) -> Option<Self> {
         let (threshold, lasts_ms) = user.split_once('/')?.0.strip_prefix(LOCKS)?.split_once('-')?;
         let lasts_us = lasts_ms.parse::<u64>().ok()?.checked_mul(US_PER_MS)?;
-        Some(Self { threshold: threshold.parse().ok().filter(|threshold| *threshold > 0)?, lasts_us })
+        let threshold: usize = threshold.parse().ok()?;
+        if threshold == 0 {
+            return None;
+        }
+        Some(Self { threshold, lasts_us })
     }
 }
 
@@ -99,7 +105,7 @@ struct User<'h> {
 
 impl<'h> User<'h> {
     fn judge(&self, login: &Login<'h>, verdict: &mut Verdict) {
-        let (right, end) = (login.right, login.end);
+        let Login { right, end, .. } = *login;
         if end == End::Unknown {
             return;
         }
@@ -149,17 +155,17 @@ impl<'h> User<'h> {
         let first_us = guesses.first()?.invoked_us;
         let last_us = guesses.last()?.invoked_us;
         let told_us = guesses.iter().map(|guess| guess.returned_us).max()?;
-        let span = told_us + SLACK_US < first_us + self.rules.lasts_us;
-        let lasts = at.returned_us + SLACK_US < last_us + self.rules.lasts_us;
+        let are_close_together = told_us + SLACK_US < first_us + self.rules.lasts_us;
+        let is_within_lockout = at.returned_us + SLACK_US < last_us + self.rules.lasts_us;
 
         // A successful login between the guesses would have reset the count. After the last guess, no login
         // could succeed.
-        let forgotten = self.logins.iter().any(|other| {
-            let may_have_been = other.right && matches!(other.end, End::In | End::Unknown);
-            let over = other.end == End::In && other.operation.returned_us < first_us;
-            may_have_been && !over && other.operation.invoked_us <= told_us
+        let may_be_reset = self.logins.iter().any(|other| {
+            let may_have_succeeded = other.right && matches!(other.end, End::In | End::Unknown);
+            let preceded_guesses = other.end == End::In && other.operation.returned_us < first_us;
+            may_have_succeeded && !preceded_guesses && other.operation.invoked_us <= told_us
         });
-        (span && lasts && !forgotten).then_some(guesses)
+        (are_close_together && is_within_lockout && !may_be_reset).then_some(guesses)
     }
 
     /// Judges a login that was refused as locked out. A lockout needs enough wrong passwords, and they must
@@ -171,12 +177,12 @@ impl<'h> User<'h> {
             .logins
             .iter()
             .filter(|other| other.end == End::In && other.operation.returned_us < at.invoked_us);
-        let forgotten_us = came_in.map(|other| other.operation.invoked_us).max().unwrap_or(0);
+        let reset_us = came_in.map(|other| other.operation.invoked_us).max().unwrap_or(0);
         let guesses: Vec<&Login<'_>> = self
             .logins
             .iter()
             .filter(|other| match other.end {
-                End::Wrong => other.operation.returned_us >= forgotten_us,
+                End::Wrong => other.operation.returned_us >= reset_us,
                 End::Unknown => !other.right,
                 _ => false,
             })
@@ -191,11 +197,11 @@ impl<'h> User<'h> {
 
         // A guess with an unknown outcome may have been counted at any later time, so the lockout's end is
         // only known if there is no such guess.
-        let known = guesses.iter().all(|guess| guess.end == End::Wrong);
+        let is_end_known = guesses.iter().all(|guess| guess.end == End::Wrong);
         let last_us = guesses.iter().map(|guess| guess.operation.returned_us).max().unwrap_or(0);
         let end_us = last_us + self.rules.lasts_us + SLACK_US;
-        if let Some(late_us) = at.invoked_us.checked_sub(end_us).filter(|late_us| known && *late_us > 0) {
-            let late_ms = late_us / US_PER_MS + SLACK_MS;
+        if is_end_known && at.invoked_us > end_us {
+            let late_ms = (at.invoked_us - end_us) / US_PER_MS + SLACK_MS;
             let reason = format!("is still locked out {late_ms} ms after the lockout's end");
             verdict.violated(self.name, reason, shown());
         }

@@ -30,16 +30,19 @@ pub fn check(history: &[Operation]) -> Verdict {
     for operation in history {
         let Outcome::Ok(answer) = &operation.outcome else { continue };
         let stale = matches!(operation.action, Action::Read { freshness: Freshness::Stale { .. }, .. });
-        // A write with an idempotency key may be a repeat, which gets the first answer again, with its old version.
-        let repeat = matches!(operation.action, Action::Write { idempotency_key: Some(_), .. });
-        if let (Some(number), false) = (answer.index, stale) {
+        if !stale && let Some(number) = answer.index {
             indexes.push(Numbered { number, operation });
         }
-        times.extend(answer.time_ms.map(|number| Numbered { number, operation }));
+        if let Some(number) = answer.time_ms {
+            times.push(Numbered { number, operation });
+        }
 
-        let (Some(key), Some(number)) = (operation.action.key(), answer.version.filter(|_| !repeat)) else {
+        // A write with an idempotency key may be a repeat, which gets the first answer again, with its old version.
+        let may_be_repeat = matches!(operation.action, Action::Write { idempotency_key: Some(_), .. });
+        if may_be_repeat {
             continue;
-        };
+        }
+        let (Some(key), Some(number)) = (operation.action.key(), answer.version) else { continue };
         let numbered = Numbered { number, operation };
         if matches!(operation.action, Action::Read { .. }) {
             at_node.entry((key, operation.client, operation.node)).or_default().push(numbered);
@@ -87,7 +90,10 @@ fn backwards(mut asked: Vec<Numbered<'_>>, slack: u64, what: &str, key: &str, ve
                 greatest = Some(earlier);
             }
         }
-        if let Some(greatest) = greatest.filter(|greatest| greatest.number > answer.number + slack) {
+
+        if let Some(greatest) = greatest
+            && greatest.number > answer.number + slack
+        {
             let reason = format!("{what} ran back from {} to {}", greatest.number, answer.number);
             verdict.violated(key, reason, [greatest.operation, answer.operation]);
             return;

@@ -50,13 +50,18 @@ impl<'r, 'h> Order<'r, 'h> {
         let told = told.filter_map(|read| Some((read.operation.returned_us, read.version?, read.operation)));
         let asked = effective().map(|(since_us, write)| (since_us, write.invoked_us, proof(write, since_us)));
 
-        let deletes = register.marks.iter().filter(|mark| mark.act == Act::Delete);
-        let hides = register.marks.iter().filter(|mark| !matches!(mark.act, Act::Undelete { .. }));
-        let can_undelete = register.marks.iter().any(|mark| matches!(mark.act, Act::Undelete { .. }));
-        let deleted = deletes.filter(|_| !can_undelete);
-        let deleted =
-            deleted.filter_map(|mark| Some((mark.acknowledged_us?, mark.invoked_us, mark.operation)));
+        let has_undelete = register.marks.iter().any(|mark| matches!(mark.act, Act::Undelete { .. }));
+        let deletes = if has_undelete {
+            Vec::new()
+        } else {
+            let deletes = register.marks.iter().filter(|mark| mark.act == Act::Delete);
+            greatest_so_far(
+                deletes.filter_map(|mark| Some((mark.acknowledged_us?, mark.invoked_us, mark.operation))),
+            )
+        };
 
+        // A delete or destroy with an unknown outcome may take effect at any later time.
+        let hides = register.marks.iter().filter(|mark| !matches!(mark.act, Act::Undelete { .. }));
         let mut hidden_until: Vec<(u64, u64)> =
             hides.map(|mark| (mark.invoked_us, mark.acknowledged_us.unwrap_or(u64::MAX))).collect();
         hidden_until.sort_unstable();
@@ -70,7 +75,7 @@ impl<'r, 'h> Order<'r, 'h> {
             register,
             versions: greatest_so_far(made.chain(told)),
             writes: greatest_so_far(asked),
-            deletes: greatest_so_far(deleted),
+            deletes,
             hidden_until,
         }
     }
@@ -87,7 +92,11 @@ impl<'r, 'h> Order<'r, 'h> {
     /// Finds proof that a newer version than the one read existed before `moment_us`.
     fn by_version(&self, read: &Read<'h>, moment_us: u64) -> Option<Outdated<'h>> {
         let version = read.version?;
-        let newest = before(&self.versions, moment_us).filter(|newest| newest.number > version)?;
+        let newest = before(&self.versions, moment_us)?;
+        if newest.number <= version {
+            return None;
+        }
+
         let reason = format!("shows version {version}, though version {} was there before", newest.number);
         Some(Outdated { reason, operations: vec![newest.operation] })
     }

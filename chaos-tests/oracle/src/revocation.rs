@@ -7,7 +7,7 @@
 use conclave_faults::Checker;
 
 use crate::history::Operation;
-use crate::tokens::{Ended, Token, TokenOutcome, Tokens, Usage};
+use crate::tokens::{Revocation, Token, TokenOutcome, Tokens, Usage};
 use crate::verdict::Verdict;
 
 const US_PER_MS: u64 = 1_000;
@@ -18,23 +18,23 @@ pub fn check(history: &[Operation]) -> Verdict {
     let mut verdict = Verdict::new(Checker::Revocation.name());
     let tokens = Tokens::of(history);
     for usage in &tokens.uses {
-        let Some(line) = tokens.line(usage.token) else {
+        let Some(ancestry) = tokens.ancestry(usage.token) else {
             verdict.undecided(usage.token, format!("its making is not in the history: {}", usage.operation));
             continue;
         };
 
-        match (tokens.ended(usage, &line), usage.was) {
+        match (tokens.revocation_in_force(usage, &ancestry), usage.was) {
             (Some(_), TokenOutcome::Refused) => verdict.checked += 1,
-            (Some(ended), TokenOutcome::Honoured) => {
+            (Some(revocation), TokenOutcome::Honoured) => {
                 verdict.checked += 1;
-                let operations = [line[0].made, ended.by, usage.operation];
-                verdict.violated(usage.token, reason(usage, &ended), operations);
+                let operations = [ancestry[0].made, revocation.by, usage.operation];
+                verdict.violated(usage.token, reason(usage, &revocation), operations);
             }
-            (None, was) if is_surely_good(&tokens, usage, &line) => {
+            (None, was) if is_surely_good(&tokens, usage, &ancestry) => {
                 verdict.checked += 1;
                 if was == TokenOutcome::Refused {
                     let reason = "is refused, though it was neither revoked nor without its rule";
-                    verdict.violated(usage.token, reason, [line[0].made, usage.operation]);
+                    verdict.violated(usage.token, reason, [ancestry[0].made, usage.operation]);
                 }
             }
             (None, _) => {}
@@ -43,10 +43,10 @@ pub fn check(history: &[Operation]) -> Verdict {
     verdict
 }
 
-fn reason(usage: &Usage<'_>, ended: &Ended<'_>) -> String {
-    let after_ms = (usage.operation.invoked_us - ended.by.returned_us) / US_PER_MS;
+fn reason(usage: &Usage<'_>, revocation: &Revocation<'_>) -> String {
+    let after_ms = (usage.operation.invoked_us - revocation.by.returned_us) / US_PER_MS;
     let node = usage.operation.node;
-    match ended.of {
+    match revocation.of {
         Some(of) if of == usage.token => {
             format!("is honoured by node {node} {after_ms} ms after it was revoked")
         }
@@ -57,10 +57,10 @@ fn reason(usage: &Usage<'_>, ended: &Ended<'_>) -> String {
 
 /// Returns whether the token is certainly valid although a revocation of it, of an ancestor or of its rule
 /// was requested.
-fn is_surely_good(tokens: &Tokens<'_>, usage: &Usage<'_>, line: &[&Token<'_>]) -> bool {
-    tokens.is_touched(usage, line)
-        && tokens.is_surely_granted(usage, line)
-        && line.iter().all(|token| token.surely_lasts(usage.operation))
+fn is_surely_good(tokens: &Tokens<'_>, usage: &Usage<'_>, ancestry: &[&Token<'_>]) -> bool {
+    tokens.was_revocation_requested(usage, ancestry)
+        && tokens.is_surely_granted(usage, ancestry)
+        && ancestry.iter().all(|token| token.surely_lasts(usage.operation))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use conclave_faults::Checker;
 
 use crate::access::Access;
 use crate::history::{Action, Operation, Outcome};
-use crate::tokens::{TokenOutcome, is_ok, treated};
+use crate::tokens::{TokenOutcome, is_ok, token_outcome};
 use crate::verdict::Verdict;
 
 /// Checks each person's logins with one-time codes.
@@ -26,15 +26,15 @@ pub fn check(history: &[Operation]) -> Verdict {
     for (person, shown) in people {
         let mut taken: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
         for (code, operation) in &shown {
-            match treated(operation) {
+            match token_outcome(operation) {
                 Some(TokenOutcome::Honoured) => taken.entry(*code).or_default().push(operation),
                 Some(TokenOutcome::Refused) => {
                     verdict.checked += 1;
 
                     // A refusal is right only if this code or a newer one may have been accepted before.
                     let is_used = shown.iter().any(|(other, by)| {
-                        let may_have_been = is_ok(by) || by.outcome == Outcome::Unknown;
-                        other >= code && may_have_been && by.invoked_us <= operation.returned_us
+                        let may_be_accepted = is_ok(by) || by.outcome == Outcome::Unknown;
+                        other >= code && may_be_accepted && by.invoked_us <= operation.returned_us
                     });
                     if !is_used {
                         let reason = format!("is refused with code {code}, which had not been used");

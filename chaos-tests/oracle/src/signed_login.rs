@@ -7,7 +7,7 @@ use conclave_faults::Checker;
 
 use crate::access::Access;
 use crate::history::{Action, Operation, Outcome};
-use crate::tokens::{TokenOutcome, surely, treated};
+use crate::tokens::{TokenOutcome, surely, token_outcome};
 use crate::verdict::Verdict;
 
 #[derive(Default)]
@@ -47,7 +47,7 @@ pub fn check(history: &[Operation]) -> Verdict {
 
 impl<'h> Mount<'h> {
     fn judge(&self, name: &str, key: u64, login: &'h Operation, verdict: &mut Verdict) {
-        let Some(was) = treated(login) else { return };
+        let Some(was) = token_outcome(login) else { return };
         let (same, others): (Vec<_>, Vec<_>) = self.told.iter().partition(|(told, _)| *told == key);
         let operations = |told: Vec<&(u64, &'h Operation)>| -> Vec<&'h Operation> {
             told.into_iter().map(|(_, operation)| *operation).collect()
@@ -55,19 +55,19 @@ impl<'h> Mount<'h> {
         let (same, others) = (operations(same), operations(others));
 
         // The key was certainly replaced, or is certainly trusted, or was never configured before the login.
-        let dropped = surely(&others, &same, login);
-        let believed = surely(&same, &others, login);
-        let is_strange = !same.iter().any(|told| told.invoked_us <= login.returned_us);
+        let replaced_by = surely(&others, &same, login);
+        let trusted_by = surely(&same, &others, login);
+        let was_never_trusted = !same.iter().any(|told| told.invoked_us <= login.returned_us);
 
-        verdict.checked += usize::from(dropped.is_some() || believed.is_some() || is_strange);
+        verdict.checked += usize::from(replaced_by.is_some() || trusted_by.is_some() || was_never_trusted);
         match was {
-            TokenOutcome::Honoured if dropped.is_some() || is_strange => {
+            TokenOutcome::Honoured if replaced_by.is_some() || was_never_trusted => {
                 let reason = format!("accepts a token signed with key {key}, which it must not trust");
-                verdict.violated(name, reason, dropped.into_iter().chain([login]));
+                verdict.violated(name, reason, replaced_by.into_iter().chain([login]));
             }
-            TokenOutcome::Refused if believed.is_some() => {
+            TokenOutcome::Refused if trusted_by.is_some() => {
                 let reason = format!("refuses a token signed with key {key}, which it must trust");
-                verdict.violated(name, reason, believed.into_iter().chain([login]));
+                verdict.violated(name, reason, trusted_by.into_iter().chain([login]));
             }
             _ => {}
         }

@@ -16,10 +16,11 @@ pub fn check(history: &[Operation]) -> Verdict {
     let tokens = Tokens::of(history);
     for usage in &tokens.uses {
         // The checker of revocations reports a token whose creation is missing.
-        let Some(line) = tokens.line(usage.token) else { continue };
+        let Some(ancestry) = tokens.ancestry(usage.token) else { continue };
 
-        let over = line.iter().find_map(|token| Some((*token, token.surely_over_ms(usage.operation)?)));
-        if let Some((token, late_ms)) = over {
+        let expired =
+            ancestry.iter().find_map(|token| Some((*token, token.surely_over_ms(usage.operation)?)));
+        if let Some((token, late_ms)) = expired {
             verdict.checked += 1;
             if usage.was == TokenOutcome::Honoured {
                 let whose = if token.name == usage.token { "it" } else { token.name };
@@ -29,12 +30,16 @@ pub fn check(history: &[Operation]) -> Verdict {
             continue;
         }
 
-        let lasts = line.iter().all(|token| token.surely_lasts(usage.operation));
-        if lasts && !tokens.is_touched(usage, &line) && tokens.is_surely_granted(usage, &line) {
+        // Once a revocation was requested, the checker of revocations judges a refusal.
+        let is_unexpired = ancestry.iter().all(|token| token.surely_lasts(usage.operation));
+        if is_unexpired
+            && !tokens.was_revocation_requested(usage, &ancestry)
+            && tokens.is_surely_granted(usage, &ancestry)
+        {
             verdict.checked += 1;
             if usage.was == TokenOutcome::Refused {
                 let reason = "is refused within its time, though nobody had revoked anything";
-                verdict.violated(usage.token, reason, [line[0].made, usage.operation]);
+                verdict.violated(usage.token, reason, [ancestry[0].made, usage.operation]);
             }
         }
     }

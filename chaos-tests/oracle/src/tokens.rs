@@ -38,7 +38,7 @@ pub struct Token<'h> {
     revocations: Vec<&'h Operation>,
     /// Revocations of all tokens of this token's role that may or may not cover it, because they were sent before
     /// the token's creation returned.
-    passing: Vec<&'h Operation>,
+    racing_revocations: Vec<&'h Operation>,
 }
 
 /// The changes of one policy that were acknowledged or have an unknown outcome.
@@ -65,8 +65,8 @@ pub enum TokenOutcome {
 }
 
 /// The reason why a request must be refused: a revocation that was acknowledged before the request was sent.
-pub struct Ended<'h> {
-    /// The token that ended: the request's own or an ancestor. `None` for a policy's rule.
+pub struct Revocation<'h> {
+    /// The revoked token, which is the request's own or an ancestor. `None` if the policy lost its rule.
     pub of: Option<&'h str>,
     /// The operation that revoked the token or removed the rule.
     pub by: &'h Operation,
@@ -92,19 +92,21 @@ impl<'h> Tokens<'h> {
                     made: operation,
                     renewals: Vec::new(),
                     revocations: Vec::new(),
-                    passing: Vec::new(),
+                    racing_revocations: Vec::new(),
                 };
                 all.tokens.insert(token, made);
             }
         }
 
-        history.iter().for_each(|operation| all.add(operation));
+        for operation in history {
+            all.add(operation);
+        }
         all
     }
 
     fn add(&mut self, operation: &'h Operation) {
         let Action::Access(access) = &operation.action else { return };
-        if let (Some(token), Some(was)) = (access.bearer(), treated(operation)) {
+        if let (Some(token), Some(was)) = (access.bearer(), token_outcome(operation)) {
             let needs_rule = matches!(access, Access::UseToken { what: Use::Secret, .. });
             self.uses.push(Usage { operation, token, was, needs_rule });
         }
@@ -114,16 +116,21 @@ impl<'h> Tokens<'h> {
         }
         match access {
             Access::RenewToken { token } => {
-                let token = self.tokens.get_mut(token.as_str());
-                token.into_iter().for_each(|token| token.renewals.push(operation));
+                if let Some(token) = self.tokens.get_mut(token.as_str()) {
+                    token.renewals.push(operation);
+                }
             }
             Access::RevokeToken { token, .. } => {
-                let token = self.tokens.get_mut(token.as_str());
-                token.into_iter().for_each(|token| token.revocations.push(operation));
+                if let Some(token) = self.tokens.get_mut(token.as_str()) {
+                    token.revocations.push(operation);
+                }
             }
             Access::RevokeLeases { role } => {
-                let of_role = self.tokens.values_mut().filter(|token| token.role == Some(role.as_str()));
-                of_role.for_each(|token| token.revoke_with_role(operation));
+                for token in self.tokens.values_mut() {
+                    if token.role == Some(role.as_str()) {
+                        token.revoke_with_role(operation);
+                    }
+                }
             }
             Access::Grant { policy } => self.policies.entry(policy).or_default().grants.push(operation),
             Access::Withdraw { policy } => {
@@ -136,12 +143,15 @@ impl<'h> Tokens<'h> {
     /// Returns the token followed by its ancestors, or `None` if the history lacks the creation of one of
     /// them.
     #[must_use]
-    pub fn line(&self, name: &str) -> Option<Vec<&Token<'h>>> {
-        let mut line = vec![self.tokens.get(name)?];
-        while let Some(parent) = line.last().and_then(|token| token.parent) {
-            line.push(self.tokens.get(parent).filter(|_| line.len() <= ANCESTORS_MAX)?);
+    pub fn ancestry(&self, name: &str) -> Option<Vec<&Token<'h>>> {
+        let mut ancestry = vec![self.tokens.get(name)?];
+        while let Some(parent) = ancestry.last().and_then(|token| token.parent) {
+            if ancestry.len() > ANCESTORS_MAX {
+                return None;
+            }
+            ancestry.push(self.tokens.get(parent)?);
         }
-        Some(line)
+        Some(ancestry)
     }
 
     /// Returns the tokens of a role whose creation was acknowledged.
@@ -152,39 +162,54 @@ impl<'h> Tokens<'h> {
     /// Returns a revocation, or a withdrawal of the policy's rule, that was certainly in force while `usage`
     /// was in flight.
     #[must_use]
-    pub fn ended(&self, usage: &Usage<'h>, line: &[&Token<'h>]) -> Option<Ended<'h>> {
-        let revoked = line.iter().find_map(|token| {
-            let by = surely(&token.revocations, &[], usage.operation)?;
-            Some(Ended { of: Some(token.name), by })
-        });
-        let policy = self.policies.get(line.first()?.policy).filter(|_| usage.needs_rule);
-        let withdrawn =
-            || Some(Ended { of: None, by: surely(&policy?.withdrawals, &policy?.grants, usage.operation)? });
-        revoked.or_else(withdrawn)
+    pub fn revocation_in_force(&self, usage: &Usage<'h>, ancestry: &[&Token<'h>]) -> Option<Revocation<'h>> {
+        for token in ancestry {
+            if let Some(by) = surely(&token.revocations, &[], usage.operation) {
+                return Some(Revocation { of: Some(token.name), by });
+            }
+        }
+
+        if !usage.needs_rule {
+            return None;
+        }
+        let policy = self.policy_of(ancestry)?;
+        let by = surely(&policy.withdrawals, &policy.grants, usage.operation)?;
+        Some(Revocation { of: None, by })
     }
 
     /// Returns whether, while `usage` was in flight, no request can have revoked the token or an ancestor, and the
     /// policy certainly had its rule if `usage` needs it.
     #[must_use]
-    pub fn is_surely_granted(&self, usage: &Usage<'h>, line: &[&Token<'h>]) -> bool {
-        let untouched = !line.iter().any(|token| token.may_be_revoked_by(usage.operation.returned_us));
-        let policy = || self.policies.get(line.first()?.policy);
-        untouched
-            && (!usage.needs_rule
-                || policy().is_some_and(|policy| {
-                    surely(&policy.grants, &policy.withdrawals, usage.operation).is_some()
-                }))
+    pub fn is_surely_granted(&self, usage: &Usage<'h>, ancestry: &[&Token<'h>]) -> bool {
+        if ancestry.iter().any(|token| token.may_be_revoked_by(usage.operation.returned_us)) {
+            return false;
+        }
+        if !usage.needs_rule {
+            return true;
+        }
+
+        let Some(policy) = self.policy_of(ancestry) else { return false };
+        surely(&policy.grants, &policy.withdrawals, usage.operation).is_some()
     }
 
     /// Returns whether, before `usage` was answered, any request had been sent to revoke the token or an
     /// ancestor, or to remove a policy's rule that `usage` needs.
     #[must_use]
-    pub fn is_touched(&self, usage: &Usage<'h>, line: &[&Token<'h>]) -> bool {
-        let revoked = line.iter().any(|token| token.may_be_revoked_by(usage.operation.returned_us));
-        let policy = || self.policies.get(line.first()?.policy);
-        let withdrawn =
-            || policy().is_some_and(|policy| asked_by(&policy.withdrawals, usage.operation).next().is_some());
-        revoked || (usage.needs_rule && withdrawn())
+    pub fn was_revocation_requested(&self, usage: &Usage<'h>, ancestry: &[&Token<'h>]) -> bool {
+        if ancestry.iter().any(|token| token.may_be_revoked_by(usage.operation.returned_us)) {
+            return true;
+        }
+        if !usage.needs_rule {
+            return false;
+        }
+
+        let Some(policy) = self.policy_of(ancestry) else { return false };
+        asked_by(&policy.withdrawals, usage.operation).next().is_some()
+    }
+
+    /// Returns the policy of the first token in `ancestry`, or `None` if the history never changes that policy.
+    fn policy_of(&self, ancestry: &[&Token<'h>]) -> Option<&Policy<'h>> {
+        self.policies.get(ancestry.first()?.policy)
     }
 }
 
@@ -195,13 +220,13 @@ impl<'h> Token<'h> {
         if self.made.returned_us < by.invoked_us {
             self.revocations.push(by);
         } else if !is_ok(by) || self.made.invoked_us <= by.returned_us {
-            self.passing.push(by);
+            self.racing_revocations.push(by);
         }
     }
 
     /// Returns whether a request that may have ended the token had been sent by `at_us`.
     fn may_be_revoked_by(&self, at_us: u64) -> bool {
-        self.revocations.iter().chain(&self.passing).any(|by| by.invoked_us <= at_us)
+        self.revocations.iter().chain(&self.racing_revocations).any(|by| by.invoked_us <= at_us)
     }
 
     /// Returns whether the token was certainly valid at `at_us`, provided that its ancestors were.
@@ -244,8 +269,11 @@ impl<'h> Token<'h> {
             by_then().filter(|extended| is_ok(extended)).map(|extended| extended.returned_us).max()?;
         let unknown = by_then().filter(|extended| !is_ok(extended)).count() as u64;
         let end_us = last_us + self.ttl_us * (1 + unknown) + SLACK_US;
-        let late_us = operation.invoked_us.checked_sub(end_us).filter(|late_us| *late_us > 0)?;
-        Some(late_us / US_PER_MS + SLACK_MS)
+
+        if operation.invoked_us <= end_us {
+            return None;
+        }
+        Some((operation.invoked_us - end_us) / US_PER_MS + SLACK_MS)
     }
 
     /// Returns the token's creation and renewals, except `but`, because a renewal must not justify itself.
@@ -280,7 +308,7 @@ pub(crate) fn is_ok(operation: &Operation) -> bool {
 
 /// Returns whether the server honoured or refused the client's rights. Returns `None` if there was no answer,
 /// a server error, or a status 429.
-pub(crate) fn treated(operation: &Operation) -> Option<TokenOutcome> {
+pub(crate) fn token_outcome(operation: &Operation) -> Option<TokenOutcome> {
     /// This status says nothing about the client's rights.
     const STATUS_TOO_MANY: u16 = 429;
     match operation.outcome {

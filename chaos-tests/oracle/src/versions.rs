@@ -49,8 +49,10 @@ fn shown<'h>(register: &Register<'h>, read: &Read<'h>, version: u64, value: u64)
     };
 
     // The value must belong to this version, and its write must have been sent before the read returned.
-    let made = writer.version().filter(|made| writer.effective_by_us().is_some() && *made != version);
-    if let Some(made) = made {
+    if writer.effective_by_us().is_some()
+        && let Some(made) = writer.version()
+        && made != version
+    {
         let reason = format!("version {version} shows {value}, which was written as version {made}");
         return Some((reason, writer.attempts.clone()));
     }
@@ -83,9 +85,10 @@ fn shown<'h>(register: &Register<'h>, read: &Read<'h>, version: u64, value: u64)
 
     let newest = known_before(register, read.operation.invoked_us)?;
     let made = newest.version()?;
-    (made >= version.saturating_add(KEPT_MOST)).then(|| {
-        (format!("version {version} is shown after version {made} was written"), newest.attempts.clone())
-    })
+    if made < version.saturating_add(KEPT_MOST) {
+        return None;
+    }
+    Some((format!("version {version} is shown after version {made} was written"), newest.attempts.clone()))
 }
 
 /// Returns the write of the highest version that had certainly taken effect before `moment_us`.
@@ -110,25 +113,26 @@ fn missing<'h>(
     })?;
 
     // A delete or a destroy explains the empty read, unless it was acknowledged before the write began.
-    let hidden = register.marks.iter().any(|mark| {
+    let may_be_hidden = register.marks.iter().any(|mark| {
         let may_hit = match mark.act {
             Act::Delete => true,
             Act::Destroy { version: destroyed } => destroyed == version,
             Act::Undelete { .. } => false,
         };
-        let over = mark.acknowledged_us.is_some_and(|us| us < write.invoked_us);
-        may_hit && !over && mark.invoked_us <= returned_us
+        let preceded_write = mark.acknowledged_us.is_some_and(|us| us < write.invoked_us);
+        may_hit && !preceded_write && mark.invoked_us <= returned_us
     });
 
     // Assume the fewest kept versions and the most writes that the history allows.
     let noted = note.is_some_and(|note| note.writes.iter().any(|write| write.invoked_us <= returned_us));
     let kept = if noted { KEPT_LEAST } else { KEPT_MOST };
     let asked = register.writes.iter().filter(|write| write.invoked_us <= returned_us).count() as u64;
-    let too_old = version.saturating_add(kept) <= asked;
+    let may_be_too_old = version.saturating_add(kept) <= asked;
 
-    (!hidden && !too_old).then(|| {
-        (format!("version {version} is missing: nothing hid or replaced it"), write.attempts.clone())
-    })
+    if may_be_hidden || may_be_too_old {
+        return None;
+    }
+    Some((format!("version {version} is missing: nothing hid or replaced it"), write.attempts.clone()))
 }
 
 #[cfg(test)]

@@ -74,9 +74,9 @@ impl<'h> Wrapped<'h> {
 
         // A refusal is wrong if the answer was wrapped, had not expired, and cannot have been unwrapped yet.
         for refused in &self.refused {
-            let taken = self.asked.iter().any(|other| other.invoked_us <= refused.returned_us);
-            let lasts = refused.returned_us + SLACK_US < wrap.invoked_us + ttl_us;
-            if !taken && lasts && wrap.returned_us < refused.invoked_us {
+            let may_be_unwrapped = self.asked.iter().any(|other| other.invoked_us <= refused.returned_us);
+            let is_unexpired = refused.returned_us + SLACK_US < wrap.invoked_us + ttl_us;
+            if !may_be_unwrapped && is_unexpired && wrap.returned_us < refused.invoked_us {
                 verdict.violated(name, "was refused, though no client had unwrapped it", [wrap, refused]);
             }
         }

@@ -80,10 +80,10 @@ impl Borrowers {
                 if kind == RequestKind::User && answer.status == 200 {
                     let body = request::json_of(&answer)?;
                     let user = body["data"]["username"].as_str().context("no user")?;
+                    // On slow disks, these short leases can end before their answers arrive.
+                    let may_have_expired = now_us >= sent_us + (crate::database::TTL_S - 1) * 1_000_000;
                     ensure!(
-                        // On slow disks, these short leases can end before their answers arrive.
-                        self.database.has(user)
-                            || now_us >= sent_us + (crate::database::TTL_S - 1) * 1_000_000,
+                        self.database.has(user) || may_have_expired,
                         "{}: the user of a new lease does not exist: {}",
                         Checker::ExternalUsers,
                         body["lease_id"]
@@ -101,15 +101,14 @@ impl Borrowers {
                 continue;
             }
             let host = *borrower.dice.pick(&up);
-            let lease = borrower.lease.take().filter(|_| borrower.dice.chance(300));
             let read = |path| request::call(&Method::GET, path, &[], &Value::Null);
-            let (kind, call) = match lease {
-                Some(id) => {
+            let (kind, call) = match borrower.lease.take() {
+                Some(id) if borrower.dice.chance(300) => {
                     let body = json!({ "lease_id": id });
                     (RequestKind::Revoke, request::call(&Method::PUT, "sys/leases/revoke", &[], &body)?)
                 }
-                None if borrower.dice.chance(300) => (RequestKind::Password, read("db/static-creds/two")?),
-                None => (RequestKind::User, read("db/creds/app")?),
+                _ if borrower.dice.chance(300) => (RequestKind::Password, read("db/static-creds/two")?),
+                _ => (RequestKind::User, read("db/creds/app")?),
             };
             borrower.in_flight = Some((host.ask(call), now_us, kind));
         }

@@ -85,7 +85,10 @@ impl Invariants {
         }
         if known.life != host.lives {
             // A power cut may lose applied entries. The node applies them again from its log.
-            (known.life, known.applied, known.time_ms, known.checked_entries) = (host.lives, 0, 0, 0);
+            known.life = host.lives;
+            known.applied = 0;
+            known.time_ms = 0;
+            known.checked_entries = 0;
         }
 
         // A node's vote never goes back, even across restarts.
@@ -104,7 +107,9 @@ impl Invariants {
         if raft.state.is_leader() && raft.current_leader == Some(raft.id) {
             self.checked.leaders += u64::from(self.leaders.insert((raft.current_term, raft.id)));
         }
-        if let Some((term, leader)) = self.leaders.last().filter(|(_, leader)| *leader != raft.id) {
+        if let Some((term, leader)) = self.leaders.last()
+            && *leader != raft.id
+        {
             ensure!(
                 host.inside(|_| cluster.raft().lease.proven_for()).flatten().is_none(),
                 "node {node_id} has a lease, though Raft id {leader} was elected in term {term}"
@@ -129,7 +134,8 @@ impl Invariants {
 
         // All nodes have the same state and the same log at the same index.
         let moved = applied > known.applied;
-        (known.applied, known.time_ms) = (applied, time_ms);
+        known.applied = applied;
+        known.time_ms = time_ms;
         if moved {
             let at = cluster.reader.state_hash()?;
             let hash = *self.hashes.entry(at.index).or_insert(at.hash);

@@ -66,7 +66,9 @@ async fn ask(client: Client, request: Request, node: usize, shared: Arc<Shared>)
         if let Some(_inside) = shared.gate.enter() {
             attempts.push(client.attempt(request, node).await);
         }
-        tokio::time::sleep(shared.slower * if request == Request::Login { LOGIN_PAUSE } else { PAUSE }).await;
+
+        let pause = if request == Request::Login { LOGIN_PAUSE } else { PAUSE };
+        tokio::time::sleep(shared.slower * pause).await;
     }
     attempts
 }

@@ -37,7 +37,8 @@ pub struct Sample {
 pub async fn watch(path: PathBuf, stop: Arc<AtomicBool>) -> anyhow::Result<Vec<Sample>> {
     let file = Arc::new(File::create(&path)?);
     let processors = std::thread::available_parallelism()?.get() as f64;
-    let (mut samples, mut began) = (Vec::new(), Instant::now());
+    let mut samples = Vec::new();
+    let mut began = Instant::now();
 
     while !stop.load(Ordering::Relaxed) {
         tokio::time::sleep(PAUSE).await;

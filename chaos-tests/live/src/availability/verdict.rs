@@ -52,11 +52,13 @@ impl Seen {
 
         // Requests after the last recorded fault are not judged. They may have met faults that leave no event: an
         // episode that broke off, or crashes at fail points.
-        let known = at(events.last().map_or(0, |event| event.healed_us));
-        for (node, attempt) in
-            self.attempts.iter().filter(|(_, attempt)| attempt.sent + attempt.waited <= known)
-        {
+        let known_until = at(events.last().map_or(0, |event| event.healed_us));
+        for (node, attempt) in &self.attempts {
             let answered = attempt.sent + attempt.waited;
+            if answered > known_until {
+                continue;
+            }
+
             let begun = events.iter().filter(|event| at(event.began_us) <= answered);
             // A fault counts until the cluster has healed, because a restarted node may not have caught up.
             let met: Vec<&Event> =
@@ -74,14 +76,13 @@ impl Seen {
                 None => counts.without_majority = 1,
                 Some(_) if machine >= STARVED => counts.starved = 1,
                 Some(bound) => {
-                    (counts.judged, counts.longest_ms) = (1, attempt.waited.as_millis());
+                    counts.judged = 1;
+                    counts.longest_ms = attempt.waited.as_millis();
                     if attempt.failure.is_some() || attempt.waited > bound + machine {
                         counts.missed = 1;
                         let episode = begun.map(|event| event.episode).max().unwrap_or(0);
-                        misses
-                            .entry(episode)
-                            .or_default()
-                            .push(self.describe(*node, attempt, &met, bound, machine));
+                        let miss = self.describe(*node, attempt, &met, bound, machine);
+                        misses.entry(episode).or_default().push(miss);
                     }
                 }
             }
@@ -115,7 +116,8 @@ impl Seen {
         let since = |us| Duration::from_micros(us).as_secs_f64() - (attempt.sent - self.began).as_secs_f64();
         let faults = met.iter().map(|event| {
             let Event { kind, aim, effects, .. } = event;
-            let (began, ended) = (since(event.began_us), since(event.ended_us));
+            let began = since(event.began_us);
+            let ended = since(event.ended_us);
             format!(
                 "{} of {} ({aim:?}) from {began:+.1} to {ended:+.1} s {effects:?}",
                 kind.name(),

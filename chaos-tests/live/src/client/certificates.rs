@@ -136,7 +136,10 @@ impl Subscriber {
     async fn get(&self, node: usize, path: &str) -> Option<Vec<u8>> {
         let response =
             self.connection.get(&format!("{}/v1/pki/{path}", self.connection.shared.urls[node])).await?;
-        Some(Some(response).filter(|response| response.status() == 200)?.bytes().await.ok()?.to_vec())
+        if response.status() != 200 {
+            return None;
+        }
+        Some(response.bytes().await.ok()?.to_vec())
     }
 
     async fn learn_issuer(&mut self, node: usize) -> Option<()> {

@@ -194,7 +194,8 @@ impl Custodian {
 
     /// Uses the credential at `node`, and returns whether it works, or `None` if the answer does not tell.
     async fn works(&self, node: usize, secret: &Secret, by_token: bool) -> Option<bool> {
-        let (http, url) = (&self.connection.http, &self.connection.shared.urls[node]);
+        let http = &self.connection.http;
+        let url = &self.connection.shared.urls[node];
         let login = |path: String, body: Value| http.post(format!("{url}/v1/{path}")).body(body.to_string());
         let lookup =
             |token: &str| http.get(format!("{url}/v1/auth/token/lookup-self")).header("X-Vault-Token", token);
@@ -222,7 +223,8 @@ impl Custodian {
 
     /// Tries a withdrawn or a valid credential, and judges the outcome. An `age` of 0 selects the newest.
     async fn try_one(&mut self, is_withdrawn: bool, age: usize) -> Option<()> {
-        let (node, by_token) = (self.connection.node(), self.connection.random.chance(50));
+        let node = self.connection.node();
+        let by_token = self.connection.random.chance(50);
         let all = if is_withdrawn { &self.withdrawn } else { &self.valid };
         let credential = all.iter().rev().cycle().nth(age)?;
         let works = self.works(node, &credential.secret, by_token).await?;

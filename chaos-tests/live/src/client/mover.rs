@@ -191,7 +191,8 @@ impl Witness for Mover {
             Verdict::Repeat => {}
             Verdict::Abandon => self.steps.clear(),
             Verdict::Violation => {
-                let (checker, status) = (Checker::LostWrites.name(), answer.map_or(0, |(status, _)| status));
+                let checker = Checker::LostWrites.name();
+                let status = answer.map_or(0, |(status, _)| status);
                 shared.accuse(format!(
                     "{checker}: {step:?} of {MOUNT}/{}: {status} at {}",
                     self.round,

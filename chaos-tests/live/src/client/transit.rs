@@ -133,7 +133,8 @@ impl KeyOwner {
         };
 
         if version < self.key.latest {
-            let (checker, latest) = (Checker::NeverLost.name(), self.key.latest);
+            let checker = Checker::NeverLost.name();
+            let latest = self.key.latest;
             let finding =
                 format!("{checker}: a transit key has gone back from version {latest} to {version}");
             self.connection.shared.accuse_unless_lost(finding);
@@ -177,7 +178,8 @@ impl KeyOwner {
         let node = self.connection.node();
         let Some((status, body)) = self.post_at(node, "decrypt", "", body).await else { return };
 
-        let (shared, ciphertext) = (&self.connection.shared, &self.key.ciphertexts[place]);
+        let shared = &self.connection.shared;
+        let ciphertext = &self.key.ciphertexts[place];
         if let Some(finding) = self.key.judge(ciphertext, status, &body) {
             let checker = Checker::TransitKeys.name();
             shared.accuse_unless_lost(format!("{checker}: {} at {}", finding, name(node)));

@@ -64,12 +64,15 @@ impl WatchState {
     /// Returns a violation if a stream that has been open since `began` is late in reporting a written
     /// version.
     fn judge_silence(&mut self, began: Instant) -> Option<String> {
-        let (written, at) = self.written.filter(|(written, _)| *written > self.version)?;
-        let is_late = at.max(began).elapsed() > TOLD_WITHIN;
-        is_late.then(|| {
-            self.written = None;
-            format!("version {written} is not told")
-        })
+        let (written, at) = self.written?;
+        let is_late = written > self.version && at.max(began).elapsed() > TOLD_WITHIN;
+        if !is_late {
+            return None;
+        }
+
+        // Forget the version, so that it is reported only once.
+        self.written = None;
+        Some(format!("version {written} is not told"))
     }
 }
 
@@ -104,7 +107,8 @@ impl Watcher {
         }
 
         let Some(stream) = &mut self.stream else { return };
-        let (node, began) = (stream.node, stream.began);
+        let node = stream.node;
+        let began = stream.began;
         let mut findings = Vec::new();
         match timeout(LISTENING, stream.response.chunk()).await {
             Err(_) => findings.extend(self.told.judge_silence(began)),

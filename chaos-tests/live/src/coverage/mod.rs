@@ -61,7 +61,9 @@ impl Rights {
         let ends: Vec<u64> = killed_us.chain(crashed_us.iter().copied()).collect();
 
         let mut rights = Self::default();
-        operations.iter().for_each(|operation| rights.count(operation));
+        for operation in operations {
+            rights.count(operation);
+        }
         rights.count_uses(&ends, operations);
         rights.count_lockouts(&ends, operations);
         rights.count_at_once(operations);
@@ -96,17 +98,17 @@ impl Rights {
     fn count_uses(&mut self, ends: &[u64], operations: &[Operation]) {
         let tokens = Tokens::of(operations);
         for usage in &tokens.uses {
-            let Some(line) = tokens.line(usage.token) else { continue };
-            if line.iter().any(|token| token.surely_over_ms(usage.operation).is_some()) {
+            let Some(ancestry) = tokens.ancestry(usage.token) else { continue };
+            if ancestry.iter().any(|token| token.surely_over_ms(usage.operation).is_some()) {
                 self.tried_after_time += 1;
             }
 
-            let Some(ended) = tokens.ended(usage, &line) else { continue };
-            let otherwise_good = line.iter().all(|token| token.surely_lasts(usage.operation));
-            if otherwise_good && ended.by.node != usage.operation.node {
+            let Some(revocation) = tokens.revocation_in_force(usage, &ancestry) else { continue };
+            let is_unexpired = ancestry.iter().all(|token| token.surely_lasts(usage.operation));
+            if is_unexpired && revocation.by.node != usage.operation.node {
                 self.tried_elsewhere += 1;
-                self.tried_across_ends += u64::from(is_between(ends, ended.by, usage.operation));
-                self.leases_tried += u64::from(is_of_leases(ended.by));
+                self.tried_across_ends += u64::from(is_between(ends, revocation.by, usage.operation));
+                self.leases_tried += u64::from(is_of_leases(revocation.by));
             }
         }
     }
@@ -136,7 +138,8 @@ impl Rights {
     }
 
     fn count_at_once(&mut self, operations: &[Operation]) {
-        let (mut unwraps, mut codes) = (BTreeMap::new(), BTreeMap::new());
+        let mut unwraps = BTreeMap::new();
+        let mut codes = BTreeMap::new();
         for operation in operations {
             match &operation.action {
                 Action::Access(Access::Unwrap { name }) => {
@@ -168,8 +171,10 @@ impl Rights {
             let before = told.get(mount.as_str()).into_iter().flatten();
             let before: Vec<_> = before.filter(|(_, told)| told.returned_us < operation.invoked_us).collect();
             let last = before.iter().max_by_key(|(_, told)| told.returned_us);
-            let dropped = last.is_some_and(|(now, by)| now != key && by.node != operation.node);
-            self.keys_tried += u64::from(dropped && before.iter().any(|(earlier, _)| earlier == key));
+            let was_replaced_elsewhere =
+                last.is_some_and(|(now, by)| now != key && by.node != operation.node);
+            let was_trusted = before.iter().any(|(earlier, _)| earlier == key);
+            self.keys_tried += u64::from(was_replaced_elsewhere && was_trusted);
         }
     }
 

@@ -24,7 +24,8 @@ pub async fn check(cluster: &Cluster, database: &Database) -> anyhow::Result<(u6
     let mut violations = Vec::new();
     let began = Instant::now();
     let compared = loop {
-        let (users, leases) = (database.users().await?.len(), leases(cluster).await?);
+        let users = database.users().await?.len();
+        let leases = count_leases(cluster).await?;
         if users == leases {
             break users as u64;
         }
@@ -56,7 +57,8 @@ pub async fn check(cluster: &Cluster, database: &Database) -> anyhow::Result<(u6
             return Ok((compared, violations));
         }
         if began.elapsed() > SETTLED_MAX {
-            let (checker, some) = (Checker::ExternalUsers.name(), &users[..users.len().min(5)]);
+            let checker = Checker::ExternalUsers.name();
+            let some = &users[..users.len().min(5)];
             violations.push(format!("{checker}: {} users outlast all leases, such as {some:?}", users.len()));
             return Ok((compared, violations));
         }
@@ -65,7 +67,7 @@ pub async fn check(cluster: &Cluster, database: &Database) -> anyhow::Result<(u6
 }
 
 /// Counts the leases of database users, over all roles.
-async fn leases(cluster: &Cluster) -> anyhow::Result<usize> {
+async fn count_leases(cluster: &Cluster) -> anyhow::Result<usize> {
     let mut count = 0;
     for role in ROLES.into_iter().chain(PROFILES.iter().map(|profile| profile.name)) {
         let path = format!("sys/leases/lookup/database/creds/{role}?list=true");

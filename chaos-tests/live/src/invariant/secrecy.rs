@@ -35,7 +35,9 @@ impl Canary {
     pub async fn plant(cluster: &Cluster, seed: u64) -> anyhow::Result<Self> {
         let mark = format!("{:016x}", Random::part(seed, u64::from(u32::MAX)).next());
         let word = |what: &str| format!("canary-{what}-{mark}");
-        let (path, value, note) = (word("path"), word("value"), word("note"));
+        let path = word("path");
+        let value = word("value");
+        let note = word("note");
 
         let api = cluster.api(0);
         let data = json!({"data": {"password": value}});
@@ -95,7 +97,8 @@ impl Canary {
         let mut file = File::open(path)?;
         // Windows overlap by the longest word, so that a word on their border is found.
         let overlap = self.words.iter().map(|(_, word)| word.len()).max().unwrap_or(0);
-        let (mut window, mut read) = (Vec::new(), 0);
+        let mut window = Vec::new();
+        let mut read = 0;
         loop {
             let kept = window.len().min(overlap);
             window.drain(..window.len() - kept);
@@ -106,16 +109,19 @@ impl Canary {
             }
 
             // Most of a disk's image is empty, and comparing is much quicker than searching.
-            if window[1..] == window[..window.len() - 1] && window[0] == 0 {
+            let is_all_zeros = window[1..] == window[..window.len() - 1] && window[0] == 0;
+            if is_all_zeros {
                 continue;
             }
+
             let mut news = self.in_bytes(&window, &path.display().to_string());
             if path.to_string_lossy().ends_with(LOG_SUFFIX) {
                 news.retain(|new| !new.contains(PATH));
             }
 
             // A word in the overlap is found twice, and reported once.
-            found.extend(news.into_iter().filter(|new| !found.contains(new)).collect::<Vec<_>>());
+            news.retain(|new| !found.contains(new));
+            found.extend(news);
         }
     }
 

@@ -24,7 +24,8 @@ pub async fn everywhere(cluster: &Cluster, shared: &Arc<Shared>) -> anyhow::Resu
         // Only the time of failed requests counts, because after hours there is much to read.
         let mut lost = Duration::ZERO;
         for action in everything(epochs(shared)) {
-            let (began, lost_before) = (Instant::now(), lost);
+            let began = Instant::now();
+            let lost_before = lost;
             while !matches!(client.ask(node, &action).await?, Outcome::Ok(_)) {
                 lost = lost_before + began.elapsed();
                 if lost > cluster.heal_max() {

@@ -56,13 +56,17 @@ pub fn judge(all: &[Series]) -> (String, Vec<String>) {
         for &quantity in samples[0].values.keys() {
             let levels = quarters.map(|quarter| level(quarter, |sample| sample.values.get(&quantity)));
             let causes = quarters.map(|quarter| level(quarter, |sample| sample.causes.get(&quantity)));
-            let ([first, second, third], title) = (levels, quantity.title());
+            let [first, second, third] = levels;
+            let title = quantity.title();
             let Some(tolerance) = tolerance(quantity, first, *is_lasting) else { continue };
             let allowed = tolerance + (causes[2] - causes[0]).max(0.0);
             rows.push(format!(
                 "| {name} | {title} | {first:.1} | {second:.1} | {third:.1} | {allowed:.1} |\n"
             ));
-            if third - first > allowed && (second - first).min(third - second) > tolerance * STEP_SHARE {
+
+            let rises_too_far = third - first > allowed;
+            let rises_in_both_steps = (second - first).min(third - second) > tolerance * STEP_SHARE;
+            if rises_too_far && rises_in_both_steps {
                 accuse(format!(
                     "{title} rose from {first:.1} over {second:.1} to {third:.1}; a rise of {allowed:.1} is allowed"
                 ));

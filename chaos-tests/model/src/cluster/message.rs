@@ -41,7 +41,10 @@ impl Cluster {
         let sender = self.node(from);
         let raft = &sender.raft;
         let vote = raft.vote;
-        let epoch = sender.epoch.active().filter(|_| raft.effective().members.contains(to))?;
+        let epoch = sender.epoch.active()?;
+        if !raft.effective().members.contains(to) {
+            return None;
+        }
         let lease = sender.machine.lease.stated();
 
         let body = match (kind, raft.role) {
@@ -54,7 +57,12 @@ impl Cluster {
             }
             (Kind::VoteRequest, Role::Candidate { .. }) if raft.effective().voters.contains(to) => {
                 let body = Body::VoteRequest { last: raft.last() };
-                self.node_mut(from).machine.promise.hold_vote(vote.leader).is_zero().then_some(body)?
+                // A candidate's vote for itself is held back like any other, and its requests wait with it.
+                let held_for = self.node_mut(from).machine.promise.hold_vote(vote.leader);
+                if !held_for.is_zero() {
+                    return None;
+                }
+                body
             }
             _ => return None,
         };

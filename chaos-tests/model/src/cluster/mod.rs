@@ -105,7 +105,9 @@ impl Cluster {
         let mut next = self.clone();
         match next_move {
             Move::Tick => {
-                bounds.nodes().iter().for_each(|id| next.node_mut(id).tick(bounds.tick));
+                for id in bounds.nodes().iter() {
+                    next.node_mut(id).tick(bounds.tick);
+                }
                 if let Some(message) = next.delayed.as_mut().map(Arc::make_mut) {
                     message.age = older(message.age, bounds.tick);
                 }
@@ -120,7 +122,11 @@ impl Cluster {
         next.forget_useless_votes();
 
         // Each node that the move has changed gets to react.
-        for (before, node) in self.nodes.iter().zip(&mut next.nodes).filter(|(before, node)| before != node) {
+        for (before, node) in self.nodes.iter().zip(&mut next.nodes) {
+            if *before == *node {
+                continue;
+            }
+
             let node = Arc::make_mut(node);
             node.step(bounds, node.machine.is_canvassing());
             if node.action == Some(Action::Elect) && before.action != node.action {
@@ -214,7 +220,7 @@ impl Cluster {
                 node.change = Some(Change::Proposed);
             }
             Event::EndChange => {
-                self.node(id).change?;
+                require(self.node(id).change.is_some())?;
                 self.node_mut(id).change = None;
                 self.node_mut(id).machine.end_change();
             }

@@ -176,13 +176,13 @@ impl Problem {
             });
         }
 
-        problem.stop();
+        problem.find_stops();
         problem.sort();
         problem
     }
 
-    /// Fills `stops`.
-    fn stop(&mut self) {
+    /// Collects the versions for [`Problem::stops`].
+    fn find_stops(&mut self) {
         for step in &self.steps {
             match step.what {
                 StepKind::Read { value: None, version: Some(version) } => self.stops.push(version),

@@ -72,7 +72,7 @@ impl Search<'_> {
                 return SearchResult::Order;
             }
             // Versions only rise, so a state beyond the version that a remaining step needs is a dead end.
-            if state.version() > next.needed || !self.is_new(&taken, state) {
+            if state.version() > next.needed || !self.visit(&taken, state) {
                 continue;
             }
 
@@ -81,7 +81,7 @@ impl Search<'_> {
                 let what = self.problem.steps[candidate as usize].what;
                 after.clear();
                 state.after(what, self.problem, next.by_us, next.needed, &mut after);
-                after.retain(|reached| self.keeps(state, reached));
+                after.retain(|reached| self.keeps_needed_value(state, reached));
                 for &reached in &after {
                     let mut with = taken.clone();
                     with.take(candidate);
@@ -97,9 +97,9 @@ impl Search<'_> {
 
     /// Returns whether the move from `state` to `reached` keeps a value that is still to be read. Such a
     /// value must not be replaced, since no write writes it again, and must not be hidden for good.
-    fn keeps(&self, state: State, reached: &State) -> bool {
-        let hidden = reached.is_deleted() && !self.problem.can_undelete;
-        state.value().is_none() || (reached.value() == state.value() && !hidden)
+    fn keeps_needed_value(&self, state: State, reached: &State) -> bool {
+        let is_hidden_for_good = reached.is_deleted() && !self.problem.can_undelete;
+        state.value().is_none() || (reached.value() == state.value() && !is_hidden_for_good)
     }
 
     /// Takes the steps that can be taken at once without ruling out any order:
@@ -118,7 +118,7 @@ impl Search<'_> {
 
         loop {
             if state.value().is_some_and(|value| !self.is_still_read(taken, value)) {
-                state = state.read_out();
+                state = state.without_value();
             }
 
             let next = self.next(taken);
@@ -160,7 +160,9 @@ impl Search<'_> {
         }
 
         let mut at = taken.frontier;
-        while let Some(step) = steps.get(at as usize).filter(|step| step.invoked_us <= next.by_us) {
+        while let Some(step) = steps.get(at as usize)
+            && step.invoked_us <= next.by_us
+        {
             next.by_us = next.by_us.min(step.returned_us);
             next.candidates.push(at);
             at += 1;
@@ -175,7 +177,7 @@ impl Search<'_> {
 
     /// Records a visit to a place. Returns false if the place was already reached with no more unknown
     /// operations used.
-    fn is_new(&mut self, taken: &StepSet, state: State) -> bool {
+    fn visit(&mut self, taken: &StepSet, state: State) -> bool {
         let seen = self.seen.entry((taken.clone(), state.register)).or_default();
         if seen.iter().any(|used| used.at_most(&state.used)) {
             return false;

@@ -62,7 +62,8 @@ impl Shrink<'_, '_> {
     /// Bisects for the smallest length at which the facts in `range(length)` still contradict each other.
     /// Bisection works because adding facts never removes a contradiction.
     fn boundary(&mut self, longest: usize, range: impl Fn(usize) -> std::ops::Range<usize>) -> usize {
-        let (mut enough, mut too_few) = (longest, 0);
+        let mut enough = longest;
+        let mut too_few = 0;
         while enough - too_few > 1 {
             let middle = too_few + (enough - too_few) / 2;
             let facts = self.facts[range(middle)].to_vec();
@@ -99,11 +100,13 @@ impl Shrink<'_, '_> {
 /// Returns a copy of the register in which only `facts` are known.
 fn weakened<'h>(register: &Register<'h>, facts: &[Fact]) -> Register<'h> {
     let mut weak = register.clone();
-    weak.writes.iter_mut().for_each(|write| {
+    for write in &mut weak.writes {
         write.acknowledged_us = None;
         write.acknowledged_version = None;
-    });
-    weak.marks.iter_mut().for_each(|mark| mark.acknowledged_us = None);
+    }
+    for mark in &mut weak.marks {
+        mark.acknowledged_us = None;
+    }
     weak.reads.clear();
 
     for &fact in facts {
@@ -131,8 +134,9 @@ fn shown<'h>(register: &Register<'h>, facts: &[Fact]) -> Vec<&'h Operation> {
             Fact::Read(at) => {
                 let read = &register.reads[at];
                 shown.push(read.operation);
-                let writer = read.value.and_then(|value| register.writer_of(value));
-                shown.extend(writer.into_iter().flat_map(|write| &write.attempts));
+                if let Some(writer) = read.value.and_then(|value| register.writer_of(value)) {
+                    shown.extend(&writer.attempts);
+                }
             }
         }
     }

@@ -70,7 +70,7 @@ impl State {
 
     /// Forgets the value after its last read. States that differ only in such a value behave alike from then
     /// on.
-    pub fn read_out(mut self) -> Self {
+    pub fn without_value(mut self) -> Self {
         if self.value().is_some() {
             self.register.newest = Newest::Unseen;
         }
@@ -156,14 +156,16 @@ impl State {
         out: &mut Vec<Self>,
         then: impl Fn(Self) -> Option<Self>,
     ) {
-        let stops = &problem.stops[problem.stops.partition_point(|&stop| stop <= self.version())..];
-        // Fillers are useless if no remaining step needs a version, and no undelete or destroy names one.
-        let fills = needed != u64::MAX || problem.can_undelete;
-        let stops = stops.iter().take_while(|&&stop| fills && stop <= needed);
+        out.extend(then(self));
 
+        // Fillers are useless if no remaining step needs a version, and no undelete or destroy names one.
+        if needed == u64::MAX && !problem.can_undelete {
+            return;
+        }
+
+        let later_stops = &problem.stops[problem.stops.partition_point(|&stop| stop <= self.version())..];
         let mut state = self;
-        out.extend(then(state));
-        for stop in stops {
+        for stop in later_stops.iter().take_while(|&&stop| stop <= needed) {
             let Some(filled) = state.filled(stop - state.version(), problem, by_us) else { break };
             state = filled;
             out.extend(then(state));
@@ -177,7 +179,10 @@ impl State {
         for _ in 0..versions {
             let by_cas = problem.cas_fillers.get(&state.version()).is_some_and(|&invoked| invoked <= by_us);
             if !by_cas {
-                problem.fillers.get(state.used.fillers).filter(|&&invoked| invoked <= by_us)?;
+                let invoked_us = *problem.fillers.get(state.used.fillers)?;
+                if invoked_us > by_us {
+                    return None;
+                }
                 state.used.fillers += 1;
             }
             state = state.written(Newest::Unseen);
@@ -219,7 +224,10 @@ impl State {
     /// necessary and no unused one had been sent by `by_us`.
     fn aided_by_delete(mut self, problem: &Problem, by_us: u64) -> Option<Self> {
         if !self.answers(None, None) {
-            problem.deletes.get(self.used.deletes).filter(|&&invoked| invoked <= by_us)?;
+            let invoked_us = *problem.deletes.get(self.used.deletes)?;
+            if invoked_us > by_us {
+                return None;
+            }
             self.used.deletes += 1;
             self = self.deleted();
         }
@@ -230,8 +238,11 @@ impl State {
     /// necessary and no unused one had been sent by `by_us`.
     fn aided_by_undelete(mut self, problem: &Problem, by_us: u64) -> Option<Self> {
         if self.register.deleted {
-            let invoked = problem.undeletes.get(&self.version())?;
-            invoked.get(self.used.undeletes).filter(|&&invoked| invoked <= by_us)?;
+            let undeletes = problem.undeletes.get(&self.version())?;
+            let invoked_us = *undeletes.get(self.used.undeletes)?;
+            if invoked_us > by_us {
+                return None;
+            }
             self.used.undeletes += 1;
             self = self.undeleted();
         }

@@ -29,11 +29,14 @@ impl Churn {
     /// an operator.
     pub(super) fn recover(&mut self) -> Result<bool> {
         let mut due_us = self.service_due_us();
-        let (mut writes, mut served) = (BTreeMap::new(), BTreeSet::new());
+        let mut writes = BTreeMap::new();
+        let mut served = BTreeSet::new();
         let mut has_served = false;
         loop {
             self.probe(&mut writes, &mut served)?;
-            (0..TICKS_BETWEEN_LOOKS).try_for_each(|_| self.tick(false))?;
+            for _ in 0..TICKS_BETWEEN_LOOKS {
+                self.tick(false)?;
+            }
 
             // Service is only due with a majority of voters that run and were not rolled back. If absent
             // members are needed for that, they return now.
@@ -76,10 +79,8 @@ impl Churn {
                 Some(Some(200)) => served.extend([host.node_id]),
                 Some(None) => {}
                 Some(Some(_)) | None => {
-                    let (path, body) = (
-                        format!("secret/data/n{}", host.node_id),
-                        json!({ "data": { "at": self.fleet.now_us } }),
-                    );
+                    let path = format!("secret/data/n{}", host.node_id);
+                    let body = json!({ "data": { "at": self.fleet.now_us } });
                     writes.insert(host.node_id, host.ask(request::call(&Method::PUT, &path, &[], &body)?));
                 }
             }

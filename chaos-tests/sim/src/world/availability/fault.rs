@@ -52,7 +52,8 @@ impl Fault {
         let other = *dice.pick(&but(victim));
         // The largest value that the availability promise covers is drawn often.
         let mut up_to = |(low, high)| if dice.chance(400) { high } else { dice.range(low, high) };
-        let (sync_us, round_trip_us) = (up_to(SYNC_US), up_to(ROUND_TRIP_US));
+        let sync_us = up_to(SYNC_US);
+        let round_trip_us = up_to(ROUND_TRIP_US);
 
         match dice.range(0, 17) {
             0 => Self::Kill(victim),

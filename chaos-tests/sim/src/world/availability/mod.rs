@@ -98,9 +98,8 @@ pub(super) fn run(world: &mut World, plan: Plan, clients: &mut Clients, counts: 
 impl Judge<'_> {
     /// Inflicts one or two random faults, while the probes are served.
     fn draw_faults(&mut self) -> Result<()> {
-        for pause_us in
-            [SECOND_US, 4 * SECOND_US].into_iter().take(if self.world.dice.chance(700) { 2 } else { 1 })
-        {
+        let fault_count = if self.world.dice.chance(700) { 2 } else { 1 };
+        for pause_us in [SECOND_US, 4 * SECOND_US].into_iter().take(fault_count) {
             let begins_us = self.world.now_us + self.world.dice.range(0, pause_us);
             self.serve_until(begins_us)?;
             let leader = self.leader().map_or(1, |(_, leader)| leader);
@@ -212,10 +211,10 @@ impl Judge<'_> {
     fn serve_until(&mut self, until_us: u64) -> Result<()> {
         while self.world.now_us < until_us {
             let now_us = self.world.now_us;
-            for host in
-                self.world.hosts.iter_mut().filter(|host| self.damage.throttled.contains(&host.node_id))
-            {
-                host.paused = now_us % THROTTLE_PERIOD_US >= THROTTLE_PERIOD_US / 10;
+            for host in &mut self.world.hosts {
+                if self.damage.throttled.contains(&host.node_id) {
+                    host.paused = now_us % THROTTLE_PERIOD_US >= THROTTLE_PERIOD_US / 10;
+                }
             }
 
             for probe in &mut self.probes {
@@ -243,7 +242,8 @@ impl Judge<'_> {
 /// Returns how long a request may take once the time for a takeover is over. The constant parts allow for the rare slow
 /// syncs that every simulated disk has.
 fn bound_us(damage: &Damage, writes: bool) -> u64 {
-    8 * damage.delay_us() + if writes { SECOND_US + 3 * damage.sync_us() } else { SECOND_US / 2 }
+    let work_us = if writes { SECOND_US + 3 * damage.sync_us() } else { SECOND_US / 2 };
+    8 * damage.delay_us() + work_us
 }
 
 impl Probe {
@@ -252,16 +252,14 @@ impl Probe {
     fn step(&mut self, now_us: u64, due_us: u64, host: &Host) -> Result<bool> {
         let Some(slot) = &self.slot else {
             if now_us >= self.begins_us {
-                let call = match self.writes {
-                    true => request::call(
-                        &Method::PUT,
-                        &format!("secret/data/n{}", self.node),
-                        &[],
-                        &json!({ "data": { "at": now_us } }),
-                    ),
-                    false => request::call(&Method::GET, "secret/data/read", &[], &Value::Null),
+                let call = if self.writes {
+                    let path = format!("secret/data/n{}", self.node);
+                    request::call(&Method::PUT, &path, &[], &json!({ "data": { "at": now_us } }))?
+                } else {
+                    request::call(&Method::GET, "secret/data/read", &[], &Value::Null)?
                 };
-                (self.slot, self.begins_us) = (Some(host.ask(call?)), now_us);
+                self.slot = Some(host.ask(call));
+                self.begins_us = now_us;
             }
             return Ok(false);
         };
@@ -269,7 +267,9 @@ impl Probe {
         ensure!(now_us <= due_us, "it is not answered in time");
         let Some(answer) = slot.lock().take() else { return Ok(false) };
         ensure!(answer.status == 200, "it fails with {} {}", answer.status, request::json_of(&answer)?);
-        (self.slot, self.begins_us) = (None, now_us + PAUSE_US);
+
+        self.slot = None;
+        self.begins_us = now_us + PAUSE_US;
         Ok(true)
     }
 }
