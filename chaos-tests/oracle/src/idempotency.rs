@@ -17,15 +17,16 @@ use crate::verdict::Verdict;
 #[must_use]
 pub fn check(registers: &BTreeMap<&str, Register<'_>>) -> Verdict {
     let mut verdict = Verdict::new(Checker::IdempotentOnce.name());
-    let mut used: HashMap<&str, &Write<'_>> = HashMap::new();
+    let mut acknowledged: HashMap<&str, &Write<'_>> = HashMap::new();
     for register in registers.values() {
         verdict.checked += register.writes.len();
 
         // Two different writes under one idempotency key must not both be acknowledged.
         for write in &register.writes {
             let Some(name) = write.idempotency_key else { continue };
-            let Some(other) = used.insert(name, write) else { continue };
-            if write.acknowledged_us.is_some() && other.acknowledged_us.is_some() {
+            if write.acknowledged_us.is_some()
+                && let Some(other) = acknowledged.insert(name, write)
+            {
                 let reason = format!("{name} names two different writes, and both may have been done");
                 verdict.violated(register.key, reason, write.attempts.iter().chain(&other.attempts).copied());
             }
@@ -171,5 +172,6 @@ mod tests {
     fn one_name_is_not_acknowledged_for_two_writes() {
         expect(&[ok(0..10, once("a", 1)), unknown(20..30, once("a", 2))], 0);
         expect(&[ok(0..10, once("a", 1)), ok(20..30, once("a", 2))], 1);
+        expect(&[ok(0..10, once("a", 1)), unknown(20..30, once("a", 2)), ok(40..50, once("a", 3))], 1);
     }
 }
