@@ -34,7 +34,7 @@ pub struct SessionRequest {
     ttl: u64,
     /// The IAM role to assume, if the role has several.
     role_arn: Deferred<String>,
-    /// Name of the assumed role's session. Default: by `username_template`.
+    /// Name of the assumed role's session. Default: a name made from `username_template`.
     role_session_name: Deferred<String>,
     /// For `session_token`: the current code of the role's MFA device.
     mfa_code: Deferred<Zeroizing<String>>,
@@ -44,7 +44,7 @@ pub struct SessionRequest {
 pub struct Credentials {
     access_key: String,
     secret_key: Zeroizing<String>,
-    /// Null for an IAM user.
+    /// The token of the session. Null for an IAM user.
     session_token: Option<Zeroizing<String>>,
     /// An older name of `session_token`.
     #[api(omit_empty)]
@@ -52,7 +52,7 @@ pub struct Credentials {
     /// The lifetime of a session, in seconds.
     #[api(omit_empty)]
     ttl: Option<u64>,
-    /// Of the assumed role's session.
+    /// The ARN of the assumed role's session.
     #[api(omit_empty)]
     arn: Option<Option<String>>,
 }
@@ -284,7 +284,7 @@ fn hand_out(
         _ => {
             let reason =
                 changed.result.clone().err().unwrap_or_else(|| "the response has no access key".to_owned());
-            // The first request creates the user, so any response means that there is a user to delete.
+            // The first request creates the user. So if any request has succeeded, there is a user to delete.
             let to_revoke = if is_user && !changed.answers.is_empty() { Some(json!(made)) } else { None };
             let message = format!("AWS did not create the credentials: {reason}");
             return dynamic_user::give_up(ctx, changed, lease, to_revoke, message);
@@ -312,8 +312,8 @@ pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<Option<Exter
     let Some(username) = data.username else { return Ok(None) };
     let root = connection::load_for_lease::<Root>(ctx, &lease.mount_uuid)?.value;
 
-    // For some seconds, IAM may deny that a new user exists. If that were believed, the user would outlast
-    // the lease.
+    // For some seconds after its creation, IAM may report that a user does not exist. If the driver took the user for
+    // deleted then, the user would outlast the lease.
     let verb = if ctx.now_ms < lease.issued_ms + INTENT_MS { "delete-new-user" } else { "delete-user" };
     let statements = vec![statement::compound(verb, &username)];
     Ok(Some(ExternalChange { statements, ..ExternalChange::login(root.system(&lease.mount_uuid, IAM)) }))

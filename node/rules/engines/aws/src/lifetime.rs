@@ -33,10 +33,10 @@ pub struct Lifetime {
 
 #[derive(Request)]
 pub struct LifetimeRequest {
-    /// Lifetime of an IAM user at first. 0: the mount's.
+    /// Initial lifetime of an IAM user. With 0, the mount's default applies.
     #[api(required, duration)]
     lease: Option<u64>,
-    /// Its limit, with renewals. 0: the mount's.
+    /// Maximum lifetime of an IAM user, including renewals. With 0, the mount's maximum applies.
     #[api(required, duration)]
     lease_max: Option<u64>,
 }

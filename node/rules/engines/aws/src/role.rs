@@ -13,8 +13,8 @@ use serde_json::{Map, Value, json};
 use self::CredentialKind::{AssumedRole, FederationToken, IamUser, SessionToken};
 use crate::ROLE_RECORDS;
 
-/// Maximum number of groups, policies or tags of a role. It is more than AWS allows, and few enough to apply
-/// within the time limit of one change.
+/// Maximum number of groups, policies or tags of a role. This is more than AWS allows, but few enough that all can be
+/// applied to a user within the time limit of one change.
 const ITEMS_MAX: usize = 50;
 const ROLE_BYTES_MAX: usize = 128 * 1024;
 
@@ -39,11 +39,11 @@ pub enum CredentialKind {
 #[derive(Default, Serialize, Deserialize, Request, Response)]
 #[api(settings, ignored = "name arn policy")]
 pub struct Role {
-    /// What is made. A new role needs it.
+    /// The kind of credentials to create. Required for a new role.
     pub credential_type: OneOf<CredentialKind>,
     /// Managed policies that a user gets, or that limit a session.
     pub policy_arns: NullIfEmpty<Vec<String>>,
-    /// An inline policy for the same purpose, as JSON text.
+    /// An inline policy that a user gets, or that limits a session, as JSON text.
     pub policy_document: String,
     /// Groups that a user joins, or whose policies limit a session.
     pub iam_groups: NullIfEmpty<Vec<String>>,
@@ -51,7 +51,7 @@ pub struct Role {
     pub iam_tags: NullIfEmpty<BTreeMap<String, String>>,
     /// For `iam_user`: the path of users in IAM.
     pub user_path: String,
-    /// For `iam_user`: the policy that bounds their rights.
+    /// For `iam_user`: the policy that bounds the rights of users.
     pub permissions_boundary_arn: String,
     /// For `assumed_role`: the IAM roles that callers may choose from.
     pub role_arns: NullIfEmpty<Vec<String>>,
@@ -61,7 +61,7 @@ pub struct Role {
     pub external_id: String,
     /// For `session_token`: the MFA device whose code callers send.
     pub mfa_serial_number: String,
-    /// Lifetime of a session whose request names none. Default: 1h.
+    /// Lifetime of a session if the request gives no `ttl`. Default: 1h.
     #[api(duration)]
     pub default_sts_ttl: u64,
     /// Limit of a session's lifetime. Default: the mount's.

@@ -28,11 +28,12 @@ pub const IMPORT: Importable =
     Importable { pattern: PATH, writes: &[PATH], state: Some(connection::state), plan: import };
 pub const OBJECT: ObjectType = ObjectType { patterns: &[PATH], read: object, put_back };
 
-/// Vault's settings that would change whose permissions are used, or promise a rotation. They must be empty.
+/// Vault's settings that would change whose permissions are used, or schedule a rotation, and its fallbacks for STS.
+/// They are not supported, and must be empty.
 const UNSUPPORTED: &str = "identity_token_audience identity_token_ttl role_arn rotation_period rotation_policy \
                            rotation_schedule rotation_window sts_fallback_endpoints sts_fallback_regions";
-/// Vault's default template, letter for letter, because IAM policies name its prefix, and Terraform compares
-/// the text.
+/// Vault's default template, letter for letter. Users' IAM policies rely on the prefix of the names that it makes, and
+/// Terraform compares the template's text.
 const USERNAME_TEMPLATE: &str = r#"{{ if (eq .Type "STS") }}{{ printf "vault-%s-%s"  (unix_time) (random 20) | truncate 32 }}{{ else }}{{ printf "vault-%s-%s-%s" (printf "%s-%s" (.DisplayName) (.PolicyName) | truncate 42) (unix_time) (random 20) | truncate 64 }}{{ end }}"#;
 const SETTING_BYTES_MAX: usize = 2_048;
 /// Maximum number of concurrent requests to one service.
@@ -46,7 +47,7 @@ pub struct RootRequest {
     /// ID of the access key. Default: the credentials in the node's environment.
     #[api(bytes_max = SETTING_BYTES_MAX)]
     access_key: Option<String>,
-    /// The secret of that key.
+    /// The secret of the access key.
     #[api(bytes_max = SETTING_BYTES_MAX)]
     secret_key: Zeroizing<String>,
     /// The region that requests go to.
@@ -77,7 +78,7 @@ impl FieldGroup for UnsupportedFields {
 #[derive(Response)]
 pub struct RootResponse {
     access_key: String,
-    /// -1: the default.
+    /// The number of retries after transient errors, or -1 for the default.
     max_retries: i64,
     #[api(flatten)]
     settings: Settings,
@@ -115,7 +116,7 @@ pub struct Key {
 }
 
 impl Key {
-    /// Whether the key may have come from a rotation, so that no operator may know it.
+    /// Whether the key may have come from a rotation, in which case no operator knows its secret.
     fn may_be_rotated(&self) -> bool {
         !self.id.is_empty() && !self.is_given
     }
@@ -356,8 +357,8 @@ pub fn write(
     configure(ctx, mount, payload, true)
 }
 
-/// Applies a write or an import. `is_given` means that a new key comes from an operator, rather than from
-/// another server that may have created it at any time.
+/// Applies a write or an import. `is_given` is true for a write, whose key comes from an operator. An imported key may
+/// have been created by the other server, at an unknown time.
 fn configure(
     ctx: &mut Context<'_>,
     mount: &Mount,
@@ -412,7 +413,8 @@ fn configure(
     }
     root.check(ctx)?;
 
-    // Another key or endpoint may belong to another account, where earlier work cannot be finished.
+    // Another key or endpoint may belong to another AWS account. An unfinished rotation could then not be finished, and
+    // leased users could not be deleted.
     let mut reply = Reply::no_content();
     if root.key.id != earlier_key_id || root.settings.iam_endpoint != earlier_endpoint {
         if root.rotation.take().is_some() {

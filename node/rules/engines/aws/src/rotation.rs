@@ -4,9 +4,9 @@
 //! the user has one key -> Creating -> Trying: the new key works -> it is used -> Deleting: the old key is gone
 //! ```
 //!
-//! Each stage is recorded before its change, and falls due, so that the leader finishes what a request has
-//! not. AWS generates the secret, so a key is useless if the response that contains it is lost. Such a key is
-//! recognised by its creation time, and deleted.
+//! Each stage is recorded as due work before its request goes to AWS. So if the client's request is interrupted, the
+//! leader finishes the rotation. AWS generates the secret, so a key is useless if the response that contains it is
+//! lost. Such a key is recognised by its creation time, and deleted.
 
 use conclave_credentials::{connection, memo, records};
 use conclave_kernel::backend::{Engines, Schedule};
@@ -84,8 +84,8 @@ fn build_change(root: &Root, mount_uuid: &str, memo: Memo) -> Box<ExternalChange
     statement::change(system, vec![statement], &memo)
 }
 
-/// Returns the step that continues a recorded stage. After `Creating`, that is a search, because a key is
-/// never requested twice.
+/// Returns the step that continues a recorded stage. For `Creating`, that is a search for the key, because AWS is never
+/// asked twice to create one.
 fn next_step(rotation: &Rotation) -> Memo {
     let request = match rotation.stage {
         Stage::Creating => AwsRequest::Search,
@@ -288,7 +288,7 @@ impl Schedule for UnfinishedRotations {
         let before = found.value.rotation.clone();
         let next = match changed {
             Some(changed) => advance(&mut found.value, memo::decode(changed)?, changed, ctx.now_ms),
-            // Without a response, as with an outdated response, the recorded stage decides the next request.
+            // If there is no response, or an outdated one, the recorded stage decides the next request.
             None => Progress::Outdated,
         };
         if let (Progress::Failed(message), Some(rotation)) = (&next, &mut found.value.rotation) {

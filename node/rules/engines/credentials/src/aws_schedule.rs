@@ -64,8 +64,8 @@ impl Rules {
         Ok(opening)
     }
 
-    /// Returns the length of a rotation window in seconds. 0 means that no duration was given, so a late
-    /// rotation still begins.
+    /// Returns the length of a rotation window in seconds, or 0 if no duration was given. Without a duration, a
+    /// rotation begins however late it is.
     ///
     /// # Errors
     /// [`Error::Invalid`]: the duration is not `1h` to `24h`.
@@ -104,7 +104,8 @@ impl Opening {
     }
 }
 
-/// Returns when the next window of a rate opens after a rotation at `last_ms`, in Unix milliseconds.
+/// For a schedule of `rate(...)`, returns when the next window opens after a rotation at `last_ms`. Both times are Unix
+/// milliseconds.
 pub fn next_opening_ms(hours: u64, last_ms: u64) -> u64 {
     const HOUR_MS: u64 = HOUR_S * 1_000;
     let exact_ms = last_ms.saturating_add(hours * HOUR_MS);

@@ -15,7 +15,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub const NAME: &str = "connection";
-/// The record area that the engines share. Each engine adds its own name and class with [`record_type`].
+/// The record type that gives a connection its key, which is the same in all engines. Each engine declares its own
+/// type, with a name and a class, through [`record_type`].
 const RECORDS: RecordType = RecordType::engine(&["config", NAME], "connections", Class::Data(Merge::Backup));
 /// Connections that are only kept to revoke their leases.
 pub const RETIRED: RecordType =

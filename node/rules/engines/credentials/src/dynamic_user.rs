@@ -99,8 +99,8 @@ pub fn hand_out(
     let new: NewUser = memo::decode(changed)?;
     if let Err(message) = &changed.result {
         let mut txn = Txn::default();
-        // Without a response, the creation may still be running, and a revocation now could overtake it. The
-        // intent falls due by itself once the creation must be over.
+        // If the system has not responded, the creation may still be running, and a revocation now could overtake it.
+        // The intent falls due by itself later, when the creation can no longer be running.
         if !changed.is_unanswered {
             secret::abandon(ctx, &mut txn, &new.lease)?;
         }
@@ -140,9 +140,9 @@ pub fn answer<T>(
 
 /// Refuses a request whose secret was not created, for a system that reports which steps succeeded.
 ///
-/// `created` is the lease data for the things that were created and must be revoked, or `None` if there are
-/// none. Revoking only those means that no revocation waits for a permission that the creation lacked, or
-/// deletes something that had the same name before.
+/// `created` is the lease data for the things that were created, or `None` if nothing was. Only those things are
+/// revoked. Revoking the others could fail forever for lack of a permission, or delete something that already had the
+/// same name.
 pub fn give_up<T>(
     ctx: &mut Context<'_>,
     changed: &ChangeResult,
@@ -151,8 +151,8 @@ pub fn give_up<T>(
     message: String,
 ) -> Result<PlanOutcome<T>, Error> {
     let mut txn = Txn::default();
-    // Without a response, the creation may still be running, and a revocation now could overtake it. The
-    // intent falls due by itself once the creation must be over.
+    // If the system has not responded, the creation may still be running, and a revocation now could overtake it. The
+    // intent falls due by itself later, when the creation can no longer be running.
     if let Some(mut found) = secret::find(ctx.view, ctx.barrier, lease)?
         && !changed.is_unanswered
     {

@@ -47,8 +47,8 @@ pub fn needs_password_policy(ctx: &Context<'_>, from: String, name: &str) -> Ref
     Ok(vec![(from, Reference::object("password policy", format!("sys/policies/password/{name}"), exists))])
 }
 
-/// Returns the backup's value of a record and its last known value. Returns `None` unless both exist and the
-/// last known value is newer.
+/// During a restore, returns a record's value in the backup, and its last known value in the cluster. Returns `None`
+/// unless both exist and the cluster's value is newer.
 pub fn restored_and_newer<T: DeserializeOwned>(
     ctx: &Context<'_>,
     difference: &Difference<'_>,

@@ -23,8 +23,8 @@ pub enum Schedule {
     /// The times of a cron expression, in UTC.
     Times {
         cron: String,
-        /// A rotation that cannot begin within this many seconds of its time waits for the next time. With 0,
-        /// it begins as soon as it can.
+        /// A rotation that cannot begin within this many seconds of its planned time is skipped until the schedule's
+        /// next time. With 0, a late rotation begins as soon as it can.
         window_s: u64,
     },
     /// The rules of AWS Secrets Manager. Stored since format 7.

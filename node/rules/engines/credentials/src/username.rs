@@ -17,7 +17,8 @@ const TEMPLATE_BYTES_MAX: usize = 1_024;
 pub const NAME_BYTES_MAX: usize = 128;
 /// Maximum number of characters that a template can draw with `random`.
 pub const RANDOM_MAX: usize = 128;
-/// The marker for an unknown character. Markers are control characters, which no name contains.
+/// The marker for an unknown character. A template can be run with markers in place of real values, to find out which
+/// names it can make. Markers are control characters, which no name contains.
 pub const UNKNOWN: char = '\u{3}';
 /// Maximum number of loop iterations in a template.
 const ITERATIONS_MAX: u64 = 100;

@@ -179,7 +179,8 @@ impl Credential {
         }
     }
 
-    /// Checks that a role's statements have the placeholders that this type of credential needs, and no others.
+    /// Checks a role's statements against the type of credential. Statements for a key or a certificate must not use
+    /// `{{password}}`, and those for a key must use `{{public_key}}`.
     ///
     /// # Errors
     /// [`Error::Invalid`]: the statements would create a user that nobody can log in as, or that anybody can.

@@ -30,8 +30,8 @@ pub struct User {
     /// deleted before the lease ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revocation_statements: Vec<String>,
-    /// The hosts or databases at which the user was created. Empty if this kind of database has no such
-    /// places, or if they are unknown.
+    /// The user's *places*: the hosts (MySQL) or databases (MongoDB) at which the user was created. Empty for other
+    /// kinds of databases, or if the places are unknown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub places: Vec<String>,
 }
@@ -145,8 +145,8 @@ pub fn adopt(
     let Stored { value: connection, revision, .. } = found.ok_or_else(|| connection::unknown(&db_name))?;
     txn.require(CONNECTION_RECORDS.key(ctx.barrier, mount.uuid(), &[&db_name]), revision);
 
-    // Operators often remove a role from `allowed_roles` while its leases run out, so the role's own
-    // connection is accepted in any case.
+    // Operators often remove a role from `allowed_roles` while it still has leases. So the role's own connection is
+    // accepted even if it no longer allows the role.
     if db_name != role.db_name && !connection.allows(name) {
         return Err(Error::invalid(format!(
             "its role no longer belongs to config/{db_name}: revoke it on the old server"
@@ -163,7 +163,8 @@ pub fn adopt(
         own if own.is_empty() => dialect.default_revocation(&decode_statements(&role.creation_statements)),
         own => own,
     };
-    // The role may have changed since the user was created, so its statements do not tell the user's places.
+    // The role may have changed since the user was created, so its statements do not show at which hosts or databases
+    // the user exists.
     let user = User { username, role: name.to_owned(), db_name, revocation_statements, places: Vec::new() };
     Ok(Adopted {
         group: connection.id,
@@ -212,7 +213,8 @@ pub fn revocation(ctx: &Context<'_>, lease: &SecretLease) -> Result<ExternalChan
     Ok(ExternalChange {
         statements: dialect.drop_user(dropped, &statements)?,
         revokes: vec![RevokedUser { name: user.username, places, are_places_certain }],
-        // A revocation that has failed before runs alone, so that it does not hold up the others again.
+        // A revocation that has failed before gets a transaction of its own, so that it does not hold up other
+        // revocations again.
         shares_transactions: lease.failure.is_none() && dialect.drops_together(&statements),
         ..ExternalChange::login(connection.system(revision)?)
     })

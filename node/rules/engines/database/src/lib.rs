@@ -217,8 +217,8 @@ impl Engine for Database {
         needs_format_7.then_some(7)
     }
 
-    /// Deletes a retired connection that has no leases left. If there is none, schedules password checks for
-    /// the static roles that an earlier release has stored, or that are older than a promotion.
+    /// Deletes a retired connection that has no leases left. If there is none, schedules password checks for static
+    /// roles: for those that an earlier release has stored, and after a promotion for all.
     fn next_batch(
         &self,
         ctx: &mut Context<'_>,

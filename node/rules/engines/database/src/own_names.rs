@@ -7,8 +7,8 @@
 //! v-????????-reader-********************-##########       ? any   * random   # a digit of a time
 //! ```
 //!
-//! A name that fits such a shape is the cluster's own if it contains an existing role, and enough random
-//! characters to rule out a name chosen by hand.
+//! The result is a *shape*. A name that fits a shape counts as the cluster's own if it contains the name of an existing
+//! role, and enough random characters to rule out a name chosen by hand.
 
 use std::collections::{BTreeMap, BTreeSet};
 

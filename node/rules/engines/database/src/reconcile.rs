@@ -6,8 +6,8 @@
 //!                                           -> record each as about to be made -> drop them -> forget them, and report
 //! ```
 //!
-//! An intent that is never completed is revoked in any case (`conclave_kernel::lease::secret`), so an
-//! interruption leaves none of the recorded users behind.
+//! Each user that is to be dropped is first recorded as the intent of a lease. An intent that is never completed is
+//! always revoked (`conclave_kernel::lease::secret`). So these users are dropped even if the request is interrupted.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -96,7 +96,8 @@ pub fn reconcile(
         DatabaseResponse::Removal(removal) => finish(ctx, &removal, changed),
         DatabaseResponse::Users(users) => {
             let mut unmanaged = find_unmanaged(ctx, mount, &found.value, users)?;
-            // On a held mount, a user without a lease may belong to the other cluster.
+            // A mount is on hold when another cluster may use the same database. A user without a lease may then belong
+            // to that cluster.
             if is_held {
                 unmanaged.unknown.append(&mut unmanaged.orphans);
             }
@@ -214,7 +215,7 @@ fn find_unmanaged(
 
     let mut unmanaged = UnmanagedUsers::default();
     for user in users {
-        // The cluster creates no users at a place that a statement cannot name.
+        // The cluster never creates a user at a host or database whose name has a quote or a backslash.
         let has_usual_place = !user.place.contains(['\'', '"', '\\', '`']);
         match names.origin(&user.name) {
             Origin::Own if has_usual_place => unmanaged.orphans.push(user),

@@ -20,21 +20,21 @@ pub const AREA: &str = "roles";
 #[derive(Request)]
 #[api(ignored = "name")]
 pub struct RoleRequest {
-    /// The connection. A new role needs it.
+    /// The name of the connection. Required for a new role.
     db_name: Option<String>,
-    /// How a user is made, with `{{name}}`, `{{password}}` and `{{expiration}}`.
+    /// Statements that create a user. They can use `{{name}}`, `{{password}}` and `{{expiration}}`.
     #[api(with = statements)]
     creation_statements: Option<Vec<String>>,
-    /// How a user is dropped. Default: the usual way.
+    /// Statements that drop a user. Default: the built-in ones.
     #[api(with = statements)]
     revocation_statements: Option<Vec<String>>,
-    /// How a user's expiry is moved. Default: the usual way.
+    /// Statements that extend a user's expiry. Default: the built-in ones.
     #[api(with = statements)]
     renew_statements: Option<Vec<String>>,
-    /// Lifetime of a user at first. Default: the mount's.
+    /// Initial lifetime of a user. Default: the mount's.
     #[api(duration)]
     default_ttl: Option<u64>,
-    /// Its limit, with renewals. Default: the mount's.
+    /// Maximum lifetime of a user, including renewals. Default: the mount's.
     #[api(duration)]
     max_ttl: Option<u64>,
     /// What users log in with. Default: `password`.
@@ -53,9 +53,9 @@ pub struct RoleResponse {
     revocation_statements: Vec<String>,
     rollback_statements: Vec<String>,
     renew_statements: Vec<String>,
-    /// In seconds.
+    /// The initial lifetime of a user, in seconds.
     default_ttl: u64,
-    /// In seconds.
+    /// The maximum lifetime of a user, in seconds.
     max_ttl: u64,
     #[api(flatten)]
     credential: CredentialSettings,
@@ -183,8 +183,8 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     Ok(Plan { txn, reply: Reply::no_content() })
 }
 
-/// Whether a request has statements that releases before storage format 7 would send without decoding them. A
-/// list of Redis rules does not count: it is recognised by having no placeholder.
+/// Whether a request has encoded statements (Base64 or a JSON list), which releases before storage format 7 would send
+/// to the database undecoded. A JSON list of Redis rules does not count. It is recognised by having no placeholder.
 pub fn has_encoded_statements(body: &Map<String, Value>) -> bool {
     let names = body.keys().filter(|name| name.ends_with("_statements"));
     names.filter_map(|name| statements(body, name).ok().flatten()).any(|written| {

@@ -35,16 +35,16 @@ const SESSION_S: u64 = 60;
 
 #[derive(Request)]
 pub struct ConfigRequest {
-    /// URL of the API server. Default: that of the node's pod.
+    /// URL of the API server. Default: the API server of the pod that the node runs in.
     #[api(bytes_max = SETTING_BYTES_MAX)]
     kubernetes_host: Option<String>,
-    /// Its authorities, in PEM. Default: those of the node's pod.
+    /// The API server's CA certificates, in PEM. Default: those of the node's pod.
     #[api(bytes_max = SETTING_BYTES_MAX)]
     kubernetes_ca_cert: Option<String>,
     /// The token that the cluster acts with. Default: that of the node's pod.
     #[api(bytes_max = SETTING_BYTES_MAX)]
     service_account_jwt: Zeroizing<String>,
-    /// Take neither authorities nor a token from the node's pod.
+    /// Whether to forbid the use of the CA certificates and the token of the node's pod.
     disable_local_ca_jwt: Option<bool>,
 }
 
@@ -160,7 +160,8 @@ fn configure(
 
     let mut reply = Reply { warnings: move_warnings(ctx, mount, &before, &config)?, ..Reply::no_content() };
     reply.show_warnings();
-    // Imported settings work at the other server, so they are accepted like stored ones.
+    // Imported settings have worked at the other server. So if they ignore their CA, that is tolerated as it is for
+    // settings that were already stored.
     let accepted = if is_import { &config } else { &before };
     reply.warnings.extend(IgnoredCa::check(config.ignored_ca(), accepted.ignored_ca())?);
 

@@ -26,13 +26,13 @@ const TOKEN_TTL_S_MIN: u64 = 600;
 #[derive(Request)]
 #[api(ignored = "name")]
 pub struct TokenRequest {
-    /// The namespace, unless the role allows only one.
+    /// The namespace of the token. Required unless the role allows only one.
     kubernetes_namespace: String,
-    /// Grant the `ClusterRole` in all namespaces.
+    /// Whether to grant the `ClusterRole` in all namespaces.
     cluster_role_binding: bool,
     /// Audiences of the token. Default: the role's.
     audiences: Vec<String>,
-    /// Its lifetime; for an existing account at least 10m. Default: the role's.
+    /// Lifetime of the token, at least 10m for an existing account. Default: the role's.
     #[api(duration)]
     ttl: u64,
 }
@@ -181,7 +181,8 @@ fn intend(
 
     let (ttl_s, ttl_warning) = choose_ttl(given.ttl, &role, mount);
     let (account, group, token_ttl_s) = match role.service_account_name.as_str() {
-        // Deleting the account invalidates its token, so the lease may be shorter than the shortest token.
+        // A new account is deleted with the lease, which invalidates its token. So the lease may be shorter than
+        // Kubernetes' minimum lifetime of a token.
         "" => {
             (role.make_name(ctx, request.requester.display_name, name)?, OBJECTS, ttl_s.max(TOKEN_TTL_S_MIN))
         }

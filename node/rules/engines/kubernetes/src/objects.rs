@@ -52,7 +52,7 @@ pub fn for_lease(
         return Ok(Vec::new());
     }
 
-    // The account comes first, so that an existing account of the same name fails the change before it is
+    // The account comes first. If an account of that name already exists, the change then fails before that account is
     // granted any permissions.
     let mut objects = vec![object("ServiceAccount", json!({}))];
 

@@ -32,15 +32,15 @@ pub enum RoleKind {
 pub struct Role {
     /// Namespaces that callers may choose from, or `*`.
     pub allowed_kubernetes_namespaces: NullIfEmpty<Vec<String>>,
-    /// A label selector for further ones, as JSON or YAML.
+    /// A label selector for further allowed namespaces, as JSON or YAML.
     pub allowed_kubernetes_namespace_selector: String,
-    /// Make tokens for this existing account.
+    /// An existing service account to make tokens for.
     pub service_account_name: String,
-    /// Or make an account for each lease, bound to this existing role.
+    /// An existing Kubernetes role. Each lease gets a new service account that is bound to it.
     pub kubernetes_role_name: String,
-    /// Or make the role too, with these rules, as JSON or YAML.
+    /// RBAC rules, as JSON or YAML. Each lease gets a new service account, and a new role with these rules.
     pub generated_role_rules: String,
-    /// The kind of that role. Default: `Role`.
+    /// The kind of the Kubernetes role that is bound. Default: `Role`.
     pub kubernetes_role_type: OneOf<RoleKind>,
     /// Template for the names of new objects.
     name_template: String,
@@ -48,9 +48,9 @@ pub struct Role {
     pub extra_labels: NullIfEmpty<BTreeMap<String, String>>,
     /// Annotations of new objects.
     pub extra_annotations: NullIfEmpty<BTreeMap<String, String>>,
-    /// Audiences of a token whose request names none.
+    /// Audiences of a token if the request gives none.
     pub token_default_audiences: NullIfEmpty<Vec<String>>,
-    /// Lifetime of a token whose request names none. Default: the mount's.
+    /// Lifetime of a token if the request gives no `ttl`. Default: the mount's.
     #[api(duration)]
     pub token_default_ttl: u64,
     /// Limit of a token's lifetime. Default: the mount's.

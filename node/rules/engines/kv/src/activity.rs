@@ -53,7 +53,8 @@ pub fn each<'a>(
     let top = format!("{folder}/");
     let mut visit_if_visible = |secret: Secret<'a>, trash_entry| {
         let name = location.relative(&secret.path).unwrap_or_default().to_owned();
-        // The caller has named the folder, and with it a secret at the folder's own path.
+        // The caller has typed the folder's path, so a secret at that very path may be named without the right to list
+        // it.
         let may_name = name.is_empty() || rights::may_name_below(caller, Place::from(&secret), &top);
         if may_name && rights::may_read(caller, &secret, "metadata") {
             visit(SecretHistory { secret, name, trash_entry });
@@ -154,13 +155,14 @@ impl SecretHistory<'_> {
             }
         }
 
-        // The clouds' clients can get another form from the same fields, or may have pinned another version.
+        // Equal fields do not prove that nothing changed for the clouds' clients. They may get the value in another
+        // form, such as bytes instead of text, or may have pinned another version.
         let is_same = number != Meta::FIRST && old.0 == new.0 && !meta.is_used_by_clouds();
         Ok(Some(Comparison { keys, is_same }))
     }
 
-    /// Whether the caller may learn which keys a version has changed. A caller who writes but may not read
-    /// could confirm a guess at a value by that.
+    /// Whether the caller may learn which keys a version has changed. A caller who may write but not read must not:
+    /// they could write a guess, and see whether the key counts as changed.
     fn may_compare(&self, caller: &Caller) -> bool {
         let place = Place::from(&self.secret);
         let may = |operation| place.holds(caller, &place.right(operation, "data"), "data");

@@ -349,8 +349,8 @@ fn key_history(
             };
             list.push(key.to_owned());
 
-            // After a gap, a version that is gone may have made the change, so its author and time are
-            // unknown.
+            // If versions between the two are missing, one of those may have made the change. So its author and time
+            // are unknown.
             let mut to = describe(caller, Some((secret, version.number)));
             if let Some(to) = &mut to {
                 if version.number == earlier_number + 1 {

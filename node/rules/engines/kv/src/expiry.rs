@@ -22,8 +22,8 @@ pub(crate) const LABEL: &str = "expires";
 const NEVER: &str = "never";
 /// How long before its expiry a secret is reported.
 const WARNING_MS: u64 = 14 * DAY_MS;
-/// Maximum number of findings for each mount and code, so that expired certificates do not hide those that
-/// can still be replaced in time.
+/// Maximum number of findings of one code in one mount. Each code has its own limit, so that expired certificates do
+/// not hide those that can still be replaced in time.
 const FINDINGS_MAX: usize = 100;
 
 /// The kind of thing that expires, and its expiry in Unix seconds. The time is `None` if the label's text is
@@ -74,8 +74,8 @@ impl EarliestFindings {
     }
 }
 
-/// Returns the expiry dates of a secret's current version, keyed by the labels that would set them. Replicas
-/// have none.
+/// Returns the expiry dates of a secret's current version. The key of each date is the key in custom metadata that
+/// would set it: `expires` or `expires.FIELD`. A replica has no dates.
 fn dates(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<BTreeMap<String, Date>, Error> {
     let mut dates = BTreeMap::new();
     let is_replica = secret.meta.as_ref().is_some_and(|meta| meta.primary.is_some());
@@ -102,7 +102,8 @@ fn dates(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<BTreeMap<String, Date
         }
     }
 
-    // Labels take precedence. `expires=never` drops all dates found so far, and `expires.FIELD=never` one.
+    // Dates in the custom metadata take precedence. `expires=never` drops all dates found so far, and
+    // `expires.FIELD=never` drops the date of one field.
     let labels = secret.meta.iter().flat_map(|meta| &meta.custom_metadata);
     for (label, text) in labels.filter(|(label, _)| label.split('.').next() == Some(LABEL)) {
         match text.trim() {

@@ -139,8 +139,8 @@ impl<'a> Folder<'a> {
 
             secret.note_move(&mut whole);
             if Secret::find(ctx, mount, target.clone())?.is_some() {
-                // This secret was created during the rename, and a later write at the new path has replaced
-                // it. So it goes to the trash.
+                // The target is taken: this secret was created during the rename, and a later write at the new path has
+                // replaced it. So this secret goes to the trash.
                 trashed::keep_as(ctx, txn, (mount, &target), Deletion::default(), |_| Ok(whole))?;
             } else {
                 secret.copy_to(

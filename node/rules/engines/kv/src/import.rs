@@ -22,10 +22,10 @@ use crate::{trashed, v1};
 
 #[derive(Request)]
 struct SecretItem<'a> {
-    /// With the mount.
+    /// The secret's path, including the mount.
     path: String,
     deleted: bool,
-    /// Unless it is deleted. For KV v2, this and `metadata` are as `import/` takes them.
+    /// The secret's data, unless the secret is deleted. For KV v2, `data` and `metadata` have the form that `import/` takes.
     data: Deferred<Option<&'a Object>>,
     metadata: Option<&'a Value>,
 }
@@ -51,7 +51,7 @@ pub fn secret(
         return Ok(Outcome::Ended);
     }
 
-    // The mark of the earlier run shows whether the secret was changed here since.
+    // The earlier run recorded a keyed hash of the secret (see `mark`), which shows whether it was changed here since.
     let present = found.as_ref().map(|secret| secret.export(ctx)).transpose()?;
     let mark_of_whole = |whole: &WholeSecret| mark(ctx, whole.metadata.as_ref(), &whole.versions);
     let present_mark = present.as_ref().map(mark_of_whole);
@@ -124,8 +124,8 @@ pub fn keep_unversioned(
     replaced::trash(ctx, txn, (mount, &path), requester, whole, "values").map(Some)
 }
 
-/// Requires the rights of the single requests that would do the same. The outcome reveals whether an existing
-/// secret equals the imported one, so the caller must also be allowed to read it.
+/// Requires the rights that writing or deleting the secret by an ordinary request would need. The outcome reveals
+/// whether an existing secret equals the imported one, so the caller must also be allowed to read it.
 fn require_rights(caller: &Caller, place: Place<'_>, exists: bool, is_deleted: bool) -> Result<(), Error> {
     if exists {
         rights::require_read(caller, place)?;

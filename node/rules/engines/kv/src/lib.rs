@@ -199,7 +199,8 @@ impl Engine for V2 {
         v2::rule_warnings::check(mount, below, rule)
     }
 
-    /// Strips the folder, because `data/x`, `metadata/x` and `undelete/x` all concern the same secret.
+    /// Strips the API's folder from a path, because `data/x`, `metadata/x` and `undelete/x` all concern the same
+    /// secret.
     fn record_of<'p>(&self, path: &'p str) -> &'p str {
         path.split_once('/').map_or(path, |(_, secret)| secret)
     }

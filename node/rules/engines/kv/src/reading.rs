@@ -1,6 +1,6 @@
-//! Tries to read a secret as its readers would, and finds the secrets whose readers a transaction may affect.
-//! The check for lockouts of services is built on both. Nothing here checks rights, and no result contains a
-//! value.
+//! Tries to read a secret as its readers would, and finds the secrets whose readers a transaction may affect. Both
+//! serve the check of whether a change would lock a service out of its secrets. Nothing here checks rights, and no
+//! result contains a value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::Continue;
@@ -98,8 +98,9 @@ pub struct Reach {
 }
 
 impl Reach {
-    /// Finds the secrets that `txn` writes or removes, those that refer to a mount or a former name that it
-    /// takes away, and all their referrers. `before` and `after` are the mount tables around `txn`.
+    /// Finds the secrets that `txn` writes or removes. Adds the secrets that refer into a mount, or to a folder's
+    /// former name, that `txn` removes. Then adds the referrers of all these. `before` and `after` are the mount tables
+    /// before and after `txn`.
     pub fn of(ctx: &mut Context<'_>, [before, after]: [&MountTable; 2], txn: &Txn) -> Result<Self, Error> {
         let is_secret = |key: &[u8]| Kind::KvMeta.matches(key) || Kind::KvV1.matches(key);
         let writes = Vec::from_iter(txn.writes.iter().filter(|write| is_secret(&write.key)));

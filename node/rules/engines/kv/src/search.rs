@@ -1,4 +1,4 @@
-//! Searches all secrets: by a text, by age and use, by a value, and by who may read them. No response
+//! Searches all secrets: for a text, by age and use, for a value, or for those that given callers may read. No response
 //! contains a value.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -202,8 +202,9 @@ impl<'a> Scope<'a> {
                 }
             }
 
-            // People delete what this report lists, so every doubt counts as a read: the rest of the recorded
-            // hour, and all the time before reads were recorded.
+            // People delete the secrets that this report lists, so in doubt a secret counts as read. A recorded read
+            // counts as made at the end of its hour. A secret without one counts as read when the recording of reads
+            // began.
             let may_be_read_ms = read_ms.map_or(noted_since_ms, |hour_ms| hour_ms + HOUR_MS);
             let created_ms = secret.meta.as_ref().map_or(0, |meta| meta.created_ms);
             if read_before_ms.is_some_and(|before_ms| may_be_read_ms.max(created_ms) > before_ms) {
@@ -246,8 +247,8 @@ impl<'a> Scope<'a> {
         Ok(Reply { warnings, ..Reply::of(&report) })
     }
 
-    /// Returns the secrets that at least one of `callers` could read. For other secrets, it lists the shared
-    /// and the inherited keys as `PATH#KEY`.
+    /// Returns the secrets that at least one of `callers` could read. If they can get only single keys of a secret,
+    /// through shares or by inheritance, these are listed as `PATH#KEY`.
     pub fn readable_by(
         &self,
         ctx: &Context<'_>,
@@ -274,7 +275,8 @@ impl<'a> Scope<'a> {
 
         self.each(ctx, |secret| {
             let path = secret.shown();
-            // No policy names the inherited keys. If the reviewer may not know them, the secret is listed.
+            // No policy names the inherited keys, so the person who searches may have no right to know their names. The
+            // whole secret is then listed instead.
             let has_hidden_keys =
                 inherited.contains_key(&path) && !self.may_read(&secret, &["data", "subkeys"]);
             if has_hidden_keys || callers.iter().any(|caller| rights::could_read(caller, &secret)) {
@@ -292,8 +294,8 @@ impl<'a> Scope<'a> {
         Ok(page.into_rows())
     }
 
-    /// Returns the secrets whose values these entities know, each with the reason. Either the entities wrote
-    /// them, or `others` gives a reason for their present or a former path.
+    /// Returns the secrets whose values these entities know, each with the reason. Either the entities wrote the
+    /// values, or `others` gives a reason for the secret's present path or for a former one.
     pub fn known_to(
         &self,
         ctx: &Context<'_>,
@@ -327,8 +329,8 @@ impl<'a> Scope<'a> {
         })?;
         written.extend(self.hashes_in_trash(ctx, entity_ids)?);
 
-        // A value that a client has copied has another author, so also look for the written values in all
-        // current versions.
+        // If a client has copied a value, the copy has another author. So also search all current versions for the
+        // values that the entities wrote.
         self.each(ctx, |secret| {
             if written.is_empty() {
                 return Ok(());
@@ -429,8 +431,8 @@ impl<'a> Scope<'a> {
             let is_whole = as_object.is_some_and(|mac| mac == mac_of_json(&parsed))
                 || as_base64.is_some_and(|mac| mac == mac_of(bytes.trim_ascii()))
                 || match str::from_utf8(&bytes) {
-                    // Only a search with a quote is a piece of the JSON text. Others could match just the
-                    // name of a field.
+                    // The JSON text is searched only if the wanted value contains a quote, and so may be a piece of
+                    // JSON. Other values could match the mere name of a field.
                     Ok(text) => wanted.contains('"') && holds(text),
                     Err(_) => bytes.utf8_chunks().any(|chunk| finds_parts && holds(chunk.valid())),
                 };

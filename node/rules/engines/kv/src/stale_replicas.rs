@@ -42,8 +42,8 @@ fn each_stale<'m>(
     })
 }
 
-/// Brings the next stale replica of a mount in the trash up to date. A batch has one replica, because one
-/// alone may fill a transaction.
+/// Updates the next stale replica in a trashed mount. A batch has only one replica, because a single replica may fill a
+/// transaction.
 pub fn catch_up_replicas(
     ctx: &mut Context<'_>,
     table: &MountTable,

@@ -1,7 +1,8 @@
-//! Gives the server what it needs to apply policies in IAM's language. Turns a request into a question for
-//! such policies, and filters the secrets that they hide out of lists and events.
+//! Gives the server what it needs to apply policies in IAM's language, whose rules are called *statements*. Describes a
+//! request as a `Question` for statements to decide. Also removes the secrets that statements hide from lists and
+//! events.
 //!
-//! Nothing here reads a record unless the caller has such a policy, or the mount has had a secret with one.
+//! Nothing here reads a record unless the caller has statements, or the mount has had a secret with a resource policy.
 
 use std::collections::BTreeMap;
 
@@ -144,7 +145,7 @@ impl<'a> Target<'a> {
         Ok(question)
     }
 
-    /// Makes `txn` conflict if the facts by which statements have judged it change before it commits
+    /// Makes `txn` conflict if a record by which statements have judged the request changes before the commit
     /// (invariant I7).
     pub fn guard(&self, ctx: &Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         let metadata =
@@ -178,12 +179,12 @@ pub fn scope(
 ) -> Result<Scope, Error> {
     debug_assert_eq!(access.path, path.present());
 
-    // For an action the lookup must not stop early, because only the action's question says that it needs
-    // `sudo`.
+    // If an AWS action is asked about, the lookup must not stop early. Only the full question for that action says
+    // whether it needs `sudo`.
     let acl = if action.is_none() { Some(caller.acl()) } else { None };
 
-    // A read without parameters is a complete request. A write without them only stands for some write, so
-    // its parameters are unknown.
+    // A read without parameters is a complete request. A write without parameters stands for any write, so its
+    // parameters count as unknown.
     let parameters = access
         .parameters
         .filter(|fields| !fields.is_empty() || action.is_some() || !access.operation.changes());
@@ -245,7 +246,7 @@ pub fn may_subscribe(
     };
 
     if target.meta.is_none() && target.path().is_some() {
-        // The secret is gone, and its policy with it, so the event's own record must be judged.
+        // The secret is gone, and its policy with it. So the decision uses the metadata that the event was made from.
         let Some(metadata) = metadata else { return Ok(false) };
         target.meta = Some(Meta::from_payload(metadata)?);
     }

@@ -72,8 +72,8 @@ impl<'a> Location<'a> {
         self.each(ctx, None, visit_former_paths).map(drop)
     }
 
-    /// Calls `visit` with the path of each replicated secret at and below this location, and each other path
-    /// at which that secret can be read.
+    /// Calls `visit` for each replicated secret at and below this location, with the secret's path and its path in
+    /// another region. There is one call for each other region.
     pub fn each_replica(
         &self,
         ctx: &Context<'_>,

@@ -4,6 +4,8 @@
 //! A folder is first checked as a whole, and then transferred in batches. Each secret is transferred in one
 //! transaction, so after an interruption it is either at its old path or at its new one. Repeating the
 //! request transfers the rest.
+//!
+//! The first check of all secrets is called the *survey*.
 
 use std::ops::ControlFlow;
 
@@ -467,7 +469,7 @@ impl<'a> Transfer<'a> {
         let place = Place::from(existing);
         rights::require_read(caller, secret.into())?;
         if !place.holds(caller, &place.right(Operation::Write, "data"), "data") {
-            // A caller without any right there gets the same refusal as for a free path.
+            // A caller without any right at the target gets the same refusal as if the target did not exist.
             rights::require_copy(caller, secret, (place.mount, place.path), ctx.now_ms)?;
             place.require(caller, &place.right(Operation::Write, "data"), "data")?;
         }
@@ -579,7 +581,7 @@ impl<'a> Transfer<'a> {
         let settings = |meta: &Meta| {
             (meta.max_versions, meta.cas_required, meta.metadata_cas_required, meta.delete_version_after_s)
         };
-        // A removal time that has passed is postponed when the secret comes back, so that is no difference.
+        // If a secret is restored after its removal time, that time is postponed. This does not count as a difference.
         let is_other_time = |our_ms: u64, their_ms: u64| {
             our_ms != their_ms && !((1..=now_ms).contains(&our_ms) && their_ms != 0)
         };

@@ -239,8 +239,8 @@ impl<'a> Selection<'a> {
         Ok(self.finish_batch(txn, batch, next))
     }
 
-    /// Purges all entries of each selected path. A scheduled deletion promises its owner time to recover, so
-    /// such a secret is purged only if the request names it alone.
+    /// Purges all entries of each selected path. A secret that is scheduled for deletion must stay recoverable until
+    /// its time. So it is purged only if the request names that one secret, and not its folder.
     pub fn plan_purge(&self, ctx: &mut Context<'_>) -> Result<Plan<TrashBatch>, Error> {
         let (selected, next) = self.select(ctx, BATCH_PATHS, rights::require_delete)?;
         let mut txn = Txn::default();
@@ -275,8 +275,9 @@ impl<'a> Selection<'a> {
         Ok(plan)
     }
 
-    /// Returns the selected secrets that are scheduled for deletion, and for which the caller passes
-    /// `require`. Except in a dry run, stops at one more than a batch, which shows that more are left.
+    /// Returns the selected secrets that are scheduled for deletion, and for which the caller passes `require`. Except
+    /// in a dry run, returns at most one secret more than fits into a batch. That secret shows that another batch is
+    /// needed.
     fn select_scheduled(
         &self,
         ctx: &Context<'_>,

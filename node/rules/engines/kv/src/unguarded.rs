@@ -1,5 +1,5 @@
-//! Finds references from a secret whose changes need approval to a secret whose changes do not. Such a
-//! reference is a way around the approval.
+//! Finds *unguarded* references: those from a secret whose changes need approval to a secret whose changes do not. Such
+//! a reference is a way around the approval.
 //!
 //! New references of this kind are refused. Those from before approval was turned on keep working, because
 //! services need them, and are reported.
@@ -38,8 +38,8 @@ pub(crate) fn refuse_new(
         return Ok(());
     }
 
-    // The metadata is checked first, because a read finds no targets for a deleted or broken secret, and
-    // repairing that secret adds none.
+    // The known targets are first taken from the metadata. A trial read finds no targets if the secret is deleted or
+    // broken, and repairing such a secret must not count as adding targets.
     if let Some(meta) = references::find(ctx, rights.table, own)?.and_then(|found| found.meta) {
         new.retain(|target| {
             meta.targets(meta.current()).all(|known| present_path(rights.table, known) != **target)

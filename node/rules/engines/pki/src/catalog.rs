@@ -133,8 +133,9 @@ pub struct Issuer {
     /// may still trust an old one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub lineage_scopes: BTreeSet<String>,
-    /// Whether deleting this issuer leaves an entry in `Catalog::deleted`, which earlier releases did not
-    /// write. If such an issuer is absent without an entry, an exact restore has removed it.
+    /// Whether deleting this issuer leaves an entry in `Catalog::deleted`. False for issuers of earlier releases, which
+    /// wrote no such entries. If the flag is set and the issuer is missing without an entry, it was not deleted, but
+    /// removed by an exact restore.
     #[serde(default)]
     pub is_deletion_recorded: bool,
     /// Whether the mount already had another signer's certificate for the same CA when this one was added.
@@ -445,9 +446,9 @@ impl Catalog {
         self.keys.push(key);
     }
 
-    /// Adds an issuer from an earlier or later catalog, with its settings. The issuer loses its name if
-    /// another issuer has that name, and becomes `Replaced` if another of its lineage has its stage or is
-    /// ahead of it.
+    /// Adds an issuer from an earlier or later catalog, with its settings. The issuer loses its name if another issuer
+    /// has that name. It becomes `Replaced` if another issuer of its lineage has the same stage, or is current and
+    /// lasts at least as long.
     pub fn insert_issuer(&mut self, mut issuer: Issuer) {
         if self.check_issuer_name(&issuer.name, &issuer.id).is_err() {
             issuer.name.clear();

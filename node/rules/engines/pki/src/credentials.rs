@@ -114,7 +114,7 @@ fn find(ctx: &Context<'_>, mount: &Mount, text: &str, visit: Visit<'_>) -> Resul
     Ok(())
 }
 
-/// Revokes the certificates. A CA among them is withdrawn in all mounts.
+/// Revokes the certificates. A CA among them is revoked in all mounts.
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, credentials: &[Credential]) -> Result<(), Error> {
     let mut leaves = Vec::new();
     for credential in credentials {

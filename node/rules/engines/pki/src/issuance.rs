@@ -220,8 +220,8 @@ impl<'a> Leaf<'a> {
         entity_id: &str,
     ) -> Result<IssuedCertificate, Error> {
         let Self { issuing_ca, role, mut template } = self;
-        // A certificate that is not stored always counts as the caller's own, because offboarding could not
-        // list it for an operator to judge.
+        // A certificate that is not stored always counts as the caller's personal one, which offboarding revokes.
+        // Without a record, offboarding could not list it for an operator to decide.
         template.is_held =
             !entity_id.is_empty() && (role.no_store || is_personal(ctx, &template.identity, entity_id)?);
         template.maker = maker;
@@ -240,9 +240,9 @@ impl<'a> Leaf<'a> {
     }
 }
 
-/// Whether a certificate is the entity's personal one, rather than one that it got for a service. That is the
-/// case if the entity's name, its ID or the name of an alias is one of the certificate's names, or is such a
-/// name's first label, its mailbox, or the end of its URI.
+/// Whether a certificate is the entity's personal one, rather than one that it got for a service. The entity's name,
+/// its ID and the names of its aliases are compared with each name in the certificate. They may match the whole name, a
+/// host's first label, the part of an email address before `@`, or the end of a URI.
 fn is_personal(ctx: &Context<'_>, identity: &Identity, entity_id: &str) -> Result<bool, Error> {
     let Some(ResolvedEntity { entity, .. }) = ResolvedEntity::load(ctx.view, ctx.barrier, entity_id)? else {
         return Ok(false);

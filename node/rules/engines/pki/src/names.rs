@@ -14,7 +14,7 @@ use crate::x509::template::{Identity, NAMES_MAX};
 
 #[derive(Request)]
 pub struct UserIds {
-    /// The attributes `UID` of the subject.
+    /// Values for the subject's `UID` attribute.
     #[api(drop_blanks)]
     user_ids: Vec<String>,
 }
@@ -81,7 +81,8 @@ fn requested_names(given: &NameFields, alt_names: &[String]) -> Result<Vec<Gener
 }
 
 impl Names {
-    /// Gathers the names from a request and its CSR. The role decides which of the two is used for each.
+    /// Gathers the names from a request and its CSR. For each kind of name, the role decides whether the request or the
+    /// CSR supplies it.
     pub fn from_request(
         role: &Role,
         given: &NameFields,

@@ -12,7 +12,8 @@ use crate::x509::der::{time_of_field, time_text};
 use crate::x509::signature::key_algorithm;
 use crate::{renewal, revocation};
 
-/// How long in advance a failing role is reported. A parent outside the cluster may need a ceremony to sign.
+/// How long in advance a failing role is reported. If the parent CA is outside the cluster, getting its signature can
+/// take weeks.
 const WARNING_S: i64 = 30 * DAY_S;
 /// Maximum number of roles that one finding names.
 const NAMED_MAX: usize = 5;
@@ -99,8 +100,8 @@ pub fn failures<'a>(
     Ok(failures)
 }
 
-/// If `issuer` is the default and expires soon, returns the reason why nothing replaces it. Checking roles is
-/// not enough: a root usually has none, yet everything below it expires with it.
+/// If `issuer` is the default and expires soon, returns the reason why nothing replaces it. Checking roles is not
+/// enough: a root usually has no roles, yet everything below it expires with it.
 fn why_default_ends(
     ctx: &Context<'_>,
     table: &MountTable,

@@ -64,9 +64,9 @@ fn due_s(issuer: &Issuer) -> i64 {
     issuer.certificate.not_after_s - issuer.lifetime_s / 2
 }
 
-/// Returns when the successor takes over. The delay after `due_s` gives clients that copy the list of issuers
-/// time to fetch the successor. A late renewal, as after a restore, does not wait for them, because roles
-/// would fail meanwhile.
+/// Returns when the successor takes over. The delay after `due_s` gives clients that copy the list of issuers time to
+/// fetch the successor. The time does not move if the renewal is late, as after a restore, because roles would fail
+/// during the wait.
 fn switch_s(issuer: &Issuer) -> i64 {
     due_s(issuer) + (issuer.lifetime_s / 10).min(DAY_S)
 }
@@ -224,8 +224,8 @@ pub fn advance(
                 Ok(catalog)
             }
             Stage::Next(at_s) if now_s >= at_s => take_over(ctx, &mut step, table, authority, issuer),
-            // A replaced issuer is deleted after it expires, except with `permit`, where its certificates may
-            // outlast it.
+            // A replaced issuer is deleted after it expires. The exception is an issuer with
+            // `leaf_not_after_behavior=permit`, whose certificates may outlast it.
             Stage::Replaced
                 if issuer.not_after_behavior != NotAfterBehavior::Permit
                     && issuer.id != authority.default_issuer =>
@@ -252,7 +252,7 @@ pub fn advance(
     Ok(())
 }
 
-/// Has the parent sign a successor for `old`, and returns the catalog with the successor in the stage `Next`.
+/// Makes the parent sign a successor for `old`, and returns the catalog with the successor in the stage `Next`.
 fn renew(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -36,8 +36,8 @@ pub fn merge_crl(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Differen
     crl::raise_number(ctx, txn, difference.mount_uuid(), &head.value.scope, head.value.number)
 }
 
-/// Restores the backup's settings, and keeps the keys and issuers of both states. Issuers that were withdrawn
-/// stay withdrawn.
+/// Restores the backup's settings, and keeps the keys and issuers of both states. Issuers that were revoked since stay
+/// revoked, and those that were deleted usually stay deleted (see `keep_deleted`).
 pub fn merge_catalog(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -115,9 +115,9 @@ fn keep_revoked(
     Ok(())
 }
 
-/// Removes the backup's issuers that were deleted since, provided that the mount still has an issuer with a
-/// key: the deletion then counts as a withdrawal. If no such issuer is left, they come back, because that may
-/// be the purpose of the restore.
+/// Removes the backup's issuers that were deleted since, provided that the present mount still has an issuer with a
+/// key. The deletions then count as deliberate. If it has none, the deleted issuers come back, because that may be the
+/// purpose of the restore.
 fn keep_deleted(
     ctx: &Context<'_>,
     catalog: &mut Catalog,
@@ -130,7 +130,8 @@ fn keep_deleted(
             return false;
         }
 
-        // If a deletion would have left an entry and there is none, an exact restore has removed the issuer.
+        // If deleting the issuer would have left an entry in `deleted`, and there is none, the issuer was not deleted.
+        // An exact restore has removed it.
         let would_be_recorded = issuer.is_deletion_recorded && issuer.certificate.not_after_s >= now_s(ctx);
         !would_be_recorded || present.deleted.contains_key(&issuer.certificate.fingerprint())
     };
@@ -140,7 +141,7 @@ fn keep_deleted(
         let path = format!("{}issuer/{}", difference.mount.map_or("", Mount::path), issuer.id);
         let (outcome, warning) = if has_another {
             catalog.remove_issuer(&issuer.id);
-            // If the present state still has the key, it is added again.
+            // If the present state still has the key, `add_newer` adds it again.
             catalog.remove_key_if_unused(&issuer.key_id);
             (Outcome::StaysEnded, format!("{path} stays deleted. To get it back, restore with -only={path}"))
         } else {
@@ -205,8 +206,9 @@ fn add_newer(
     added
 }
 
-/// Keeps roles working if the backup's default issuer, or an issuer with one of the backup's `names`, has
-/// been withdrawn or replaced. The issuer that took its place keeps that place, and its present usages.
+/// Keeps roles working if the backup's default issuer, or an issuer with one of the backup's `names`, has been revoked,
+/// deleted or replaced. The issuer that is now the default, or now has that name, keeps that place and its present
+/// usages.
 fn follow_replacements(catalog: &mut Catalog, present: &Catalog, names: &[String], added: &[String]) {
     let has_default =
         catalog.issuer(DEFAULT).is_ok_and(|issuer| issuer.revoked_ms == 0 && issuer.stage != Stage::Replaced);

@@ -57,40 +57,40 @@ pub enum NotBeforeBound {
 pub struct Role {
     /// The issuer that signs. Default: `default`.
     pub issuer_ref: String,
-    /// Lifetime of a certificate whose request names none. Default: the mount's.
+    /// Lifetime of a certificate if the request gives no `ttl`. Default: the mount's.
     #[api(duration)]
     pub ttl: u64,
     /// Limit of `ttl` in requests. Default: the mount's.
     #[api(duration)]
     pub max_ttl: u64,
-    /// Domains of the names. On their own they allow none.
+    /// Domains for the names in certificates. They take effect only with an option such as `allow_subdomains`.
     pub allowed_domains: Vec<String>,
-    /// Allow `allowed_domains` themselves.
+    /// Whether to allow the `allowed_domains` themselves.
     pub allow_bare_domains: bool,
-    /// Allow the names below `allowed_domains`.
+    /// Whether to allow subdomains of `allowed_domains`.
     pub allow_subdomains: bool,
-    /// Read `*` in `allowed_domains` as any text.
+    /// Whether `*` in `allowed_domains` matches any text.
     pub allow_glob_domains: bool,
-    /// Fill identity templates in `allowed_domains`.
+    /// Whether to fill in identity templates in `allowed_domains`.
     pub allowed_domains_template: bool,
-    /// A filled value may have `*`.
+    /// Whether a value that is filled into an identity template may contain `*`.
     pub allow_globs_in_identity_templates: bool,
-    /// Allow names in all domains.
+    /// Whether to allow names in all domains.
     pub allow_any_name: bool,
-    /// Allow `localhost`. Default: true.
+    /// Whether to allow `localhost`. Default: true.
     pub allow_localhost: bool,
-    /// Allow names such as `*.example.com`. Default: true.
+    /// Whether to allow names such as `*.example.com`. Default: true.
     pub allow_wildcard_certificates: bool,
-    /// Names must be well-formed host names. Default: true.
+    /// Whether names must be well-formed host names. Default: true.
     #[api(null_is_default)]
     pub enforce_hostnames: bool,
-    /// Allow IP addresses. Default: true.
+    /// Whether to allow IP addresses. Default: true.
     pub allow_ip_sans: bool,
-    /// Networks that they must be in. Default: any.
+    /// Networks that IP addresses must be in. Default: any.
     pub allowed_ip_sans_cidr: Vec<String>,
     /// Allowed URIs, as globs.
     pub allowed_uri_sans: Vec<String>,
-    /// Fill identity templates in `allowed_uri_sans`.
+    /// Whether to fill in identity templates in `allowed_uri_sans`.
     pub allowed_uri_sans_template: bool,
     /// Allowed other names, each as `OID;UTF8:GLOB`, or `*`.
     pub allowed_other_sans: Vec<String>,
@@ -98,56 +98,56 @@ pub struct Role {
     pub allowed_serial_numbers: Vec<String>,
     /// Allowed values of the subject's `UID`, as globs.
     pub allowed_user_ids: Vec<String>,
-    /// Each certificate needs a common name. Default: true.
+    /// Whether each certificate needs a common name. Default: true.
     #[api(null_is_default)]
     pub require_cn: bool,
-    /// What it may be: `hostname`, `email` (default: both), or `disabled` for any text.
+    /// What the common name may be: `hostname`, `email` (default: both), or `disabled` for any text.
     #[api(null_is_default)]
     pub cn_validations: Vec<String>,
-    /// Take the common name from a CSR. Default: true.
+    /// Whether to take the common name from a CSR. Default: true.
     pub use_csr_common_name: bool,
-    /// Take the alternative names from a CSR. Default: true.
+    /// Whether to take the alternative names from a CSR. Default: true.
     pub use_csr_sans: bool,
-    /// With `json`, `serialNumber` never comes from a CSR.
+    /// Where the subject's `serialNumber` may come from. With `json`, it never comes from a CSR.
     ///
-    /// Only Vault has it, so it is shown only if it is set.
+    /// OpenBao lacks this field, so a response shows it only if it is set.
     #[api(omit_empty)]
     pub serial_number_source: OneOf<SerialNumberSource>,
     /// Type of the certificates' keys. Default: `rsa`.
     pub key_type: OneOf<RoleKeyType>,
-    /// Size of new keys, and the least in a CSR. Default: 2048 for RSA, 256 for EC.
+    /// Size of new keys, and the minimum size of the key in a CSR. Default: 2048 for RSA, 256 for EC.
     #[api(null_is_default, duration, kind = Integer)]
     pub key_bits: u64,
-    /// Certificates are for TLS servers. Default: true.
+    /// Whether certificates are for TLS servers. Default: true.
     #[api(null_is_default)]
     pub server_flag: bool,
-    /// Certificates are for TLS clients. Default: true.
+    /// Whether certificates are for TLS clients. Default: true.
     #[api(null_is_default)]
     pub client_flag: bool,
-    /// Certificates are for signing code.
+    /// Whether certificates are for signing code.
     pub code_signing_flag: bool,
-    /// Certificates are for S/MIME.
+    /// Whether certificates are for S/MIME.
     pub email_protection_flag: bool,
     /// Certificate policies, as OIDs.
     #[api(with = policy_identifiers)]
     pub policy_identifiers: Vec<String>,
-    /// Add basic constraints that say `CA:FALSE`.
+    /// Whether to add basic constraints that say `CA:FALSE`.
     pub basic_constraints_valid_for_non_ca: bool,
-    /// A fixed beginning for all certificates.
+    /// A fixed start of validity for all certificates.
     #[api(kind = Time)]
     pub not_before: String,
-    /// Whether requests may set `not_before`; `duration`: within the backdating. Default: `permit`.
+    /// Whether requests may set `not_before`: `permit` (default), `forbid`, or `duration` for within `not_before_duration`.
     pub not_before_bound: OneOf<NotBeforeBound>,
     /// A fixed expiry for all certificates.
     #[api(kind = Time)]
     pub not_after: String,
-    /// `not_after` in requests: `permit` (default), `forbid`, `ttl-limited` or a time.
+    /// Whether requests may set `not_after`: `permit` (default), `forbid`, `ttl-limited`, or the latest time allowed.
     pub not_after_bound: String,
-    /// Each certificate gets a lease, whose revocation revokes it.
+    /// Whether each certificate gets a lease. Revoking the lease revokes the certificate.
     pub generate_lease: bool,
-    /// Do not store certificates. To revoke one, it must then be sent.
+    /// Whether certificates are not stored. To revoke one, a client must then send the whole certificate.
     pub no_store: bool,
-    /// How far the beginning is dated back. Default: 30s.
+    /// How far the start of validity is dated back. Default: 30s.
     #[api(duration)]
     pub not_before_duration: u64,
     #[serde(flatten)]
@@ -358,7 +358,7 @@ impl Role {
         }
     }
 
-    /// Returns the lifetime of a certificate whose request names none.
+    /// Returns the lifetime of a certificate if the request gives no `ttl`.
     pub fn default_ttl_s(&self, mount: &Mount) -> u64 {
         if self.ttl > 0 { self.ttl } else { mount.effective_default_lease_s() }
     }

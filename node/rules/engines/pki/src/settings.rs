@@ -101,24 +101,24 @@ pub struct CrlSettings {
     /// Lifetime of a CRL. Default: 72h.
     #[api(kind = Duration)]
     pub expiry: String,
-    /// Publish no revocations in CRLs.
+    /// Whether to leave all revocations out of CRLs.
     pub disable: bool,
-    /// Turn the OCSP responder off.
+    /// Whether to turn the OCSP responder off.
     pub ocsp_disable: bool,
-    /// Lifetime of an OCSP answer; with 0 it names none. Default: 12h.
+    /// Lifetime of an OCSP response. With 0, responses state no end. Default: 12h.
     #[api(kind = Duration)]
     pub ocsp_expiry: String,
-    /// A revocation does not wait for its CRL. CRLs are renewed in any case.
+    /// Whether a revocation returns without waiting for a new CRL. CRLs are renewed automatically in any case.
     pub auto_rebuild: bool,
     /// How long before its expiry a CRL is renewed. Default: 12h.
     #[api(kind = Duration)]
     pub auto_rebuild_grace_period: String,
-    /// Publish delta CRLs. Needs `auto_rebuild`.
+    /// Whether to publish delta CRLs. Needs `auto_rebuild`.
     pub enable_delta: bool,
     /// Must be shorter than `expiry`, and has no other effect. Default: 15m.
     #[api(kind = Duration)]
     pub delta_rebuild_interval: String,
-    /// Expired certificates can be revoked too.
+    /// Whether expired certificates can be revoked too.
     pub allow_expired_cert_revocation: bool,
 }
 
@@ -201,7 +201,7 @@ impl CrlSettings {
 #[serde(default)]
 #[api(settings)]
 pub struct TidySettings {
-    /// Let `tidy_expired_issuers` act by itself. Default: true.
+    /// Whether `tidy_expired_issuers` takes effect automatically, without a request to `tidy`. Default: true.
     pub enabled: bool,
     #[api(duration, hidden)]
     pub interval_duration: u64,
@@ -225,9 +225,9 @@ pub struct TidyRun {
     /// How long revocations are kept after the certificate expires. Default: 72h.
     #[api(duration)]
     pub revoked_safety_buffer: u64,
-    /// Delete ACME accounts that are no longer used.
+    /// Whether to delete ACME accounts without a binding once their certificates have expired.
     pub tidy_acme: bool,
-    /// How long they are kept first. Default: 30 days.
+    /// How long an unused ACME account is kept before it is deleted. Default: 30 days.
     #[api(duration)]
     pub acme_account_safety_buffer: u64,
     #[serde(flatten)]
@@ -254,7 +254,7 @@ pub struct TidyRun {
 #[serde(default)]
 #[api(settings, ignored = IGNORED_BY_TIDY)]
 pub struct TidyIssuers {
-    /// Delete issuers that have expired.
+    /// Whether to delete issuers that have expired.
     pub tidy_expired_issuers: bool,
     /// How long issuers are kept after they expire. Default: 365 days.
     #[api(duration)]

@@ -1,5 +1,5 @@
-//! Keeps the cluster's [`certificate_status`] records up to date. Certificate logins learn this engine's
-//! revocations and renewals from them.
+//! Keeps the cluster's [`certificate_status`] records up to date. From these records, certificate logins learn about
+//! this engine's revocations and renewals.
 //!
 //! A revocation writes its status in its own transaction. In the background, the leader adds the issuers, and
 //! the revocations that earlier releases have made.
@@ -154,8 +154,8 @@ fn add_revocations(
     })
 }
 
-/// Records the mount's issuers that were made or renewed in this cluster. Imported issuers are left out,
-/// because another server may have their keys too, and revocations that this cluster does not know.
+/// Records the mount's issuers that were made or renewed in this cluster. Imported issuers are left out, because
+/// another server may have their keys too, and may have revoked certificates without this cluster's knowledge.
 fn add_issuers(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -68,7 +68,8 @@ pub fn remove_expired_issuers(
     crl::refresh(ctx, txn, &changed)
 }
 
-/// Publishes the queued revocations of a scope. This is due work, because background work may wait behind that of other mounts.
+/// Publishes the queued revocations of a scope. This runs as due work, and not in `next_batch`, where it might have to
+/// wait for the background work of other mounts.
 pub fn publish_queue(
     ctx: &mut Context<'_>,
     entry: &Entry,

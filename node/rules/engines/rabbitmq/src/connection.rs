@@ -43,7 +43,7 @@ pub struct ConnectionRequest {
     /// The password of that user.
     #[api(required, bytes_max = SETTING_BYTES_MAX)]
     password: Zeroizing<String>,
-    /// Authorities of the broker's certificate, in PEM. Default: the system's.
+    /// The CA certificates that may sign the broker's certificate, in PEM. Default: the system's.
     #[api(bytes_max = SETTING_BYTES_MAX)]
     tls_ca: String,
     /// The password policy for new users.
@@ -52,7 +52,7 @@ pub struct ConnectionRequest {
     /// Template for the names of new users.
     #[api(bytes_max = SETTING_BYTES_MAX)]
     username_template: String,
-    /// Log in before the settings are stored. Default: true.
+    /// Whether to test the login before the settings are stored. Default: true.
     #[api(default = true)]
     verify_connection: bool,
 }
@@ -217,7 +217,8 @@ fn object(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
 fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Error> {
     let mut connection: Connection = earlier.parse()?;
     if let Some(present) = earlier.present::<Connection>(ctx)? {
-        // The stored password must not be sent to another address. A normal write cannot cause that either.
+        // The stored password must not be sent to another address. An ordinary write cannot do that either, because it
+        // must bring the password.
         if present.uri != connection.uri {
             return Err(Error::invalid(
                 "that version is for another broker: write it again, with its password",

@@ -21,10 +21,10 @@ pub const OBJECT: ObjectType = ObjectType {
 /// The initial and maximum lifetime of users, in seconds. 0 means that the mount's setting applies.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, Request, Response)]
 pub struct Lifetime {
-    /// Lifetime of a user at first. Default: the mount's.
+    /// Initial lifetime of a user. Default: the mount's.
     #[api(duration)]
     pub ttl: u64,
-    /// Its limit, with renewals. Default: the mount's.
+    /// Maximum lifetime of a user, including renewals. Default: the mount's.
     #[api(duration)]
     pub max_ttl: u64,
 }

@@ -29,11 +29,11 @@ pub struct RoleRequest {
 /// A role, as it was written.
 #[derive(Clone, Default, Serialize, Deserialize, Response)]
 pub struct Role {
-    /// Separated by commas, as the broker takes them.
+    /// The tags of users, separated by commas, as the broker takes them.
     pub tags: String,
-    /// By virtual host.
+    /// The permissions, by virtual host.
     pub vhosts: BTreeMap<String, Permissions>,
-    /// By virtual host and exchange.
+    /// The topic permissions, by virtual host and exchange.
     pub vhost_topics: BTreeMap<String, BTreeMap<String, TopicPermissions>>,
 }
 

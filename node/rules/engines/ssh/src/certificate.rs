@@ -252,8 +252,8 @@ impl Rules<'_> {
             }
         };
 
-        // The role lists a family with its sizes, or the exact name of an algorithm. Such a name implies the
-        // size, except for RSA.
+        // The role may list a family of keys with the allowed sizes, or the exact name of an algorithm. An exact name
+        // implies the size, except for RSA.
         let fits = |(name, lengths): (&String, &Vec<i64>)| {
             if names.contains(&name.as_str()) {
                 bits == 0 || lengths.contains(&bits)

@@ -33,13 +33,13 @@ pub struct IssuerName {
 pub struct CreateRequest {
     #[api(flatten)]
     name: IssuerName,
-    /// Make a new key. Default: true, unless one is given.
+    /// Whether to generate a new key. Default: true, unless a key is given.
     generate_signing_key: Option<bool>,
     /// The key to import, unencrypted, in OpenSSH's format or PEM.
     private_key: Zeroizing<String>,
-    /// Its public key, as a line of a `.pub` file.
+    /// The public key of `private_key`, as a line of a `.pub` file.
     public_key: String,
-    /// Make it the default issuer. `config/ca` always does.
+    /// Whether the issuer becomes the default. At `config/ca` it always does.
     set_default: Deferred<bool>,
     #[api(flatten)]
     key: NewKey,
@@ -70,8 +70,9 @@ pub struct Issuer {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     given_public_key: Option<String>,
     pub key: PrivateKey,
-    /// Whether deleting this issuer leaves an entry in `Issuers::deleted`, which earlier releases did not
-    /// write. If such an issuer is absent without an entry, an exact restore has removed it.
+    /// Whether deleting this issuer leaves an entry in `Issuers::deleted`. False for issuers of earlier releases, which
+    /// wrote no such entries. If the flag is set and the issuer is missing without an entry, it was not deleted, but
+    /// removed by an exact restore.
     #[serde(default)]
     pub is_deletion_recorded: bool,
 }
@@ -88,7 +89,7 @@ impl Issuer {
         let public = key.public()?;
         let public_key = public.to_openssh().map_err(|_| stored::unknown())? + "\n";
 
-        // Hosts would trust a further key that is hidden in a second line of the comment.
+        // Text with several lines is not kept, because hosts would trust a second key that is hidden in it.
         let is_same_key = !given.trim().contains(['\n', '\r'])
             && key::parse_public(given).is_ok_and(|parsed| parsed.key_data() == public.key_data());
         let given_public_key = is_same_key.then(|| given.to_owned());

@@ -28,7 +28,7 @@ const PUBLIC_BYTES_MAX: usize = 16 * 1024;
 pub struct NewKey {
     /// `rsa`, `ec`, `ed25519`, or OpenSSH's name of one of them. Default: `rsa`.
     pub key_type: Deferred<String>,
-    /// For RSA 2048, 3072 or 4096 (default); for EC 256 (default), 384 or 521.
+    /// Size of the key. For RSA: 2048, 3072 or 4096 (default). For EC: 256 (default), 384 or 521.
     pub key_bits: Deferred<i64>,
 }
 

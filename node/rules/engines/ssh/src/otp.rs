@@ -57,14 +57,14 @@ pub struct Echo {
 
 #[derive(Request)]
 pub struct ZeroAddressRequest {
-    /// The roles, in place of those so far.
+    /// The roles that are valid for any address. They replace the present list.
     #[api(required)]
     roles: Vec<String>,
 }
 
 #[derive(Response)]
 pub struct RoleNames {
-    /// Null: there are none.
+    /// The roles that are valid for any address. Null if there are none.
     roles: Option<Vec<String>>,
 }
 

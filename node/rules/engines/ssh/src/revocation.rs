@@ -28,30 +28,30 @@ const SIGNED_BYTES_MAX: usize = 64 * 1024;
 pub struct RevokeRequest {
     /// The serial number of the certificate, in hex.
     serial_number: String,
-    /// Or the certificate itself.
+    /// The certificate itself, instead of `serial_number`.
     signed_key: String,
-    /// Or the entity whose certificates are all revoked.
+    /// An entity whose user certificates are all to be revoked, instead of a single certificate.
     entity_id: String,
 }
 
 #[derive(Response)]
 pub struct Revoked {
     state: String,
-    /// Unix seconds.
+    /// When the certificate was revoked, in Unix seconds.
     revocation_time: u64,
 }
 
 #[derive(Response)]
 pub struct CertificateDetails {
-    /// In hex.
+    /// The serial number, in hex.
     serial_number: String,
     key_id: String,
     valid_principals: Vec<String>,
     role: String,
-    /// Its holder; empty: it ends with nobody.
+    /// The entity whose offboarding revokes the certificate. Empty if there is none.
     entity_id: String,
     valid_before: String,
-    /// Unix seconds; 0: it is not revoked.
+    /// When the certificate was revoked, in Unix seconds. 0 if it is not revoked.
     revocation_time: u64,
 }
 

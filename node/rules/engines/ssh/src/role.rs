@@ -44,7 +44,7 @@ pub enum RsaAlgorithm {
 /// The field that says whether the rest of a request describes a [`CaRole`] or an [`OtpRole`].
 #[derive(Request)]
 pub struct RoleType {
-    /// For certificates, or for one-time passwords.
+    /// The type of the role: `ca` for certificates, or `otp` for one-time passwords.
     #[api(required)]
     key_type: OneOf<RoleKind>,
 }
@@ -61,7 +61,7 @@ pub struct CaRole {
     pub issuer_ref: String,
     /// How an RSA issuer signs.
     pub algorithm_signer: OneOf<RsaAlgorithm>,
-    /// Lifetime of a certificate whose request names none. Default: the mount's.
+    /// Lifetime of a certificate if the request gives no `ttl`. Default: the mount's.
     #[api(duration)]
     pub ttl: u64,
     /// Limit of a certificate's lifetime. Default: the mount's.
@@ -70,17 +70,17 @@ pub struct CaRole {
     /// How far certificates are dated back. Default: 30s.
     #[api(duration, default = 30)]
     pub not_before_duration: u64,
-    /// Sign for users. The type `ca` must allow users or hosts.
+    /// Whether to sign certificates for users. A role of the type `ca` must allow users or hosts.
     pub allow_user_certificates: bool,
-    /// Sign for hosts.
+    /// Whether to sign certificates for hosts.
     pub allow_host_certificates: bool,
     /// Domains of hosts, with commas, or `*`.
     pub allowed_domains: String,
-    /// Allow these domains themselves.
+    /// Whether to allow the `allowed_domains` themselves.
     pub allow_bare_domains: bool,
-    /// Allow the names below them.
+    /// Whether to allow subdomains of `allowed_domains`.
     pub allow_subdomains: bool,
-    /// Allow certificates without a name, which may count for all names.
+    /// Whether to allow certificates without principals, which some servers accept for every name.
     pub allow_empty_principals: bool,
     /// Options that callers may set, with commas. Default: they may add any.
     pub allowed_critical_options: String,
@@ -88,23 +88,23 @@ pub struct CaRole {
     pub default_critical_options: BTreeMap<String, String>,
     /// Extensions that callers may ask for, with commas, or `*`.
     pub allowed_extensions: String,
-    /// Extensions of a certificate whose request names none.
+    /// Extensions of a certificate if the request gives none.
     pub default_extensions: BTreeMap<String, String>,
-    /// Fill identity templates in `default_user`.
+    /// Whether to fill in identity templates in `default_user`.
     pub default_user_template: bool,
-    /// Fill identity templates in `allowed_users`.
+    /// Whether to fill in identity templates in `allowed_users`.
     pub allowed_users_template: bool,
-    /// Fill identity templates in `allowed_domains`.
+    /// Whether to fill in identity templates in `allowed_domains`.
     pub allowed_domains_template: bool,
-    /// Fill identity templates in the values of `default_extensions`.
+    /// Whether to fill in identity templates in the values of `default_extensions`.
     pub default_extensions_template: bool,
-    /// A filled value may be a list of names.
+    /// Whether a value that is filled into an identity template may be a list of names, with commas.
     pub allow_commas_in_identity_templates: bool,
-    /// A filled value may have wildcards.
+    /// Whether a value that is filled into an identity template may contain wildcards.
     pub allow_wildcards_in_identity_templates: bool,
-    /// Callers may choose `key_id`.
+    /// Whether callers may choose `key_id`.
     pub allow_user_key_ids: bool,
-    /// Key IDs, with `{{role_name}}`, `{{token_display_name}}` or `{{public_key_hash}}`.
+    /// The format of key IDs. It can use `{{role_name}}`, `{{token_display_name}}` and `{{public_key_hash}}`.
     pub key_id_format: String,
     /// The types of keys that are signed, each with its sizes in bits.
     #[api(with = key_lengths, kind = Object)]
@@ -114,13 +114,13 @@ pub struct CaRole {
 #[derive(Clone, Default, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
 pub struct OtpRole {
-    /// The user of requests that name none. The type `otp` needs it.
+    /// The user if the request names none. Required for the type `otp`.
     pub default_user: String,
     /// Users that callers may ask for, with commas, or `*`.
     pub allowed_users: String,
     /// For `otp`: networks of the hosts, with commas.
     pub cidr_list: String,
-    /// For `otp`: networks to leave out of those.
+    /// For `otp`: networks to leave out of `cidr_list`.
     pub exclude_cidr_list: String,
     /// For `otp`: the port that clients should connect to. Default: 22.
     #[api(with = port, kind = Integer)]

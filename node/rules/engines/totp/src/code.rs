@@ -25,9 +25,9 @@ pub struct CodeRequest {
 #[derive(Response)]
 pub struct Code {
     code: String,
-    /// In Unix seconds.
+    /// When the code was generated, in Unix seconds.
     generated: u64,
-    /// In Unix seconds.
+    /// When the code expires, in Unix seconds.
     expire_time: u64,
     /// A duration, such as `30s`.
     period: String,

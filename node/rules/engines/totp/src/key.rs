@@ -39,11 +39,11 @@ type KeyRequest = (KeySource, KeySettings, Generation);
 
 #[derive(Request)]
 pub struct KeySource {
-    /// Make a new secret, instead of importing one.
+    /// Whether to generate a new secret, instead of importing one.
     generate: bool,
     /// The secret to import, in base32.
     key: Zeroizing<String>,
-    /// Or an `otpauth://` URL. Its settings win over the other fields.
+    /// An `otpauth://` URL to import, instead of `key`. Its settings take precedence over the other fields.
     url: Zeroizing<String>,
 }
 
@@ -73,7 +73,7 @@ pub struct Generation {
     /// Bytes of a new secret, up to 256. Default: 20.
     #[api(default = KEY_BYTES_DEFAULT)]
     key_size: i64,
-    /// Return a new secret as a URL and a QR code. Default: true.
+    /// Whether to return a new secret as a URL and a QR code. Default: true.
     #[api(default = true)]
     exported: bool,
     /// Width of the QR code in pixels; 0 for none. Default: 200.
@@ -85,7 +85,7 @@ pub struct Generation {
 pub struct KeyResponse {
     issuer: String,
     account_name: String,
-    /// In seconds.
+    /// How often the code changes, in seconds.
     period: u64,
     algorithm: OneOf<Algorithm>,
     digits: u32,

@@ -12,7 +12,7 @@ pub const ITEMS_MAX: usize = 10_000;
 
 #[derive(Request)]
 pub struct Batch<'a> {
-    /// Up to 10000 items, each with its own fields, and a `reference` to get back.
+    /// Up to 10000 items, each with its own fields. An item's `reference` is returned with its result.
     #[api(kind = Objects)]
     pub batch_input: Option<&'a Value>,
 }

@@ -14,7 +14,7 @@ const CACHE_SIZE_MIN: i64 = 10;
 #[derive(Default, Serialize, Deserialize, Request, Response)]
 #[api(settings)]
 pub struct Config {
-    /// `encrypt` does not create missing keys.
+    /// Whether to forbid `encrypt` to create missing keys.
     #[serde(default)]
     pub disable_upsert: bool,
 }
@@ -46,7 +46,7 @@ pub fn write(
 /// a record of its own, so that older releases do not drop it when they write [`Config`].
 #[derive(Default, Serialize, Deserialize, Request, Response)]
 pub struct Cache {
-    /// 0, or at least 10. It is only stored.
+    /// The cache size: 0, or at least 10. It is stored, but has no effect.
     size: i64,
 }
 

@@ -73,7 +73,7 @@ pub struct Upsert {
     /// Type of the key, if this request creates it. Default: `aes256-gcm96`.
     #[api(rename = "type")]
     key_type: OneOf<SymmetricKeyType>,
-    /// If it creates the key: equal data gives equal ciphertexts.
+    /// If this request creates the key: whether equal plaintexts give equal ciphertexts.
     convergent_encryption: bool,
 }
 
@@ -81,7 +81,7 @@ pub struct Upsert {
 /// value.
 #[derive(Request)]
 pub struct KeyContext {
-    /// For a key with `derived`: what to derive it for, in base64.
+    /// For a key with `derived`: the context to derive the key for, in base64.
     context: Deferred<Base64>,
 }
 
@@ -105,7 +105,7 @@ impl KeyVersion {
     }
 }
 
-/// The fields that encryption and decryption share. Every operation accepts the ignored names without a
+/// The fields that encryption and decryption share. The names under `ignored` are accepted by every operation without a
 /// warning, even if it does not use them.
 #[derive(Request)]
 #[api(ignored = "name key_version padding_scheme batch_input partial_failure_response_code")]
@@ -124,7 +124,7 @@ pub struct EncryptionOptions<'a> {
     cipher: CipherOptions<'a>,
     #[api(flatten)]
     version: KeyVersion,
-    /// For RSA keys. Default: `oaep`.
+    /// The padding, for RSA keys. Default: `oaep`.
     padding_scheme: OneOf<EncryptionPadding>,
 }
 
@@ -141,7 +141,7 @@ pub struct Ciphertext<'a> {
 pub struct DecryptRequest<'a> {
     #[api(flatten)]
     input: Ciphertext<'a>,
-    /// For RSA keys. Default: `oaep`.
+    /// The padding, for RSA keys. Default: `oaep`.
     padding_scheme: OneOf<EncryptionPadding>,
 }
 
@@ -151,9 +151,9 @@ pub struct RewrapRequest<'a> {
     input: Ciphertext<'a>,
     #[api(flatten)]
     version: KeyVersion,
-    /// For RSA keys: that of the input. Default: `oaep`.
+    /// For RSA keys: the padding of the input. Default: `oaep`.
     decrypt_padding_scheme: OneOf<EncryptionPadding>,
-    /// For RSA keys: that of the result. Default: `oaep`.
+    /// For RSA keys: the padding of the result. Default: `oaep`.
     encrypt_padding_scheme: OneOf<EncryptionPadding>,
 }
 
@@ -493,8 +493,8 @@ pub fn derive(key: &Key, version: u32, context: &[u8], bytes: usize) -> Result<Z
 
     let material = &key.version(version)?.material;
     if key.has_counter_kdf {
-        // One round of the KDF of NIST SP 800-108, with the counter at 0. One round is enough, because such a
-        // key is never convergent.
+        // One round of the KDF of NIST SP 800-108, with the counter at 0. It gives 32 bytes. Only convergent encryption
+        // would need more, and a key with this KDF is never convergent.
         let input = [&0_u32.to_be_bytes(), context, &256_u32.to_be_bytes()].concat();
         let mut derived = Zeroizing::new(HashAlgorithm::Sha2_256.hmac(material.secret(), &input)?);
         derived.truncate(bytes);

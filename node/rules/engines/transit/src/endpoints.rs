@@ -24,7 +24,7 @@ const DESTINATION_IN_PATH: &[Field] =
     &[text("destination", "The RSA key in this mount that wraps the other.")];
 
 pub const ENDPOINTS: &[Endpoint] = &[
-    // An encryption creates the key if there is none, and is then a real write.
+    // Despite `only_reads`, an encryption writes if it has to create the key.
     Endpoint::new("encrypt/{name}", "Encrypt data.", &[with_payload(Write, &encryption::encrypt)])
         .only_reads(),
     Endpoint::new("decrypt/{name}", "Decrypt data.", &[with_payload(Write, &encryption::decrypt)])

@@ -30,7 +30,7 @@ pub struct ExportedKey {
     name: String,
     #[api(rename = "type")]
     key_type: OneOf<KeyType>,
-    /// By version.
+    /// The exported keys, by version.
     keys: BTreeMap<String, Zeroizing<String>>,
 }
 

@@ -54,7 +54,7 @@ pub struct KeyMaterial {
     ciphertext: Option<Base64>,
     /// The hash of OAEP in the wrapping. Default: `SHA256`.
     hash_function: Deferred<OneOf<OaepHash>>,
-    /// Or only a public key, in PEM.
+    /// A public key in PEM, to import without its private key instead of `ciphertext`.
     #[api(with = unless_null)]
     public_key: Option<String>,
 }
@@ -62,24 +62,24 @@ pub struct KeyMaterial {
 #[derive(Request)]
 #[api(ignored = "convergent_encryption")]
 pub struct ImportRequest {
-    /// The cluster may generate further versions.
+    /// Whether the cluster may generate further versions.
     allow_rotation: bool,
 }
 
 #[derive(Request)]
 #[api(ignored = "name")]
 pub struct ImportVersionRequest {
-    /// A version that lacks its private key, to complete it.
+    /// The version that gets the imported private key. It must have only its public key so far.
     #[api(with = text::version, kind = Integer)]
     version: u32,
 }
 
 #[derive(Request)]
 pub struct DerivationRequest {
-    /// This side's ECDSA key.
+    /// The name of this mount's ECDSA key for the key agreement.
     #[api(required)]
     base_key_name: String,
-    /// Its version. Default: the latest.
+    /// The version of the base key. Default: the latest.
     #[api(with = text::version, kind = Integer)]
     base_key_version: u32,
     /// The other side's public key, in PEM.

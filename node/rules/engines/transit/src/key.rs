@@ -46,8 +46,8 @@ pub struct Key {
     /// The time between automatic rotations, or 0 if the key is only rotated manually.
     pub auto_rotate_period_s: u64,
     pub min_decryption_version: u32,
-    /// The oldest version that a request may encrypt or sign with. 0 adds no limit to
-    /// `min_decryption_version`.
+    /// The oldest version that a request may encrypt or sign with. With 0, only `min_decryption_version` limits the
+    /// version.
     pub min_encryption_version: u32,
     /// The versions below this number were trimmed.
     pub min_available_version: u32,
@@ -223,8 +223,9 @@ impl Key {
             && !other.was_created_after(self)
     }
 
-    /// Whether `self` is a new key that was created under the name of `other`. A trim may have left no common
-    /// version to compare. But within one key, a lower version is never younger than a higher one.
+    /// Whether `self` is a different key that was created later under the name of `other`. Trimming may have left no
+    /// common version to compare. So the times are compared: within one key, a lower version is never younger than a
+    /// higher one.
     fn was_created_after(&self, other: &Self) -> bool {
         let Some((own_number, own_newest)) = self.versions.last_key_value() else { return false };
         let Some((other_number, other_oldest)) = other.versions.first_key_value() else { return false };

@@ -25,7 +25,7 @@ pub struct NewKey {
     /// Type of the key. Default: `aes256-gcm96`.
     #[api(rename = "type")]
     key_type: OneOf<KeyType>,
-    /// Each `context` gets a key of its own.
+    /// Whether a separate key is derived for each `context`.
     derived: bool,
 }
 
@@ -33,7 +33,7 @@ pub struct NewKey {
 #[api(ignored = "external_key_ref hybrid_key_type_ec hybrid_key_type_pqc managed_key_id \
     managed_key_name parameter_set")]
 pub struct Generation {
-    /// With `derived`: equal data gives equal ciphertexts.
+    /// With `derived`: whether equal plaintexts give equal ciphertexts.
     convergent_encryption: bool,
     /// Bytes of a key of the type `hmac`, from 32 to 512. Default: 32.
     key_size: i64,
@@ -43,11 +43,11 @@ pub struct Generation {
 #[derive(Request)]
 #[api(ignored = "name")]
 pub struct KeySettings {
-    /// The key can be exported. This cannot be turned off again.
+    /// Whether the key can be exported. This cannot be turned off again.
     exportable: Option<bool>,
-    /// An exportable key can be backed up. This cannot be turned off again.
+    /// Whether an exportable key can be backed up. This cannot be turned off again.
     allow_plaintext_backup: Option<bool>,
-    /// Time between automatic rotations, at least 1h. 0: none.
+    /// Time between automatic rotations, at least 1h. 0 turns them off.
     #[api(duration, with = auto_rotate_period)]
     auto_rotate_period: Option<u64>,
 }
@@ -62,11 +62,11 @@ impl KeySettings {
 
 #[derive(Request)]
 pub struct ConfigRequest {
-    /// The key can be deleted.
+    /// Whether the key can be deleted.
     deletion_allowed: Option<bool>,
-    /// Older versions neither decrypt nor verify.
+    /// The oldest version that may decrypt or verify.
     min_decryption_version: Option<i64>,
-    /// Older versions neither encrypt nor sign.
+    /// The oldest version that may encrypt or sign.
     min_encryption_version: Option<i64>,
 }
 
@@ -95,7 +95,7 @@ pub struct KeyResponse {
     supports_decryption: bool,
     supports_signing: bool,
     supports_derivation: bool,
-    /// In seconds.
+    /// The time between automatic rotations, in seconds.
     auto_rotate_period: u64,
     imported_key: bool,
     soft_deleted: bool,
@@ -114,7 +114,7 @@ pub struct KeyResponse {
     convergent_encryption: Option<bool>,
     #[api(omit_empty)]
     convergent_encryption_version: Option<i32>,
-    /// By version: the public key, or for a symmetric key its creation in Unix seconds. An HMAC key shows none.
+    /// Each version's public key, or for a symmetric key its creation time in Unix seconds. Absent for an HMAC key.
     #[api(omit_empty)]
     keys: Option<Versions>,
 }
@@ -133,7 +133,7 @@ pub struct PublicKey {
 #[derive(Response)]
 pub struct BackupInfo {
     time: String,
-    /// The key's latest version at that time.
+    /// The key's latest version at the time of the backup or restore.
     version: u32,
 }
 

@@ -50,8 +50,8 @@ fn read(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     let mut fingerprints = Vec::new();
     for (number, version) in &key.versions {
         fingerprints.push(fingerprint(&(number, version.identity())));
-        // The private key has its own fingerprint, because it is also lost if only its public key replaces
-        // it.
+        // The private key has a fingerprint of its own. So replacing the version by one with only the public key counts
+        // as a loss of key material.
         if key.key_type.is_asymmetric() && version.material.has_secret() {
             fingerprints.push(fingerprint(&(number, version.identity(), "private")));
         }

@@ -39,8 +39,9 @@ pub fn set_due(
     };
     stored::put(ctx, txn, &due_key, name, &Due { name: name.to_owned(), at_ms }, 0)?;
 
-    // Make the leader search for the earliest time again. This write also fails a concurrent search, which
-    // cannot see this key yet and would move the time past it. Requiring the record's revision would not.
+    // Make the leader search for the earliest time again. A concurrent search cannot see this key yet, and would store
+    // a time after the key is due. This write makes that search conflict. Merely requiring the record's revision would
+    // not.
     let next_key = NEXT_RECORDS.key(ctx.barrier, mount.uuid(), &[]);
     stored::put(ctx, txn, &next_key, NEXT, &Next { at_ms: 0 }, 0)
 }

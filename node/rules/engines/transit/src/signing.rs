@@ -68,11 +68,11 @@ pub struct HashOptions<'a> {
 #[derive(Request)]
 #[api(ignored = "signature_context")]
 pub struct SchemeOptions {
-    /// The input is a hash already.
+    /// Whether the input is already a hash.
     prehashed: bool,
-    /// For RSA keys. Default: `pss`.
+    /// The padding, for RSA keys. Default: `pss`.
     signature_algorithm: OneOf<SignatureAlgorithm>,
-    /// For PSS: `auto`, `hash` or a number of bytes. Default: `auto`.
+    /// Length of the salt for PSS: `auto`, `hash` or a number of bytes. Default: `auto`.
     salt_length: String,
     /// Encoding of the signature. Default: `asn1`.
     marshaling_algorithm: OneOf<Marshaling>,
@@ -83,7 +83,7 @@ pub struct SchemeOptions {
 pub struct Proof {
     /// What `sign` has returned.
     signature: String,
-    /// Or what `hmac` has returned.
+    /// What `hmac` has returned, to verify instead of a signature.
     hmac: String,
 }
 

@@ -1,4 +1,4 @@
-//! Imports a connection from another server, with a password that perhaps only that server knows.
+//! Imports a connection from another server. That server may have rotated the password, so that no operator knows it.
 
 use conclave_credentials::{named, username};
 use conclave_kernel::backend::importable::{Importable, record_state};
@@ -23,8 +23,8 @@ pub const ROW: Importable = Importable {
     plan,
 };
 
-/// Plans the import. `body` has the fields of a write, and `next_password` if a rotation is unfinished.
-/// Logins then try both passwords.
+/// Plans the import. `body` has the fields of a write. If the other server has an unfinished rotation, `body` also has
+/// `next_password`, and logins then try both passwords.
 fn plan(ctx: &mut Context<'_>, mount: &Mount, name: &str, body: &Map<String, Value>) -> Result<Txn, Error> {
     named::check_name(name)?;
     let found = load(ctx, mount.uuid(), name)?;

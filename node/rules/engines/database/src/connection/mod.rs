@@ -80,8 +80,8 @@ pub struct Connection {
     /// When the password was written or rotated, in Unix milliseconds, or 0 if unknown.
     #[serde(default)]
     password_ms: u64,
-    /// Whether a named CA demands verified TLS, whatever the other settings say. False in the records of earlier
-    /// releases, whose servers may have no TLS.
+    /// Whether a configured CA makes the connection require verified TLS, even if other settings contradict that. False
+    /// in the records of earlier releases, whose databases may have no TLS.
     #[serde(default)]
     enforces_ca: bool,
 }
@@ -343,8 +343,8 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<St
     stored::load(ctx.view, ctx.barrier, &CONNECTION_RECORDS.key(ctx.barrier, mount_uuid, &[name]), 0)
 }
 
-/// Loads the connection that a lease refers to: from under its name, or from the retired connections if it
-/// was deleted.
+/// Loads the connection that a lease refers to. If the connection was deleted, it is found among the retired
+/// connections.
 pub fn load_for_lease(
     ctx: &Context<'_>,
     mount_uuid: &str,

@@ -52,7 +52,7 @@ impl Connection {
         before != self.details.0
     }
 
-    /// Whether the cluster may have rotated the password, so that nobody else may know it.
+    /// Whether the cluster may have rotated the password, in which case only the cluster knows it.
     fn may_have_rotated(&self) -> bool {
         !self.next_password.is_empty() || (!self.is_password_given && self.check_can_rotate().is_ok())
     }
@@ -116,8 +116,8 @@ pub fn references(ctx: &Context<'_>, mounts: &MountTable, source: &Source<'_>) -
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let Some(present) = difference.load_last_known::<Connection>(ctx)? else { return Ok(()) };
 
-    // The same connection at another address counts as a database that has moved, unless either URL contains
-    // a password of its own.
+    // A connection with the same id but another address counts as the same database, which has moved. That does not
+    // hold if one of the two URLs contains a password.
     let is_same_user = |restored: &Connection| {
         let has_moved =
             restored.id == present.id && !restored.has_password_in_url() && !present.has_password_in_url();

@@ -20,7 +20,7 @@ pub enum PasswordAuthentication {
 
 #[derive(Request)]
 pub struct Plugin {
-    /// The kind of database. A new connection needs it, and keeps it.
+    /// The kind of database. Required for a new connection, and cannot be changed.
     pub plugin_name: OneOf<PluginName>,
 }
 
@@ -28,7 +28,7 @@ pub struct Plugin {
 pub struct Usage {
     /// Roles that may use this connection, as globs.
     pub allowed_roles: Option<Vec<String>>,
-    /// Log in before the settings are stored. Default: true.
+    /// Whether to test the login before the settings are stored. Default: true.
     pub verify_connection: Deferred<Option<bool>>,
 }
 
@@ -36,10 +36,10 @@ pub struct Usage {
 pub struct PasswordSettings {
     /// The password policy for new passwords.
     pub password_policy: Option<String>,
-    /// How `rotate-root` sets the password. Default: the usual way.
+    /// Statements with which `rotate-root` sets the password. Default: the built-in ones.
     #[api(with = statements)]
     pub root_rotation_statements: Option<Vec<String>>,
-    /// The same, under the name that a read shows.
+    /// Another name for `root_rotation_statements`, under which a read returns them.
     #[api(with = statements)]
     pub root_credentials_rotate_statements: Option<Vec<String>>,
     /// The default of `skip_import_rotation` for static roles.

@@ -30,7 +30,8 @@ const GENERAL_FIELDS: [&str; 9] = [
 /// them even when they are unused.
 const ROOT_SCHEDULE: [&str; 4] =
     ["rotation_period", "rotation_schedule", "rotation_window", "rotation_policy"];
-/// Vault's fields for other ways to log in. They are accepted only if unset, for the same clients.
+/// Vault's fields for other ways to log in. They are not supported, but are accepted if unset, because clients send
+/// them even when they are unused.
 pub const OTHER_LOGINS: [&str; 5] =
     ["self_managed", "auth_type", "service_account_json", "use_private_ip", "use_psc"];
 /// The details that all databases have. An unknown detail is refused, because ignoring it would only cause a
@@ -133,8 +134,8 @@ pub fn names_key_file(body: &Map<String, Value>) -> bool {
     urls.any(|(_, url)| ConnectionUrl::parse(url.as_str().unwrap_or_default()).names_key_file())
 }
 
-/// Ensures that a key file is named by `connection_url` literally, and not through a value that is
-/// substituted into it.
+/// If the final URL names a key file, checks that `connection_url` itself names it. The file must not come in through a
+/// value that is substituted into the URL.
 pub fn check_key_file(details: &Details, system: &ExternalSystem) -> Result<(), Error> {
     if !ConnectionUrl::parse(&system.url).names_key_file() {
         return Ok(());

@@ -23,8 +23,9 @@ impl Connection {
         Some(IgnoredCa { setting, remedy: contradiction(&system)?, values: [address, value] })
     }
 
-    /// Makes the connection enforce its CA, unless it still has the very settings that were `ignored` before
-    /// the write. So a change of the password or of the roles stops no connection of an earlier release.
+    /// Makes the connection enforce its CA after a write. `ignored` is the result of `ignored_ca` before the write. If
+    /// the same settings are still ignored, the CA stays unenforced. So changing only the password or the roles does
+    /// not break a connection that an earlier release stored.
     pub(super) fn enforce_ca_unless(&mut self, ignored: Option<&IgnoredCa>) {
         if ignored.is_none() || self.ignored_ca().as_ref() != ignored {
             self.enforces_ca = true;
@@ -38,8 +39,8 @@ pub fn find_ignored_ca(source: &Source<'_>) -> Result<Option<(String, IgnoredCa)
     Ok(connection.ignored_ca().map(|ignored| (connection.path(), ignored)))
 }
 
-/// Whether Vault enforces the CA of these settings too. If it does not, an imported connection may depend on
-/// that.
+/// Whether Vault would enforce the CA of these settings too. If not, an imported connection may work only because its
+/// CA is ignored.
 pub fn is_enforced_by_vault(system: &ExternalSystem) -> bool {
     system.protocol != Protocol::Redis && !system.tls.authorities.is_empty() && !system.tls.skips_verification
 }

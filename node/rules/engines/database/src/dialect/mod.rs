@@ -106,7 +106,7 @@ pub trait Dialect: Sync {
         Vec::new()
     }
 
-    /// Returns the places (see `ExternalUser`) at which these statements name a user.
+    /// Returns the hosts or databases at which these statements name a user, as in `ExternalUser::place`.
     fn places(&self, _given: &[String]) -> Vec<String> {
         Vec::new()
     }
@@ -210,8 +210,8 @@ impl Dialect for Sql {
         }
     }
 
-    /// Only PostgreSQL can share a transaction. The other databases end a transaction with each such
-    /// statement.
+    /// Only PostgreSQL can drop several users in one transaction. In the other databases, dropping a user ends the
+    /// transaction.
     fn drops_together(&self, given: &[String]) -> bool {
         self.protocol == Protocol::PostgreSql && given.iter().all(|statements| only_removes(statements))
     }

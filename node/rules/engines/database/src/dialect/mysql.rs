@@ -1,5 +1,5 @@
-//! MySQL and MariaDB. One name may have accounts at several hosts. So the driver, which can look the accounts
-//! up, drops users and sets passwords.
+//! MySQL and MariaDB. One username may have accounts at several hosts, and only the driver can look them up. So there
+//! are no default statements: the driver itself drops users and sets passwords.
 
 use conclave_kernel::external_change::Protocol;
 

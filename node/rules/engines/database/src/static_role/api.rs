@@ -21,26 +21,26 @@ pub enum StaticCredentialKind {
 #[derive(Request)]
 #[api(ignored = "name self_managed_password rotation_policy disable_automated_rotation")]
 pub struct StaticRoleRequest {
-    /// The connection. A new role needs it, and keeps it.
+    /// The name of the connection. Required for a new role, and cannot be changed.
     pub db_name: Option<String>,
-    /// The user in the database. A new role needs it, and keeps it.
+    /// The user in the database. Required for a new role, and cannot be changed.
     pub username: Option<String>,
-    /// A second user who takes turns with the first, for a grace period.
+    /// A second user who takes turns with the first, so that the earlier password stays valid for a grace period.
     pub alternate_username: Option<String>,
-    /// A new role leaves the password as it is. Default: the connection's.
+    /// Whether a new role keeps the user's present password, instead of rotating it at once. Default: the connection's setting.
     pub skip_import_rotation: Deferred<Option<bool>>,
-    /// The user's present password, if that first rotation is skipped.
+    /// The user's present password, for use with `skip_import_rotation`.
     pub password: Deferred<Zeroizing<String>>,
-    /// How the password is set. Default: the usual way.
+    /// Statements that set the password. Default: the built-in ones.
     #[api(with = statements)]
     pub rotation_statements: Option<Vec<String>>,
     /// What is rotated. Default: `password`.
     pub credential_type: OneOf<StaticCredentialKind>,
-    /// For passwords `password_policy`; for keys `key_bits`.
+    /// Settings of the credential: `password_policy` for passwords, `key_bits` for keys.
     pub credential_config: Option<BTreeMap<String, String>>,
-    /// Log in as the user to see that the password works. Default: true.
+    /// Whether to log in as the user to check that the password works. Default: true.
     pub verify_password: Option<bool>,
-    /// Time between such logins, at least 5s. Default: 5m.
+    /// Time between two checks of the password, at least 5s. Default: 5m.
     #[api(duration)]
     pub verification_period: Option<u64>,
     #[api(flatten)]
@@ -54,7 +54,7 @@ pub struct Settings {
     pub username: String,
     #[api(omit_empty)]
     pub alternate_username: String,
-    /// In seconds. Only with `alternate_username`.
+    /// How long the previous user can log in after a rotation, in seconds. Only with `alternate_username`.
     #[api(omit_empty)]
     pub grace_period: Option<u64>,
     pub rotation_statements: Vec<String>,
@@ -62,10 +62,10 @@ pub struct Settings {
     pub schedule: RotationSchedule,
     #[api(flatten)]
     pub credential: CredentialSettings,
-    /// Left out if it is true.
+    /// Whether the password is checked by logging in. Left out if true.
     #[api(omit_empty)]
     pub verify_password: Option<bool>,
-    /// In seconds.
+    /// The time between two checks of the password, in seconds.
     #[api(omit_empty)]
     pub verification_period: u64,
     #[api(omit_empty)]
@@ -94,7 +94,7 @@ pub struct StaticRoleResponse {
     /// Why the rotation fails.
     #[api(omit_empty)]
     pub failure: Option<String>,
-    /// How often it has failed.
+    /// How often the rotation has failed.
     #[api(omit_empty)]
     pub failures: Option<u32>,
 }

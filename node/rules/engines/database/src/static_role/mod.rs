@@ -35,7 +35,8 @@ pub const AREA: &str = "static-roles";
 /// Shortest rotation period, in seconds.
 const PERIOD_S_MIN: u64 = 5;
 const MS_PER_S: u64 = 1_000;
-/// How far in the future a paused role's rotation is planned, because responses always contain a time.
+/// How far in the future a paused role's rotation is planned. Even a paused role needs a time, because responses always
+/// contain one.
 const PAUSE_MS: u64 = 100 * 365 * 24 * 60 * 60 * MS_PER_S;
 /// How many past rotations are kept.
 const ROTATIONS_KEPT: usize = 10;
@@ -264,7 +265,8 @@ pub fn write(
         role.verification.clear_failure(ctx.barrier, &mut txn, mount.uuid(), name);
         followers::wake(ctx, &mut txn, mount.uuid(), name)?;
     } else if changes_account {
-        // This is not an error, because the request that created the role may be sent again at any time.
+        // This is only a warning, because the request that created the role, with its password, may be sent again at
+        // any time.
         reply.status = 200;
         reply.warnings.push(
             "password is ignored: the cluster has rotated the password since the role was created."

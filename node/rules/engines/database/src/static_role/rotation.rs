@@ -9,8 +9,9 @@
 //! Each step can be repeated, even by the next leader, because it sets the same password again. A rotation to
 //! another password begins only when no earlier attempt can still take effect.
 //!
-//! A database that is busy may set the password, and then have no connection left to verify it. The old password
-//! is then most likely dead, so the new one is served. The old one is kept until a check has a verdict.
+//! A busy database may set the password, and then have no connection left for the test login. The old password then
+//! most likely no longer works, so the new one is served. The old one is kept until a later login shows which of the
+//! two works.
 
 use conclave_api::rotation::ConsumerReport;
 use conclave_credentials::consumers::{Consumers, Report};
@@ -50,7 +51,8 @@ pub struct State {
     /// The user who is no longer served to callers, and the time until which that user can log in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     previous: Option<Previous>,
-    /// The account that was served before, as long as no login has shown which of the two passwords works.
+    /// The account that was served before the last rotation. It is kept until a login has shown whether its password or
+    /// the new one works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fallback: Option<Account>,
     /// Number of attempts that may still take effect.
@@ -82,10 +84,10 @@ enum Work {
     Set,
     /// Logs in with the new password.
     Try,
-    /// Logs in with the old password, after the new password was refused for a user who has never logged in
-    /// from the cluster. If the old password is refused too, the database is keeping the cluster's nodes out.
-    /// Then the new password counts as set, as in earlier releases, because callers would otherwise be left
-    /// with a password that no longer works.
+    /// Logs in with the old password. This follows if the new password was refused, and the user has never logged in
+    /// from the cluster. If the old password is refused too, the database does not let this user log in from the
+    /// cluster's nodes at all. The new password then counts as set, as in earlier releases. Otherwise callers would be
+    /// left with a password that no longer works.
     TryOld,
     /// Logs in with the current password (`verification.rs`).
     Verify,
@@ -133,8 +135,8 @@ impl State {
         self.attempted_ms = now_ms;
     }
 
-    /// Records that an attempt has ended. If several are open, it is unknown which has ended, so all stay
-    /// open.
+    /// Records that an attempt has ended. If several attempts may be running, it is unknown which one has ended, so the
+    /// count stays.
     fn end_attempt(&mut self) {
         if self.attempts == 1 {
             self.attempts = 0;
@@ -345,7 +347,8 @@ fn is_undecided(changed: &ChangeResult) -> bool {
 
 /// Returns the result of the whole rotation, given the result of its last step for `account`.
 fn outcome(role: &StaticRole, work: Work, account: &Account, changed: &ChangeResult) -> Result<(), String> {
-    // If two users take turns, the password in service is untouched, so the rotation can wait for a verdict.
+    // If two users take turns, the password that callers have is untouched. So the rotation can wait until a login
+    // shows whether the new password works.
     let can_wait = role.current.as_ref().is_some_and(|current| current.username != account.username);
     match (work, &changed.result) {
         (Work::Try | Work::TryOld, _) if is_undecided(changed) && !can_wait => Ok(()),
@@ -446,9 +449,10 @@ fn advance(
     Ok((Step::Commit(txn), result))
 }
 
-/// Keeps the password in service as the fallback, before a password that could not be tried replaces it.
+/// Keeps the password that callers get now as the fallback, before an untested new password replaces it.
 fn keep_fallback(role: &mut StaticRole, now_ms: u64) {
-    // An older fallback stays, because it is the one that works if the role's statements change nothing.
+    // An existing fallback is not replaced. If the role's statements have no effect, it is the password that still
+    // works.
     if role.rotation.fallback.is_none() {
         role.rotation.fallback = role.current.clone().filter(|current| !current.password.is_empty());
     }

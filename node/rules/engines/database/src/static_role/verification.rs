@@ -37,8 +37,8 @@ pub struct Verification {
     pub is_off: bool,
     /// Seconds between two checks, or 0 for the default.
     pub period_s: u64,
-    /// Whether logins from the cluster's nodes must succeed: one has succeeded before, or the role was
-    /// created with that promise. Earlier releases did not require it.
+    /// Whether logins from the cluster's nodes must succeed. True for every new role. A role that an earlier release
+    /// has stored requires it only once such a login has succeeded.
     pub is_required: bool,
     /// Whether a promotion may have lost a rotation, and no login was tried since.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -69,8 +69,8 @@ impl Verification {
 
     /// Plans the next check, unless an earlier check is already planned for the future.
     pub fn plan(&mut self, now_ms: u64) {
-        // A listed failure expires unless it is renewed soon, so a failing password is checked at least at
-        // the default rate.
+        // An entry in the list of failing work expires unless it is renewed soon. So a failing password is checked at
+        // least as often as by default.
         let period_s = match self.period_s {
             0 => PERIOD_S_DEFAULT,
             period_s if self.failure.is_some() => period_s.min(PERIOD_S_DEFAULT),

@@ -25,8 +25,8 @@ impl Arns {
         })
     }
 
-    /// Returns a secret's ARN for a read. The agent also reads mounts that have no region, and these get an
-    /// ARN that is meant for the agent alone.
+    /// Returns a secret's ARN for a read. The agent also reads secrets in mounts that have no region. Those secrets get
+    /// an ARN that only the agent uses.
     pub(super) fn for_reader(ctx: &Context<'_>, secret: &Secret<'_>) -> Result<String, Error> {
         match Self::new(ctx, secret.mount) {
             Err(Error::Invalid(_)) => {

@@ -56,15 +56,16 @@ fn purge(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     Ok(reply(txn, &json))
 }
 
-/// Whether the ARN may name another secret, which has yet to be tried or was denied to the caller. The
-/// response must then not claim a deletion.
+/// Whether the request's ARN is ambiguous, and may name another secret (see `Target::fallback`). That secret has yet to
+/// be tried, or was denied to the caller. The response must then not claim a deletion.
 fn has_other_reading(ctx: &Context<'_>, request: &Request<'_>) -> Result<bool, Error> {
     let query = request.inner.query;
     if query.first(HAS_FALLBACK).is_some() {
         return Ok(true);
     }
 
-    // If this request is the second reading, the first one named the secret without the ARN's suffix.
+    // This request may be the fallback, which reads the ARN's suffix as part of the name. The first attempt then looked
+    // for the name without the suffix.
     let Some(given) = query.first(ARN) else { return Ok(false) };
     let Some(path) = arn::without_suffix(request.name).and_then(|path| SecretPath::parse(path).ok()) else {
         return Ok(false);
@@ -75,7 +76,7 @@ fn has_other_reading(ctx: &Context<'_>, request: &Request<'_>) -> Result<bool, E
 
 pub(super) fn restore(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let mut secret = find_existing(ctx, request)?;
-    // Each call undoes one deletion: a version that was disabled before the secret was deleted stays so.
+    // Each call undoes one deletion. A version that was disabled before the secret was deleted stays disabled.
     match secret.current(ctx).map(|current| (current.number, current.state)) {
         _ if secret.deletion().is_some() => secret.cancel_deletion(),
         Some((number, State::Disabled)) => secret.set_state(ctx, number, State::Enabled)?,

@@ -100,8 +100,9 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     ];
     let filters = Filters::parse(input)?;
 
-    // The filters' folders are used only if the first is the one that policies have judged. Members of
-    // earlier releases forward any operation that a client names, with any path.
+    // Policies have judged the request's path, which should be the first of the filters' folders. If it is not, only
+    // that path is listed. This can happen because members of earlier releases forward any operation that a client
+    // names, with any path.
     let present = |folder: String| request.mount.moved_to(&folder).unwrap_or(folder);
     let mut folders = Vec::from_iter(filters.folders().into_iter().map(present));
     if folders[0].trim_end_matches('/') != request.name.trim_end_matches('/') {
@@ -121,7 +122,8 @@ pub(super) fn list(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan,
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let region = settings.region_of(request.mount.path()).unwrap_or_default();
     let is_wanted = |listed: &ListedSecret<'_>| {
-        // Clients read each listed secret, and fail as a whole if one has lost its value.
+        // Clients read each listed secret, and fail altogether if one has no value. So deleted secrets are left out by
+        // default.
         let is_live = listed.secret.deletion().is_none()
             && listed.secret.current(ctx).is_none_or(|current| current.state == State::Enabled);
         (includes_deleted || is_live) && filters.admit(listed, region)

@@ -56,8 +56,8 @@ pub const ACTIONS: &[Action] = &[
     Action::new("GetRandomPassword", Read, password::PATH, password::random),
 ];
 
-/// Finds the secret that a request names, even if it is scheduled for deletion. An ARN finds only the very
-/// secret that has it.
+/// Finds the secret that a request names, even if it is scheduled for deletion. If the request gives an ARN, the secret
+/// must have that ARN, and not just the same name.
 fn find<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Option<Secret<'a>>, Error> {
     let found = request.load(ctx)?;
     let Some(given) = request.inner.query.first(target::ARN) else { return Ok(found) };

@@ -47,8 +47,8 @@ pub(super) fn put(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
                 let message = format_args!("The BlockPublicPolicy parameter is set to true, and {why}.");
                 return Err(errors::refusal("PublicPolicyException", message));
             }
-            // A denial without effect is refused, because this API has no warnings, and the author would
-            // believe that the secret is protected.
+            // A `Deny` statement that would have no effect is refused. This API has no warnings, so the author would
+            // otherwise believe that the secret is protected.
             Finding::IdleDeny(why) => return Err(malformed_policy(&why)),
             Finding::Public(_) | Finding::IdleAllow(_) => {}
         }
@@ -91,8 +91,8 @@ pub(super) fn validate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<P
     ))
 }
 
-/// Loads the secret for a change of its policy. A policy can let anybody read the secret, so the right to
-/// change metadata is not enough: the caller needs `sudo`, unless statements allow the action.
+/// Loads the secret for a change of its policy. A policy can let anybody read the secret, so the right to change
+/// metadata is not enough. The caller needs `sudo`, unless IAM statements allow the action.
 fn load_for_change<'a>(ctx: &Context<'_>, request: &Request<'a>) -> Result<Secret<'a>, Error> {
     let secret = find_live(ctx, request)?;
     if !request.is_by_statements {

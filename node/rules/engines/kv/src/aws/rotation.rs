@@ -91,7 +91,7 @@ pub(super) fn rotate(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
         change.set_rotator(ctx, request.inner.engines, arn, rotator)?;
     }
 
-    // A static role that is to be rotated later is planned anew, as a write of that role would do.
+    // This changes when the static role is rotated, so the caller needs the right to write that role.
     if changes_schedule || !is_now {
         require_at_role(request, role.as_ref(), "static-roles")?;
     }
@@ -176,8 +176,8 @@ fn rotator(ctx: &Context<'_>, request: &Request<'_>, arn: &str) -> Result<Rotato
     })
 }
 
-/// Requires the right to change the rotation's settings. Statements include that in the action, and other
-/// callers need what Vault's API demands.
+/// Requires the right to change the rotation's settings. An IAM statement that allows the action includes this right.
+/// Other callers need the same rights as in Vault's API.
 fn require_settings(request: &Request<'_>, secret: &Secret<'_>, creates: bool) -> Result<(), Error> {
     request.require_part(&Right { creates, ..request.right(secret, Write, "rotation") }.with_sudo(true))
 }

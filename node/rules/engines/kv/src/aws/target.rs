@@ -10,7 +10,7 @@ use crate::cloud::{Action, Secret};
 
 /// The query parameter with the ARN that the client gave. Only the secret that has this ARN is meant.
 pub(super) const ARN: &str = "arn";
-/// The query parameter that says that the ARN has a second reading, to be tried if this one finds nothing.
+/// The query parameter that says that the request has a `Target::fallback`, to be tried if no secret is found.
 pub(super) const HAS_FALLBACK: &str = "has_fallback";
 const SECRET_ID: &str = "SecretId";
 const NAME_SIGNS: &[u8] = b"-/_+=.@!";
@@ -26,8 +26,8 @@ pub struct Target {
     pub query: Query,
     /// The region in the ARN, if the secret is named by an ARN.
     pub region: Option<String>,
-    /// The second reading of an ambiguous ARN. `...:secret:db-secret` can be the full ARN of `db`, or the ARN
-    /// of `db-secret` without its suffix, which is the second reading.
+    /// The request for the second reading of an ambiguous ARN. `...:secret:db-secret` is first read as the full ARN of
+    /// `db`, with the suffix `secret`. The second reading is the ARN of `db-secret`, without a suffix.
     pub fallback: Option<Box<Target>>,
 }
 
@@ -47,8 +47,8 @@ impl Target {
             .map_or(Ok(None), |path| Secret::load(ctx, mount, path))
     }
 
-    /// Returns the query for a caller in `region`. A region without a mount stands for the default region, in
-    /// ARNs as it does for names.
+    /// Returns the query for a caller in `region`. If no mount has that region, the default region replaces it in the
+    /// ARN. A secret that is given by its name is looked up in the default region too.
     pub fn query_in(&self, region: &str, settings: &CloudApis) -> Query {
         let mut query = self.query.clone();
         if self.region.as_deref() == Some(region) && !region.is_empty() && settings.mount_of(region).is_none()
@@ -70,8 +70,8 @@ impl Target {
             && self.secret(ctx, table, mount)?.is_none_or(|secret| !given.ends_with(&secret.arn_suffix())))
     }
 
-    /// Returns the real ID of a version that the request names as the agents of earlier releases did, by an
-    /// ID made from its number. Programs may have pinned such an ID.
+    /// Agents of earlier releases made a version's ID from its number, and programs may have pinned such an ID. If the
+    /// request has one, returns the version's real ID.
     pub fn renamed_version(
         &self,
         ctx: &Context<'_>,

@@ -253,8 +253,8 @@ pub(super) fn update(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Pla
     let given = NewValue::parse(input)?;
     let mut secret = find_live(ctx, request)?;
 
-    // Policies have judged only the folder of the request's row, so a change of the other needs its own
-    // right.
+    // Policies have judged this request as a write of either `metadata/` or `data/`. If it changes both, the second
+    // needs a check of its own.
     let changes = [("metadata", set_attributes(input, &mut secret)?), ("data", given.is_some())];
     for (folder, is_changed) in changes {
         if is_changed && folder != request.action.folder {

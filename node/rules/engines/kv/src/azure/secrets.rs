@@ -78,7 +78,7 @@ pub(super) fn set(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, 
 
     if attributes.enabled == Some(false) {
         request.require(&secret, Write, "delete")?;
-        // A disabled current version takes the value from readers, so protection applies.
+        // Disabling the current version takes the value from readers, so protection against deletion applies.
         secret.check_deletable()?;
         secret.set_state(ctx, number, State::Disabled)?;
     }

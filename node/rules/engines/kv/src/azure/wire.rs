@@ -86,8 +86,8 @@ pub fn request(
     Ok(request)
 }
 
-/// Chooses the folder by which an update is authorized. A caller who only enables or disables a version needs
-/// only the right for that.
+/// Chooses the folder of KV v2's API, such as `metadata`, by which an update is authorized. A caller who only enables
+/// or disables a version needs only the right for that.
 fn folder_of_update(given: &Parameters) -> &'static str {
     if given.has_properties() {
         return "metadata";

@@ -60,8 +60,7 @@ struct ImportedVersion {
     base64: Option<Zeroizing<String>>,
     /// Whether the value is an AWS `SecretBinary`.
     is_binary: bool,
-    /// Whether the value could not be read at the source this time. A value that was imported before then
-    /// stays.
+    /// Whether the value could not be read at the source this time. If so, the value from an earlier import is kept.
     #[serde(skip)]
     is_unread: bool,
     settings: BTreeMap<String, serde_json::Value>,
@@ -79,8 +78,9 @@ struct Digests {
     listing: String,
 }
 
-/// Imports one secret. The response's `outcome` is `imported`, `same`, or `differs` if the secret has changes
-/// of its own in this cluster.
+/// Imports one secret. The response's `outcome` is `imported`, or `same` if nothing has changed, or `differs` if the
+/// secret was changed in this cluster and `overwrite` is not set. A request without values gets the outcome of
+/// `compare`.
 fn write(ctx: &mut Context<'_>, request: &Request<'_>) -> Result<Plan, Error> {
     let body = request.inner.body;
     let listing = body.get("listing").and_then(|listing| listing.as_str()).unwrap_or_default();
@@ -211,8 +211,8 @@ impl ImportedSecret {
         }
 
         let mut labels = BTreeMap::new();
-        // Vault's clients know a version by its number, so a version keeps its number, and no other version
-        // gets it.
+        // Vault's clients know a version by its number. So a version keeps its number from the last import, and no
+        // other version gets that number.
         let known = |version: &ImportedVersion| Some(before?.version_by_id(ctx, &version.id)?.number);
         let first_known =
             self.versions.iter().enumerate().find_map(|(index, version)| Some((index, known(version)?)));

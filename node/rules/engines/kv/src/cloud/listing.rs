@@ -41,7 +41,7 @@ pub(crate) enum Order {
 
 /// A request for one page of a listing.
 pub(crate) struct Listing<'a> {
-    /// The folders to look in. Policies have judged only the first.
+    /// The folders to look in. Policies have authorized the request only for the first folder.
     pub(crate) folders: &'a [String],
     pub(crate) order: Order,
     pub(crate) descending: bool,
@@ -58,8 +58,8 @@ pub(crate) struct ListedSecret<'a> {
     pub(crate) secret: Secret<'a>,
     /// Whether the caller may read the secret's metadata.
     pub(crate) is_described: bool,
-    /// Whether the caller may read the secret's metadata or its value, which comes with the tags. If not,
-    /// only its name may be shown or filtered by.
+    /// Whether the caller may see the tags, by the right to read either the secret's metadata or its value. If not,
+    /// only the secret's name may be shown, or used by a filter.
     pub(crate) shows_tags: bool,
 }
 
@@ -236,8 +236,9 @@ impl Listing<'_> {
         Ok((page, serde_json::to_vec(&next).ok().map(|json| URL_SAFE_NO_PAD.encode(json))))
     }
 
-    /// Refuses if the caller may not list one of the further folders, because a folder that is silently left
-    /// out would look empty. Only a caller who may list the whole mount expects some folders to be hidden.
+    /// Refuses if the caller may not list one of the folders after the first, because a folder that is silently left
+    /// out would look empty. The exception is a caller who may list the whole mount, and so expects some folders to be
+    /// hidden.
     fn require_folders(&self, request: &Request<'_>) -> Result<(), Error> {
         let may_list = |folder: &str| {
             // The made-up name `-` stands for any secret in the folder.

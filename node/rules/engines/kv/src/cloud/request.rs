@@ -1,4 +1,6 @@
-//! The rows of an API's table, and a request as their handlers see it.
+//! `Action`, a row in the table of a cloud's operations, and `Request`, which the handler of an operation gets.
+//!
+//! *Statements* are the statements of policies in IAM's language, as opposed to the rules of Vault's ACL policies.
 
 use conclave_access::policy::iam::Action as AwsAction;
 use conclave_access::policy::{Caller, Right};
@@ -51,8 +53,8 @@ pub(crate) struct Request<'a> {
     pub(crate) caller: &'a Caller,
     /// Whether this is an AWS action that statements in IAM's language allow.
     pub(crate) is_by_statements: bool,
-    /// The stored metadata, if this is a change and statements may ask about it. They must judge the tags
-    /// that the secret has, and not those that it is about to get.
+    /// The stored metadata, if the request is a change and statements must be evaluated. Statements must judge the tags
+    /// that the secret has now, and not those that it is about to get.
     pub(crate) stored: Option<Meta>,
     pub(crate) indexes: &'a Indexes,
 }
@@ -105,7 +107,8 @@ impl<'a> Request<'a> {
         Right { creates, ..Right::new(operation, path) }
     }
 
-    /// Returns the secret as rights are decided for it. For a change, that is with its stored metadata.
+    /// Returns the secret in the form that checks of rights take. For a change, it has the stored metadata, and not the
+    /// changed metadata.
     fn place<'s>(&'s self, secret: &'s Secret<'_>) -> Place<'s> {
         let meta = if self.inner.operation.changes() { self.stored.as_ref() } else { Some(&secret.meta) };
         Place { mount: self.mount, path: &secret.path, meta }
@@ -149,8 +152,8 @@ impl<'a> Request<'a> {
         self.require(secret, Operation::Write, "data")
     }
 
-    /// Requires a right for one part of an AWS action. Statements judge the action as a whole, so the right
-    /// is checked only if ACL rules allowed the action, or restrict this part.
+    /// Requires a right for one part of an AWS action. Statements allow an action as a whole. So if they have allowed
+    /// it, the right is checked only if an ACL rule restricts this part.
     pub(crate) fn require_part(&self, right: &Right) -> Result<(), Error> {
         if self.is_covered_by_statements(right) { Ok(()) } else { self.caller.acl().require(right) }
     }

@@ -1,5 +1,5 @@
-//! A secret as the clouds' APIs load, change and save it. Whatever Vault's API does not write is derived, so
-//! any KV v2 secret can be used.
+//! A secret as the clouds' APIs load, change and save it. They can use any KV v2 secret, because attributes that
+//! Vault's API does not write, such as version IDs, are derived.
 
 use std::collections::BTreeMap;
 
@@ -119,8 +119,8 @@ impl<'a> Secret<'a> {
         set_setting(&mut self.details.settings, name, value)
     }
 
-    /// Returns the scheduled deletion, if any. While there is one, no API may return a value, and only its
-    /// cancellation may be saved.
+    /// Returns the scheduled deletion, if any. While there is one, no API may return a value, and the only change that
+    /// may be saved is the cancellation of the deletion.
     pub(crate) fn deletion(&self) -> Option<Deletion> {
         let Meta { deleted_ms, purge_ms, .. } = self.meta;
         (deleted_ms != 0).then_some(Deletion { deleted_ms, purge_ms })

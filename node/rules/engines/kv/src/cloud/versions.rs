@@ -92,8 +92,8 @@ impl Secret<'_> {
         self.version(ctx, self.meta.current())
     }
 
-    /// Returns when the secret was deleted as AWS's clients see it, if they can restore it. They know no
-    /// states of versions, so a disabled current version counts as a deleted secret too.
+    /// Returns when the secret was deleted as AWS's clients see it, if they can restore it. AWS's API has no disabled
+    /// versions, so a secret whose current version is disabled counts as deleted too.
     pub(crate) fn deleted_ms(&self, ctx: &Context<'_>) -> Option<u64> {
         let disabled = || self.current(ctx).filter(|current| current.state == State::Disabled);
         let planned_ms = self.deletion().map(|deletion| deletion.deleted_ms);

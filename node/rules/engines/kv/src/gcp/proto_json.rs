@@ -85,7 +85,7 @@ impl<'de> Deserialize<'de> for Duration {
     }
 }
 
-/// Parses an `int64` from a string or a number. It is always written as a string.
+/// Parses an `int64` from a string or a number. Responses always write an `int64` as a string.
 fn int64<E: serde::de::Error>(given: &Value) -> Result<i64, E> {
     given.as_i64().or_else(|| given.as_str()?.parse().ok()).ok_or_else(|| E::custom("not an integer"))
 }

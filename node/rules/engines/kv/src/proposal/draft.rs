@@ -37,7 +37,7 @@ const DEFAULT_SECRET: &str = "app";
 const ROTATED: &str =
     "This secret is rotated. If the rotation writes the renamed key, give it the new name too";
 
-/// One item of `changes`, besides its action. Most fields are refused only after the rights are checked.
+/// One item of `changes`, without its action. An invalid field is mostly reported only after the rights are checked.
 #[derive(Request)]
 struct Change<'a> {
     #[api(with = unless_null)]
@@ -61,8 +61,8 @@ struct Change<'a> {
     to: Deferred<String>,
 }
 
-/// Maps a promoted reference that leads out of its folder to the path that it names afterwards. Returns
-/// `None` if the path stays.
+/// Given a promoted reference whose target is outside the source folder, returns the path that the reference names
+/// after the promotion. Returns `None` if the path stays.
 pub type Retarget<'a> = &'a dyn Fn(&Context<'_>, Reference<'_>) -> Result<Option<String>, Error>;
 
 /// Drafts the proposals of one caller for one folder.
@@ -76,7 +76,7 @@ pub struct Drafter<'a> {
     pub source: Option<Location<'a>>,
     /// Whether a promotion leaves out the keys that the target already has.
     pub is_missing_only: bool,
-    /// Whether the name of an environment, as a key's label lists it, stands for `target`.
+    /// Whether an environment's name, as a key's `only` label lists it, stands for `target`.
     pub names_target: &'a dyn Fn(&str) -> bool,
 }
 
@@ -504,7 +504,8 @@ impl Edit {
             )));
         }
 
-        // A key whose value is only written back is left out, so that it keeps its reference.
+        // If the client only sends back the expanded value that it has read, the key is left out, so that it keeps its
+        // reference.
         let removes = |key: &str| removed.contains(key) || (is_put && !set.contains_key(key));
         let replaces_references = change.replace_references.get()? == Some(true);
         if self.is_compared && old.has_references && !replaces_references {

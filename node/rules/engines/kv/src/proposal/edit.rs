@@ -45,8 +45,8 @@ impl Edit {
         }
     }
 
-    /// Checks the targets that the edit names, for an author who may not read the values. The targets of
-    /// those targets are checked when the edit is written.
+    /// Checks the targets of the edit's references, for an author who may not read the values. If those targets have
+    /// references of their own, these are checked when the edit is written.
     pub(super) fn check_named_targets(
         &mut self,
         ctx: &Context<'_>,
@@ -58,7 +58,8 @@ impl Edit {
             return unguarded::refuse_new(ctx, rights, &own, &self.targets);
         };
 
-        // A rollback brings back targets that the author has not typed. Keep only those that they may know.
+        // A rollback brings back references that the author has not typed. Keep only the targets that the author may
+        // know of.
         let path = path_to_change(&self.path)?;
         let restored = self.rollback_value(ctx, &Slot::load(ctx, mount, &path)?, number)?;
         self.note_targets(rights.table, &restored.fields(true)?.0);
@@ -109,8 +110,8 @@ impl Edit {
             return Ok(None);
         }
 
-        // The secret has changed. Only an edit of single keys can survive that, and only if the base still
-        // exists.
+        // The secret has changed since the edit was drafted. The edit can still be written only if it changes single
+        // keys, and the version that it was drafted for still exists.
         let goes_by_key = self.is_partial
             || (matches!(self.action, Action::Patch | Action::Promote | Action::Rename)
                 && self.form.is_none());
@@ -151,7 +152,8 @@ impl Edit {
         if self.is_partial { draft::only(&value, &self.keys().cloned().collect()) } else { Ok(value) }
     }
 
-    /// Returns the rights that the edit needs, each with its folder of the API.
+    /// Returns the rights that the edit needs. Each comes with the folder of KV v2's API that it is for, such as
+    /// `data`.
     pub(super) fn rights(&self, place: Place<'_>, now_ms: u64) -> Vec<(Right, &'static str)> {
         let right = |operation, folder| {
             let creates = operation == Operation::Write && place.meta.is_none();
@@ -176,7 +178,7 @@ impl Edit {
         needed
     }
 
-    /// Returns the value of the next version. The secret must be at the edit's base.
+    /// Returns the value of the next version. The secret must be in the state that the edit's `base` describes.
     pub(super) fn result(
         &self,
         ctx: &Context<'_>,

@@ -80,8 +80,8 @@ struct Edit {
     added: Vec<String>,
     changed: Vec<String>,
     removed: Vec<String>,
-    /// The keys of `removed` that are nulls which hide an inherited key. Readers get these keys back. Since
-    /// format 9.
+    /// Those keys in `removed` whose value is a null that hides an inherited key. Removing the null gives readers the
+    /// inherited key back. Since format 9.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unhidden: Vec<String>,
     /// Whether the new values were compared with the old. If not, `changed` also has keys that keep their
@@ -101,8 +101,8 @@ struct Edit {
     promoted_references: BTreeSet<[String; 3]>,
     #[serde(skip)]
     warnings: Vec<String>,
-    /// Encoded [`v2::details::VersionDetails`]. If set, `fields` is the whole value, and has this form for
-    /// the clouds' clients.
+    /// Encoded [`v2::details::VersionDetails`], which say in which form the clouds' clients get the value. If set,
+    /// `fields` is the whole value.
     form: Option<Vec<u8>>,
     written_version: Option<u64>,
 }
@@ -139,7 +139,7 @@ impl Proposal {
 
     /// Whether the proposal conflicts with a later change, and so cannot be written.
     pub fn is_stale(&self, ctx: &Context<'_>, table: &MountTable) -> Result<bool, Error> {
-        // Lists load many proposals to ask this, so their size is counted as work.
+        // A list of proposals loads each one to ask this, so the proposal's size counts as work of the request.
         ctx.view.spend(self.edits.iter().map(|edit| edit.fields.len()).sum::<usize>() / BYTES_PER_STEP)?;
         let Ok(mount) = self.mount(table) else { return Ok(true) };
         for edit in &self.edits {
@@ -150,8 +150,8 @@ impl Proposal {
         Ok(false)
     }
 
-    /// Returns, for each row, the secrets and keys that readers will need. They are known only until the
-    /// proposal is decided.
+    /// Returns, for each edit, the secrets and keys that readers will need to resolve its references. They are
+    /// forgotten once the proposal is decided.
     pub fn targets(&self) -> impl Iterator<Item = &BTreeMap<String, BTreeSet<String>>> {
         self.edits.iter().map(|edit| &edit.target_keys)
     }
@@ -262,8 +262,8 @@ impl Proposal {
         self.edits.iter().filter_map(|edit| edit.source.clone()).collect()
     }
 
-    /// Returns each written secret for the audit log, with the operation of the single request that would do
-    /// the same. Call this after the proposal is written.
+    /// Returns each written secret for the audit log, with the operation of the ordinary request that would make the
+    /// same change. Call this after the proposal is written.
     pub fn writes(&self) -> Vec<TargetRead> {
         let write = |edit: &Edit| {
             let operation = match edit.action {
@@ -308,7 +308,7 @@ impl Proposal {
         Ok(())
     }
 
-    /// Requires the rights of the single requests that would do the same.
+    /// Requires the rights that the caller would need to make each edit by an ordinary request.
     pub fn require_rights(
         &self,
         ctx: &Context<'_>,
@@ -336,8 +336,8 @@ impl Proposal {
         })
     }
 
-    /// Refuses now what could not be written later, as far as the author may know that. If the author may
-    /// read all the secrets, returns the transaction of a trial run.
+    /// Refuses a proposal that would fail when it is written, unless the refusal would reveal what the author may not
+    /// read. If the author may read all the secrets, returns the transaction of a trial run.
     pub fn check(&mut self, ctx: &mut Context<'_>, rights: &Rights<'_>) -> Result<Option<Txn>, Error> {
         for edit in self.edits.iter().filter(|edit| edit.has_references && !edit.fields.is_empty()) {
             let own = format!("{}{}", self.mount, edit.path);
@@ -345,8 +345,8 @@ impl Proposal {
             let mapped = edit.promoted_references.iter().filter(|[_, from, to]| from != to);
             let mapped: BTreeSet<_> = mapped.map(|[.., to]| to).collect();
             for reference in reference_syntax::references(&fields.0) {
-                // A promotion itself chooses the targets that it redirects, and those within the secret. So
-                // only the person who writes the proposal needs the rights to these targets.
+                // In a promotion, the author has not chosen the targets that were redirected, nor those within the same
+                // secret. So the author needs no rights to them. Only the person who finally writes the proposal does.
                 let is_redirected =
                     reference.path.is_empty() || mapped.contains(&reference_syntax::format_target(reference));
                 let is_chosen_by_promotion = edit.action == Action::Promote && is_redirected;

@@ -38,7 +38,8 @@ pub struct Followed {
     /// The renamed keys, including those of secrets that inherit them.
     pub keys: Vec<RenamedKey>,
     pub updated: BTreeSet<String>,
-    /// The secrets that keep the old name. The caller may have no right to know them.
+    /// The referrers that were not rewritten, and so still use the key's old name. The caller may have no right to know
+    /// them.
     pub skipped: BTreeSet<String>,
 }
 
@@ -83,8 +84,8 @@ impl RenamedKey {
 }
 
 impl Proposal {
-    /// Rewrites the referrers of renamed keys that the caller may write, and adds them to `txn`, which must
-    /// already contain this proposal. The proposal's approval also covers the referrers in `folder`.
+    /// Rewrites each referrer of a renamed key, if the caller may write that referrer. The writes are added to `txn`,
+    /// which must already contain this proposal. The proposal's approval also covers the referrers in `folder`.
     pub fn follow_renames(
         &mut self,
         ctx: &mut Context<'_>,
@@ -137,8 +138,8 @@ struct Rewriter<'a> {
 }
 
 impl Rewriter<'_> {
-    /// Rewrites one referrer, or records it as skipped. If the referrer inherits the renamed key, returns
-    /// that key as the referrer's own, so that its referrers are rewritten next.
+    /// Rewrites one referrer, or records it as skipped. If the referrer inherits the renamed key, returns the same
+    /// rename for the referrer, so that the secrets that refer to it are rewritten next.
     fn rewrite(
         &mut self,
         ctx: &mut Context<'_>,
@@ -147,7 +148,7 @@ impl Rewriter<'_> {
         txn: &mut Txn,
     ) -> Result<Option<RenamedKey>, Error> {
         let table = self.rights.table;
-        // A replica is skipped, because it changes with its primary.
+        // A replica needs no rewrite, because it changes with its primary.
         let Some(meta) = referrer.meta.as_ref().filter(|meta| meta.primary.is_none()) else {
             return Ok(None);
         };

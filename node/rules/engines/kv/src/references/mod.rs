@@ -249,7 +249,8 @@ pub fn targets(ctx: &Context<'_>, table: &MountTable, typed: &str) -> Result<Tri
     try_secret(ctx, &Rights { caller: &Acl::root().into(), table }, &secret)
 }
 
-/// Returns the path and the name of each key that the caller gets only because a preview inherits it.
+/// A preview is an environment that inherits from a parent, whose secrets its service may not read directly. Returns
+/// the path and the name of each key that the caller gets only through such an inheritance.
 pub(crate) fn inherited_keys(ctx: &Context<'_>, rights: &Rights<'_>) -> Result<InheritedKeys, Error> {
     let mut keys = InheritedKeys::new();
     if !rights.caller.acl().inherits_keys() {
@@ -291,7 +292,8 @@ pub fn events<'t>(
     let Some(target) = table.resolve_path(data_path).path_of_values() else { return Ok(Some(Vec::new())) };
     let event_type = match operation {
         "write" | "data-write" | "undelete" => "kv-v2/data-write".to_owned(),
-        // The referrer itself is not deleted, and a tool that mirrors it must not think so.
+        // The event gets a type of its own, so that a tool that mirrors the referrer does not take the referrer for
+        // deleted.
         _ => format!("kv-v2/reference-{operation}"),
     };
 

@@ -41,7 +41,7 @@ impl SecretRequest<'_> {
         self.is_for_statements() && !self.name.is_empty() && !matches!(self.operation, List | Scan)
     }
 
-    /// Builds the question for statements, without its resource.
+    /// Describes the request as a `Question`, the input for evaluating IAM statements. The resource is not filled in.
     pub(super) fn question(&self, secret: Option<(&Meta, &Details)>) -> Question {
         let mut question = match self.cloud.and_then(A::from_operation) {
             _ if !self.is_for_statements() => Question::default(),
@@ -82,7 +82,7 @@ impl SecretRequest<'_> {
             (Some("rotate" | "confirm-rotation" | "rotation"), Write) => (&[A::RotateSecret], ROTATION),
             (Some("rotation"), Delete) => (&[A::CancelRotateSecret], &[]),
             (Some("random-password"), Read) => (&[A::GetRandomPassword], &[]),
-            // An import replaces everything, so any denial applies. The same holds for any endpoint that is
+            // An import replaces everything, so a denial of any action applies. The same holds for any endpoint that is
             // added to the engine and not named here.
             _ => {
                 return Question {
@@ -123,8 +123,8 @@ impl SecretRequest<'_> {
             _ => may_set(&|name| name == TAGS),
         };
 
-        // Google's `CreateSecret` never changes an existing secret. It counts as a creation even then, so
-        // that its caller learns that the secret exists.
+        // A cloud's `CreateSecret` never changes an existing secret. It counts as a creation even if the secret exists,
+        // so that a caller who may only create secrets is told that it exists.
         let creates = self.creates || self.cloud.is_some_and(|cloud| cloud.name == "CreateSecret");
         let needs = match (creates, has_tags) {
             (true, true) => Actions::of(&[A::CreateSecret, A::TagResource]),
@@ -208,8 +208,8 @@ impl SecretRequest<'_> {
     /// Adds the ID and the labels of the version that is read, however the request names that version.
     fn add_version(&self, facts: &mut Facts, secret: Option<(&Meta, &Details)>) {
         let (Some(fields), Some((meta, details))) = (self.fields, secret) else {
-            // If there is no secret, the facts are those of a plain read, so that the response is that for a
-            // missing secret.
+            // If there is no such secret, the facts are those of a read of the current version. So the caller gets the
+            // usual response for a missing secret.
             let stages = self.fields.map(|_| vec![CURRENT.to_owned()]);
             facts.set(P::VersionId, stages.as_ref().map(|_| Vec::new()));
             return facts.set(P::VersionStage, stages);
@@ -228,9 +228,9 @@ impl SecretRequest<'_> {
     }
 }
 
-/// Returns the parameters of the Vault request that does the same as a cloud's operation, for the conditions
-/// of ACL rules. Only a plain read has an exact equivalent. Other operations give `None`, because they say
-/// the same things under other names, and would slip past the conditions.
+/// Returns the parameters of the Vault request that does the same as a cloud's operation, for the conditions of ACL
+/// rules. Only a plain read has an exact equivalent. Other operations give `None`: their parameters have other names
+/// than Vault's, and would slip past the conditions.
 pub fn vault_parameters(
     cloud: CloudOperation,
     operation: Operation,

@@ -1,5 +1,5 @@
-//! Checks the rights that a route needs for each secret that it names or touches. They are the rights of the
-//! single requests that would do the same.
+//! Checks the rights that a route needs for each secret that it names or touches. They are the rights that the caller
+//! would need to do the same by an ordinary request for each secret.
 //!
 //! Statements in IAM's language can depend on a secret's tags and ARN suffix, and a secret can have
 //! statements of its own. So each check takes the secret's metadata.
@@ -54,8 +54,8 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// Returns the scope for a decision about this secret. Calls `question` only if statements must be
-    /// evaluated.
+    /// Returns the `Scope` for a decision about this secret: what IAM statements need to know besides the path. Calls
+    /// `question` only if statements must be evaluated.
     fn scope_with(self, caller: &Caller, question: impl FnOnce(&CloudApis) -> Question) -> Scope {
         match caller.settings() {
             Some(settings) if caller.is_judged(resource::has_policy(self.meta)) => question(settings).into(),
@@ -142,7 +142,8 @@ pub(crate) fn may_name_below(caller: &Caller, place: Place<'_>, top: &str) -> bo
         return may_browse();
     }
 
-    // Statements can hide a secret that rules would show, and show one that no rule denies.
+    // Statements can hide a secret that ACL rules would show. They can also show a secret, unless an ACL rule denies
+    // it.
     let list = Right::new(Operation::List, list_path(0));
     let scope = place.scope(caller, &list, "metadata");
     let listing = caller.decide(&list.access(), &scope);
@@ -207,20 +208,20 @@ pub(crate) fn require_copy(
             ..target.request(Operation::Write, "metadata")
         };
         let scope = target.scope_with(caller, |settings| resource::question(settings, mount, &request, None));
-        // If the caller has statements, the question itself demands `sudo`, and only of the ACL's rules.
+        // If the caller has statements, the question already demands `sudo` where ACL rules decide. So `sudo` is added
+        // here only for callers without statements.
         caller.require(&create("metadata").with_sudo(!caller.is_judged(false)), &scope)?;
     }
 
-    // This right is needed because the caller could undelete a version of the copy, and read what they may
-    // not read at the source.
+    // The caller needs the right to undelete at the source. Otherwise they could undelete a version of the copy, and so
+    // read a value that they cannot read at the source.
     if secret.stored_versions().iter().any(|number| !secret.is_readable(*number, now_ms)) {
         source.require(caller, &source.right(Operation::Write, "undelete"), "undelete")?;
     }
     Ok(())
 }
 
-/// Requires the right to have secrets rotated by a registered rotator, which AWS's clients know as a Lambda
-/// function.
+/// Requires the right to use a registered rotator, which AWS's clients know as a Lambda function.
 pub(crate) fn require_rotator(caller: &Caller, mount: &Mount, function: &str) -> Result<(), Error> {
     let scope = match caller.settings() {
         Some(settings) if caller.is_judged(false) => {

@@ -56,8 +56,8 @@ pub(crate) fn question(
         let has_malformed_details = meta.is_some() && details.is_none();
         resource.is_unreadable = has_malformed_policy || has_malformed_details;
 
-        // A caller to whom a rule denies a secret's values must not reach or change them through another
-        // folder.
+        // If an ACL rule denies the caller a secret's `data/`, the caller must not reach or change the values through
+        // another folder of the API.
         if request.folder.is_some_and(|folder| request.operation != Operation::Read || folder == "subkeys") {
             question.related_paths.push(format!("{}data/{}", mount.path(), request.name));
         }

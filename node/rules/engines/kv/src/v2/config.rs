@@ -47,11 +47,11 @@ pub(super) fn write(
         return Ok(Reply::no_content().into());
     }
 
-    // Settings that lose versions sooner count as a deletion, so protection and approval apply.
+    // Settings that lose versions sooner count as a deletion, so protection against deletion and approval apply.
     let earlier = mount.kv_config();
     let secret_without_settings = &Meta::new(0);
-    // A negative duration on the mount overrides the durations of all secrets, which apply again once it is
-    // gone.
+    // A negative duration on the mount turns off the `delete_version_after` of all its secrets. Their own durations
+    // apply again once the mount's is no longer negative.
     let lifts_override = earlier.delete_version_after_s < 0 && config.delete_version_after_s >= 0;
     if lifts_override || secret_without_settings.keeps_less(&config, (secret_without_settings, earlier)) {
         for path in &mount.record.protected {

@@ -37,12 +37,12 @@ impl VersionQuery {
     }
 }
 
-/// Only a version with references reads it.
+/// The query parameters that are parsed only if the version has references.
 #[derive(Request)]
 pub(super) struct RawQuery {
-    /// Return references as they are written.
+    /// Whether to return references as they are written, instead of expanding them.
     raw: bool,
-    /// Also return how texts are built from other keys of the secret, so that a client can override those keys.
+    /// Whether to also return how values are built from other keys of the secret, so that a client can override those keys.
     templates: bool,
 }
 
@@ -153,9 +153,9 @@ pub(super) fn write(
     write_from(ctx, slot, request, &write, write.options.from_version.get()?)
 }
 
-/// Writes the request's fields as the next version. `base` is the version that the client read to make these
-/// fields, and the new version keeps its form if possible. Without a base, the fields are a new value,
-/// whatever came before.
+/// Writes the request's fields as the next version. `base` is the version that the client read to make these fields. If
+/// possible, the new version keeps that version's form for the clouds' clients. Without a base, nothing is taken from
+/// earlier versions.
 ///
 /// The caller needs no right to read, because neither the response nor the new metadata depends on whether
 /// the fields equal those of `base`.
@@ -223,7 +223,7 @@ fn check_base(ctx: &Context<'_>, slot: &Slot<'_>, base: u64) -> Result<(), Error
     Ok(())
 }
 
-/// Returns warnings if a write of `data` probably does not do with references what its author means.
+/// Returns warnings if a write of `data` probably treats references differently than its author intends.
 /// `references_option` is the request's option `references`.
 fn reference_warnings(
     slot: &Slot<'_>,

@@ -29,7 +29,7 @@ pub(crate) const RECORDS: RecordType = RecordType::engine(
     Class::Revocation(Merge::With(merge_tombstone)),
 );
 
-/// How long a tombstone is kept: longer than a year of backups.
+/// How long a tombstone is kept: over a year, so that it outlasts the backups of a year.
 const KEPT_MS: u64 = 400 * DAY_MS;
 
 #[derive(Serialize, Deserialize)]
@@ -116,7 +116,7 @@ fn is_stored(meta: &Meta, (number, created_ms): (u64, u64)) -> bool {
     meta.own_version(number).is_some_and(|version| !version.destroyed && version.created_ms == created_ms)
 }
 
-/// Carries a present tombstone into the restored state, and destroys its versions there.
+/// During a restore, copies a tombstone of the present state into the restored state, and destroys its versions there.
 pub(crate) fn merge_tombstone(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -127,8 +127,8 @@ pub(crate) fn merge_tombstone(
     found.value.apply(ctx, txn, difference)
 }
 
-/// Merges a metadata record during a restore. The backup's secret is restored, but without the versions that
-/// the present metadata marks as destroyed, because earlier releases left no tombstones.
+/// Merges a metadata record during a restore. The backup's secret is restored, but without the versions that the
+/// present metadata marks as destroyed. Tombstones do not suffice for that, because earlier releases left none.
 pub(crate) fn merge_metadata(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -21,8 +21,8 @@ pub(crate) const PREVIOUS: &str = "AWSPREVIOUS";
 pub(crate) const PENDING: &str = "AWSPENDING";
 /// Length of an ARN's suffix.
 pub(crate) const SUFFIX_CHARS: usize = 6;
-/// Stands in a path for the empty segment before a name's leading slash, or after its trailing slash. AWS
-/// allows no name with this character.
+/// Stands for the empty path segment if an AWS name begins or ends with a slash. AWS allows no name with this
+/// character.
 const EMPTY_SEGMENT: &str = "~";
 
 #[derive(Clone, PartialEq, Message)]
@@ -59,7 +59,7 @@ pub(crate) struct VersionDetails {
     pub(crate) settings: BTreeMap<String, String>,
 }
 
-/// How a version's JSON text holds its value.
+/// A value's *form*: how the value that the clouds' clients get is held in the version's JSON text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 pub(crate) enum Form {
     /// Written by Vault's API. If the only field is the string `value`, that string is the value. Otherwise

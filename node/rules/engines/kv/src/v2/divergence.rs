@@ -1,5 +1,5 @@
-//! Describes how a secret of a superseded site differs from the present one. The two sites may have given the
-//! same number to different versions.
+//! After a promotion, describes how a secret at the old site differs from the present one. The two sites may have given
+//! the same number to different versions.
 
 use conclave_kernel::Error;
 use conclave_kernel::crypto::Kind;

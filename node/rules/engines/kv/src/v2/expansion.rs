@@ -3,6 +3,10 @@
 //!
 //! A reference grants no access: readers and writers need the right to read every target, or a share of each
 //! key that they use. The reads of all APIs, and all writes, go through this module.
+//!
+//! The *origin* is the version that is being expanded. A *share* is the right to use one key of a secret in references.
+//! A *preview* is an environment that inherits from a parent environment. Its service may use the parent's keys through
+//! the preview's secrets, without the right to read the parent. This is the *right to inherit*.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -108,7 +112,7 @@ pub(crate) fn check_write(
     check_references(ctx, rights, place, value)?.check_inherited(ctx, rights, place)
 }
 
-/// The path and the name of each key that only the right to inherit has resolved.
+/// The path and the name of each key that the caller could use only by a preview's right to inherit.
 pub(crate) type InheritedKeys = BTreeSet<(String, String)>;
 
 /// The result of expanding a new version.
@@ -248,7 +252,7 @@ pub(crate) fn with_inherited(
     Expansion::new(ctx, rights, origin, fields).merge(ORIGIN, 0)
 }
 
-/// Returns the field of [`conclave_api::kv::SecretTemplates`] for a value with references.
+/// For a value with references, returns the templates that [`conclave_api::kv::SecretTemplates`] describes.
 pub(super) fn templates(
     ctx: &Context<'_>,
     rights: Option<&dyn ReadRights>,
@@ -343,8 +347,8 @@ impl<'a, 'c> Expansion<'a, 'c> {
         Ok(json)
     }
 
-    /// Returns the fields of a source on top of those that it inherits, written as in a version with
-    /// references.
+    /// Returns the fields of a source merged over those that it inherits. References are not expanded, and text that
+    /// looks like a reference is escaped.
     fn merge(&mut self, index: usize, depth: usize) -> Result<WipedValue, Error> {
         let source = Rc::clone(&self.sources[index]);
         self.use_key(index, ALL_KEYS)?;
@@ -555,8 +559,8 @@ impl<'a, 'c> Expansion<'a, 'c> {
         Ok(())
     }
 
-    /// Notes each key of the origin's `merged` fields at the ancestors that it comes through. A key that is
-    /// hidden or overridden on its way to the origin must not be noted, or a writer could refer to it
+    /// Notes the use of each key in the origin's `merged` fields, at each ancestor that passes the key on. A key that
+    /// is hidden or overridden on its way to the origin must not be noted. Otherwise a writer could refer to that key
     /// directly.
     fn note_inherited_keys(&mut self, merged: &Json) -> Result<(), Error> {
         if !self.sources.iter().any(|source| source.is_inherited) {
@@ -603,7 +607,8 @@ impl<'a, 'c> Expansion<'a, 'c> {
 
         let Target { mount, path, api_path: data_path, names, is_readable, is_inherited } =
             locate(ctx, self.rights, reference)?;
-        // An earlier version may inherit a key that the current version hides.
+        // Only the current version may use the right to inherit, because an earlier version may inherit a key that the
+        // current one hides.
         if is_inherited && !origin.is_current {
             return Err(unreadable(reference.path));
         }

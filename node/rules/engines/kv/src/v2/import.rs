@@ -28,7 +28,7 @@ pub(crate) struct ImportRequest<'a> {
     /// Each version's fields, by its number. Other versions count as destroyed.
     #[api(required)]
     data: Option<&'a Object>,
-    /// With `cas`: the current version of a secret that is replaced.
+    /// To replace an existing secret, `cas` must name its current version.
     options: Deferred<WriteOptions>,
 }
 
@@ -44,7 +44,7 @@ struct ImportedMetadata<'a> {
 
 #[derive(Request)]
 struct ImportedVersion<'a> {
-    /// Ignored unless it is an object.
+    /// The author of the version. Ignored unless it is an object.
     created_by: Option<&'a Value>,
     #[api(time)]
     created_time: Option<u64>,

@@ -3,8 +3,8 @@
 //! Version numbers are consecutive, so the record stores only two packed lists of time offsets and the
 //! numbers of the few destroyed versions: about seven bytes per version. The record never holds a value.
 //!
-//! The fields from tag 16 on stay empty, and so are not encoded, until a cloud's API changes the secret or
-//! the secret gets references.
+//! The fields from tag 16 on serve optional features: the clouds' APIs, references, replicas and the authors of single
+//! values. A secret that uses none of these leaves them empty, and they are then not encoded.
 
 use std::collections::BTreeMap;
 use std::fmt;

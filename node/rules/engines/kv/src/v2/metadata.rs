@@ -26,7 +26,7 @@ use crate::{nothing_listed, prefix_to_list, text_reply, trashed};
 
 #[derive(Request)]
 pub(super) struct ListQuery {
-    /// Do not list secrets whose current version is deleted.
+    /// Whether to leave out secrets whose current version is deleted.
     exclude_deleted: bool,
 }
 
@@ -119,7 +119,7 @@ fn change(
     let earlier = slot.meta.take();
     let mut meta = earlier.clone().unwrap_or_else(|| Meta::new(ctx.now_ms));
     apply(changes, &mut meta)?;
-    // Settings that lose versions sooner count as a deletion, so protection applies.
+    // Settings that lose versions sooner count as a deletion, so protection against deletion applies.
     if earlier.as_ref().is_some_and(|earlier| meta.keeps_less(config, (earlier, config))) {
         slot.mount.check_deletable(slot.path.as_str())?;
     }
@@ -133,7 +133,7 @@ fn change(
     reply.warnings = overruled_warnings(changes, config);
     reply.show_warnings();
 
-    // The further warnings leave the status at 204.
+    // The following warnings are added after `show_warnings`, so they alone do not change the status from 204.
     let earlier = earlier.unwrap_or_else(|| Meta::new(ctx.now_ms));
     reply.warnings.extend(pruning_warning(&earlier, &meta, config));
     reply.warnings.extend(expiry_warning((&earlier, config), (&meta, config)));

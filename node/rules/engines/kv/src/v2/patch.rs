@@ -41,7 +41,7 @@ pub(super) fn patch(
     let references_option = write.options.references.get()?;
     let mut changes = WipedValue(patch.clone());
 
-    // Only for a caller who may read the secret can the result depend on the secret's values.
+    // The result may depend on the secret's values only if the caller may read the secret.
     let mut warnings = Vec::new();
     if (earlier.has_references || references_option == Some(true))
         && let Some(rights) = request.read_rights

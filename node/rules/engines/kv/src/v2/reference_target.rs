@@ -49,7 +49,7 @@ pub(crate) struct Target<'m> {
     pub(crate) path: SecretPath,
     /// The API path at which the secret is read.
     pub(super) api_path: String,
-    /// All names of `api_path`, if it has several.
+    /// The present and the former names of `api_path`, if a rename has given it several.
     pub(super) names: Option<PathNames>,
     /// Whether the caller may read the whole secret. If not, the caller has only a share of the key.
     pub(crate) is_readable: bool,

@@ -45,8 +45,8 @@ pub(crate) fn keep_safeguards(
     Ok(Some(report_line(slot.mount, slot.path, &text)))
 }
 
-/// Moves the versions that the imported secret lacks to the trash. The other versions are left out, so that
-/// destroying one of them later leaves no copy.
+/// Moves the replaced secret's versions to the trash if the imported secret lacks them. Versions that the imported
+/// secret has too are left out, so that destroying one of them later leaves no copy in the trash.
 pub(crate) fn keep_versions(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

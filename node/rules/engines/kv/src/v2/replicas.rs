@@ -97,8 +97,8 @@ impl Meta {
         self.primary.as_deref().into_iter().chain(&self.replicas)
     }
 
-    /// Whether the change from `before` loses values in a way that protection refuses. Pruning does not
-    /// count.
+    /// Whether the change from `before` loses values in a way that protection against deletion forbids. Pruning does
+    /// not count.
     fn loses_values(&self, before: &Self, config: &KvConfig, now_ms: u64) -> bool {
         let is_lost = |was: Version| match self.version(was.number) {
             Some(is) => {

@@ -45,8 +45,8 @@ impl Slot<'_> {
             return Ok(usual);
         }
 
-        // If the previous write kept the usual number, the secret is taken to be outside a project. So such
-        // secrets pay for the project lookup only once.
+        // If the previous write kept the usual number of versions, the secret is taken to be outside a project. So for
+        // secrets outside projects, the project is looked up only once.
         let is_pruned_as_usual = meta.oldest_version > 0
             && meta.current_version.saturating_sub(meta.oldest_version) == u64::from(usual);
         if is_pruned_as_usual && !self.is_project_change {

@@ -20,11 +20,12 @@ pub(super) struct SubkeysQuery {
     /// How many levels of nested objects to show. Default: all.
     #[api(with = fields::query_integer)]
     depth: Option<i64>,
-    /// Also say which keys are references, inherited or empty. That needs the right to read the values.
+    /// Whether to also say which keys are references, inherited or empty. That needs the right to read the values.
     details: bool,
 }
 
-/// [`read`] writes it by hand, to share the writer of `metadata` with `data/`.
+/// The response of `subkeys/`. [`read`] writes its JSON by hand, so that it can write `metadata` with the same code as
+/// `data/`.
 #[derive(Response)]
 pub(super) struct Subkeys {
     metadata: SecretVersion,

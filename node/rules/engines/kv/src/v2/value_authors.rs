@@ -25,7 +25,8 @@ const ENTRIES_MAX: usize = 64;
 const FINGERPRINTS_MAX: usize = 2_048;
 /// Maximum number of versions of a source that are searched for the authors of its values.
 const VERSIONS_MAX: usize = 64;
-/// A value with a shorter JSON text, such as `true`, only matches under the same key.
+/// Minimum length of a value's JSON text for the value to be recognised under any key. A shorter value, such as `true`,
+/// is recognised only under the same key.
 const DISTINCT_BYTES_MIN: usize = 8;
 /// Keeps 24 bits of a fingerprint. A fingerprint outlasts a destroyed version, so it must be too short to
 /// identify a value among all possible ones.
@@ -81,8 +82,8 @@ impl ValueAuthors {
         self.entries.len() > ENTRIES_MAX || count > FINGERPRINTS_MAX
     }
 
-    /// Removes duplicates, and forgets what exceeds the limits: first the values that are not `current`, and
-    /// then the latest authors.
+    /// Removes duplicates. If the limits are exceeded, first forgets the values that are not in `current`, and then the
+    /// entries that were added last.
     fn shrink(&mut self, current: &BTreeSet<u32>) {
         for entry in &mut self.entries {
             entry.fingerprints.sort_unstable();
@@ -118,9 +119,9 @@ fn fingerprints(ctx: &Context<'_>, fields: &Json) -> BTreeMap<String, u32> {
     all
 }
 
-/// Loads the fields of a version, or `null` if the version is gone or damaged. No value reaches the caller
-/// of the request, so the load must not count as a read by a caller with temporary access. A cursor avoids
-/// that.
+/// Loads the fields of a version, or `null` if the version is gone or damaged. No value reaches the caller of the
+/// request, so the load must not count as a read under temporary access. The record is therefore read through a cursor,
+/// which is not counted.
 pub(crate) fn peek(
     ctx: &Context<'_>,
     mount: &Mount,
@@ -193,9 +194,9 @@ pub(crate) fn find_key_authors(
     Ok(authors)
 }
 
-/// Records the authors of values in a new version with the text `json`. These are the authors that the slot
-/// names for copied values, and the authors whose last version is among the `pruned`. `meta` must still know
-/// who wrote the pruned versions.
+/// Records the authors of values in a new version with the text `json`. Two kinds of authors are recorded: those of
+/// copied values, which the slot names, and those whose last version is among the `pruned`. `meta` must still know who
+/// wrote the pruned versions.
 pub(super) fn note(
     ctx: &Context<'_>,
     slot: &Slot<'_>,
@@ -207,8 +208,8 @@ pub(super) fn note(
         return Ok(());
     }
 
-    // A pruned version's author needs no entry if it is unknown, or has also written the following or the new
-    // version. That holds for most writes, which then decrypt nothing.
+    // A pruned version's author needs no entry if the author is unknown, or has also written the following version or
+    // the new one. That holds for most writes, which then decrypt nothing.
     let runs = meta.authors();
     let author_entity = |number: u64| runs.get(number).map_or("", |run| run.entity_id.as_str());
     let is_forgotten = |number: &&u64| {

@@ -29,8 +29,8 @@ pub(crate) fn export(
     Ok(Some(whole))
 }
 
-/// Names the arrival of a whole secret in the refusal for a folder whose changes need approval. No proposal
-/// can bring a secret with its history.
+/// The words for the arrival of a whole secret, in the error for a folder whose changes need approval. Such an arrival
+/// is always refused there, because no proposal can bring a secret with its history.
 pub(crate) const ARRIVAL: &str = "a secret is restored or moved there";
 
 /// Writes a whole secret at a path that must be free. `author` is used only if the secret comes from a mount

@@ -24,9 +24,10 @@ pub(crate) struct WriteBack<'a, 'c> {
 }
 
 impl WriteBack<'_, '_> {
-    /// Returns the keys of `set` that have a reference or are inherited, and that would only get the value
-    /// that they have now, or that they will have after the rest of the write. `set` is written as in a
-    /// version with references, and `removes` says which keys of `old` the write removes.
+    /// Returns the keys of `set` that the write need not change. Such a key has a reference or is inherited, and `set`
+    /// gives it the value that it already resolves to, now or after the rest of the write.
+    ///
+    /// Text in `set` that looks like a reference must be escaped. `removes` says which keys of `old` the write removes.
     pub(crate) fn unchanged_keys(
         &self,
         old: &Value,
@@ -35,7 +36,7 @@ impl WriteBack<'_, '_> {
     ) -> Result<BTreeSet<String>, Error> {
         let Some(present) = self.expand(old)? else { return Ok(BTreeSet::new()) };
 
-        // A candidate is a key that follows another, and that the write gives a plain value.
+        // A candidate is a key that has a reference or is inherited, and that the write gives a plain value.
         let mut own = old.fields(false)?;
         let (candidates, others): (Vec<_>, Vec<_>) =
             set.as_object().into_iter().flatten().partition(|(key, value)| {
@@ -81,8 +82,8 @@ impl WriteBack<'_, '_> {
         Ok(unchanged.map(|(key, _)| key.clone()).collect())
     }
 
-    /// Returns the fields that the caller reads, written as in a version with references. Returns `None` if
-    /// the value has no references, or the caller cannot resolve them.
+    /// Returns the fields with their references expanded, as the caller reads them. Text that looks like a reference is
+    /// escaped. Returns `None` if the value has no references, or the caller cannot resolve them.
     fn expand(&self, value: &Value) -> Result<Option<WipedValue>, Error> {
         if !value.has_references {
             return Ok(None);
@@ -110,8 +111,8 @@ pub(crate) fn kept_warning(keys: &BTreeSet<String>) -> Option<String> {
     })
 }
 
-/// Returns a warning that names the keys that have a reference in `old`, and a value without one in `new`.
-/// Both are written as in a version with references.
+/// Returns a warning that names the keys that have a reference in `old`, and a value without one in `new`. In both,
+/// plain text that looks like a reference must be escaped.
 pub(crate) fn replaced_warning(old: &Json, new: &Json) -> Option<String> {
     let replaced = new.as_object()?.iter().filter(|(key, value)| {
         let is_plain = !value.is_null() && references(value).is_empty();

@@ -44,7 +44,7 @@ pub struct AcmeBinding {
 #[derive(Response)]
 pub struct AcmeNewBinding {
     id: String,
-    /// In base64url.
+    /// The binding key, in base64url.
     key: Zeroizing<String>,
     #[api(flatten)]
     binding: AcmeBinding,
@@ -71,11 +71,11 @@ pub struct AcmeAccount {
     contacts: Vec<String>,
     directory: String,
     created_time: String,
-    /// Empty: it is not revoked.
+    /// When the account was revoked. Empty if it is not revoked.
     revoked_time: String,
-    /// The key with which it was created; empty: it needed none.
+    /// The binding key with which the account was created. Empty if it needed none.
     eab: AcmeAccountBinding,
-    /// Only in the response to a read.
+    /// The account's orders. Only in the response to a read.
     #[api(omit_empty)]
     orders: Option<Vec<AcmeOrder>>,
 }
@@ -100,7 +100,7 @@ struct AcmeOrder {
     order_id: String,
     status: OneOf<Status>,
     identifiers: Vec<String>,
-    /// Empty: it has no certificate.
+    /// The serial number of the order's certificate. Empty if it has none.
     cert_serial_number: String,
     cert_expiry: String,
     order_expiry: String,

@@ -38,7 +38,8 @@ impl Budget<'_> {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Payer {
-    /// The ID of an account that has a binding or a certificate. No flood of strangers touches its budget.
+    /// The ID of an account that has a binding or a certificate. It has a budget of its own, which other clients cannot
+    /// use up.
     Account(String),
     /// The IPv4 address or IPv6 network of any other client. All strangers also share one common budget.
     Stranger(String),

@@ -176,8 +176,8 @@ pub fn finalize(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     order.outcome = Some(Outcome { serial, not_after_s, csr_hash });
     store.put(ctx, &ORDERS, &[&account.id, &order.id], &order, expires_ms)?;
 
-    // The order has led to a certificate, so refund its cost, and with the first certificate also the
-    // account's.
+    // The order has led to a certificate, so its cost is refunded. With an account's first certificate, the cost of the
+    // account is refunded too.
     let mut cost = order.identifiers.len();
     if account.is_stranger() && matches!(order.payer, Payer::Stranger(_)) {
         cost += ACCOUNT_COST;
@@ -234,8 +234,8 @@ pub fn download(ctx: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Answer {
     Ok(Reply::raw("application/pem-certificate-chain", text.into_bytes()))
 }
 
-/// Whether `account` may revoke a certificate: it has ordered the certificate, or another account has and
-/// `account` has proven control of all its names.
+/// Whether `account` may revoke a certificate. It may if it has ordered the certificate. If another account has ordered
+/// it, `account` must have proven control of all its names.
 fn may_revoke(
     ctx: &Context<'_>,
     exchange: &mut Exchange<'_>,

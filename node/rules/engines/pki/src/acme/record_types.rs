@@ -82,7 +82,8 @@ fn merge_account(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Differen
     Ok(())
 }
 
-/// Merges the index of account keys in a restore, so that a key that its account has replaced stays unknown.
+/// Merges the index of account keys in a restore. If an account has replaced its key since the backup, the old key must
+/// not find the account again.
 fn merge_key(_: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     if difference.is_present_newer || difference.restored.is_none() {
         difference.take_present(txn);

@@ -37,15 +37,15 @@ pub enum EabPolicy {
 #[serde(default)]
 #[api(settings)]
 pub struct Settings {
-    /// Answer ACME clients. Needs `path` in `config/cluster`.
+    /// Whether to answer ACME clients. Needs `path` in `config/cluster`.
     pub enabled: bool,
     /// Issuers that may sign. Default: `*`.
     pub allowed_issuers: Vec<String>,
     /// Roles that have a directory. Default: `*`.
     pub allowed_roles: Vec<String>,
-    /// Use the role's extended key usages, not only that of TLS servers.
+    /// Whether to use the role's extended key usages. If not, certificates are only for TLS servers.
     pub allow_role_ext_key_usage: bool,
-    /// Without a role: `sign-verbatim` (default), `forbid` or `role:NAME`.
+    /// What a directory without a role does: `sign-verbatim` (default), `forbid` or `role:NAME`.
     pub default_directory_policy: String,
     /// Which accounts need a key from `new-eab`. Default: `not-required`.
     pub eab_policy: OneOf<EabPolicy>,

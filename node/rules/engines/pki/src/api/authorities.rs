@@ -38,10 +38,10 @@ pub enum KeySource {
 
 #[derive(Request)]
 pub struct SelfIssuedRequest {
-    /// The other root, in PEM.
+    /// The root certificate to cross-sign, in PEM.
     #[api(required)]
     certificate: String,
-    /// Refuse it if its type of key is not the issuer's.
+    /// Whether to refuse the certificate if its type of key differs from the issuer's.
     require_matching_certificate_algorithms: bool,
     #[api(flatten)]
     signer: IssuerReference,
@@ -353,7 +353,8 @@ pub fn sign_intermediate(
     let mut template = Template::new(identity, validity);
     template.key_id = parse_subject_key_id(&given.skid)?;
     template.maker = request.requester.maker();
-    // The first offer wins, so the signer's constraints take precedence over those in the CSR.
+    // `offer` keeps the first extension of each type, so the signer's constraints take precedence over those in the
+    // CSR.
     template.offer([extension::authority_constraints(path_length)]);
     template.offer(constraints::from_request(&given.constraints)?);
     if given.use_csr_values {

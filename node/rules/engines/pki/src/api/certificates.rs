@@ -32,7 +32,7 @@ const DETAILED_MAX: usize = 10_000;
 #[derive(Response)]
 pub struct CertificateInfo {
     common_name: String,
-    /// The first five; null: it has none.
+    /// The certificate's first five DNS names. Null if it has none.
     dns_names: Option<Vec<String>>,
     issuer: String,
     key_type: OneOf<KeyAlgorithm>,

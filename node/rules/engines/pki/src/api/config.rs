@@ -28,13 +28,13 @@ pub struct Replacement {
 
 #[derive(Request)]
 pub struct FollowsLatest {
-    /// Each new issuer with a key becomes the default.
+    /// Whether each new issuer that has a key becomes the default.
     default_follows_latest_issuer: Option<bool>,
 }
 
 #[derive(Response)]
 pub struct DefaultKey {
-    /// Its ID; empty: there is none.
+    /// The ID of the default. Empty if there is none.
     default: String,
 }
 

@@ -52,13 +52,13 @@ pub struct SignListRequest<'a> {
 struct HeaderFields {
     /// The number of the new CRL.
     crl_number: u64,
-    /// Makes it a delta of the CRL with this number.
+    /// The number of the base CRL, if the new CRL is to be a delta CRL.
     #[api(default = -1)]
     delta_crl_base_number: i64,
-    /// Its lifetime. Default: 72h.
+    /// Lifetime of the new CRL. Default: 72h.
     #[api(duration, default = NEXT_UPDATE_S)]
     next_update: u64,
-    /// Its encoding; `der` is in base64. Default: `pem`.
+    /// Encoding of the new CRL. `der` is returned in base64. Default: `pem`.
     #[api(with = crl_format)]
     format: OneOf<CrlFormat>,
 }

@@ -79,7 +79,7 @@ struct ForeignRevocation {
 #[derive(Request)]
 struct ForeignName {
     name: String,
-    /// Only of an issuer.
+    /// The issuer's manual chain. A key has none.
     manual_chain: Deferred<Vec<String>>,
 }
 

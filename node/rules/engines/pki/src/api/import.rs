@@ -28,7 +28,7 @@ const UNREADABLE: [(&str, &str); 4] = [
 
 #[derive(Request)]
 pub struct IssuerId {
-    /// The UUID that a single issuer had on another server.
+    /// The UUID that the issuer had on another server. Only for a bundle with a single issuer.
     issuer_id: String,
 }
 

@@ -29,9 +29,9 @@ use crate::x509::signature::{PrivateKey, PublicKey};
 pub struct IssueRequest {
     #[api(flatten)]
     leaf: LeafFields,
-    /// Type of the key, only for a role with the type `any`.
+    /// Type of the key. Used only if the role's `key_type` is `any`.
     key_type: Deferred<Option<OneOf<KeyAlgorithm>>>,
-    /// Size of that key. Default: 2048 for RSA, 256 for EC.
+    /// Size of the key, for use with `key_type`. Default: 2048 for RSA, 256 for EC.
     key_bits: Deferred<Option<u64>>,
     #[api(flatten)]
     encoding: KeyEncoding,
@@ -64,7 +64,7 @@ struct LeafFields {
 
 #[derive(Request)]
 struct ChainOptions {
-    /// Leave roots out of `ca_chain`.
+    /// Whether to leave roots out of `ca_chain`.
     remove_roots_from_chain: bool,
 }
 
@@ -73,9 +73,9 @@ struct ChainOptions {
 pub struct VerbatimRequest {
     #[api(flatten)]
     input: CsrFields,
-    /// A role to take issuer and lifetime from, unless the path names one.
+    /// A role to take the issuer and the lifetime from, unless the path names a role.
     role: Deferred<String>,
-    /// Add basic constraints that say `CA:FALSE`.
+    /// Whether to add basic constraints that say `CA:FALSE`.
     basic_constraints_valid_for_non_ca: Option<bool>,
     #[api(flatten)]
     signer: IssuerReference,

@@ -29,20 +29,20 @@ const CHAIN_MAX: usize = 32;
 pub struct Settings {
     /// A name to use in place of the issuer's ID.
     issuer_name: String,
-    /// The issuers of its chain, itself first. Default: found automatically.
+    /// The issuers in this issuer's chain, beginning with itself. Default: found automatically.
     #[api(drop_blanks)]
     manual_chain: Vec<String>,
     /// What to do with a certificate that would outlast the issuer. Default: `err`.
     leaf_not_after_behavior: OneOf<NotAfterBehavior>,
-    /// Any of `issuing-certificates`, `crl-signing` and `ocsp-signing`. Default: all it can.
+    /// Any of `issuing-certificates`, `crl-signing` and `ocsp-signing`. Default: all that the certificate permits.
     usage: Vec<String>,
-    /// For its CRLs, such as `SHA384WithRSA`. Default: by its key.
+    /// The algorithm that signs the issuer's CRLs, such as `SHA384WithRSA`. Default: depends on the key.
     revocation_signature_algorithm: String,
-    /// Fill templates in its own URLs, as `config/urls` can.
+    /// Whether to fill in templates in the issuer's own URLs, as in `config/urls`.
     enable_aia_url_templating: bool,
-    /// Issue also for names that its chain forbids.
+    /// Whether to issue even for names that the name constraints of the issuer's chain forbid.
     disable_name_constraint_checks: bool,
-    /// Have it renewed by the mount that has signed it with `auto_renew`.
+    /// Whether the parent's mount renews this issuer. That mount must have signed it with `auto_renew`.
     #[api(write_only)]
     auto_renew: Deferred<Option<bool>>,
     #[api(flatten)]
@@ -369,7 +369,7 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     let mut txn = mount.guarded_txn(ctx);
     let issued = IssuedCertificate::new(old.certificate.clone(), &old.parent_scope);
 
-    // Withdraw the issuer even if it is already marked as revoked, because an earlier release may have
+    // Revoke the issuer in all mounts even if it is already marked as revoked, because an earlier release may have
     // marked it without telling its parent.
     let withdrawal::Withdrawal { is_listed, mut warnings } =
         withdrawal::revoke(ctx, &mut txn, mount, &issued, Publisher::Request)?;
@@ -377,7 +377,7 @@ pub fn revoke(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         return Ok(Plan { txn, reply: Reply::of(&describe(ctx, &authority, old)) });
     }
 
-    // The withdrawal has stored the revocation. This copy is only for the response.
+    // `withdrawal::revoke` has already stored the revocation. This copy is only for the response.
     let mut issuer = old.clone();
     issuer.mark_revoked(ctx.agreed_ms);
     if old.is_root() {

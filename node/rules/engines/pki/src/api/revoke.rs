@@ -20,7 +20,7 @@ use crate::{inventory, ocsp, withdrawal};
 pub struct RevokeRequest {
     /// The serial number in hex, with colons or hyphens.
     serial_number: String,
-    /// Or the certificate in PEM, also one that is not stored.
+    /// The certificate in PEM, instead of `serial_number`. It need not be stored in the mount.
     certificate: String,
 }
 
@@ -35,7 +35,7 @@ pub struct KeyProof {
 #[derive(Response)]
 pub struct Revoked {
     state: String,
-    /// Unix seconds.
+    /// When the certificate was revoked, in Unix seconds.
     revocation_time: u64,
     revocation_time_rfc3339: String,
 }

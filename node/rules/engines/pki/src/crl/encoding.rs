@@ -1,5 +1,5 @@
-//! The encoding of a CRL (RFC 5280, 5). The entries are kept apart from the frame around them, so that they
-//! are stored only once.
+//! The encoding of a CRL (RFC 5280, 5). The entries are kept apart from the *frame*, which is the rest of the CRL. So
+//! the complete CRL and the delta CRL can share one stored copy of the entries.
 
 use conclave_kernel::{Context, Error};
 use serde::{Deserialize, Serialize};

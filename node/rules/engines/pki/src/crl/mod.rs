@@ -4,9 +4,9 @@
 //! a revocation -> a queued record and a due entry -> the leader moves it into the last piece, signs, and writes the head
 //! ```
 //!
-//! The head record has the CRL number and the signatures, and each transaction requires the previous head. So
-//! each number belongs to exactly one content, whichever node has signed it. Numbers follow the cluster's
-//! time, so that they keep growing even if a restore has lost the last one.
+//! A *piece* is a record with some of a CRL's entries. The *head* is the record with the CRL number and the signatures.
+//! Each transaction requires the previous head, so each number belongs to exactly one content, whichever node has
+//! signed it. Numbers follow the cluster's time, so that they keep growing even if a restore has lost the last one.
 
 pub mod encoding;
 mod pieces;
@@ -100,7 +100,7 @@ pub struct Head {
     base_s: i64,
     /// A hash of the settings with which the CRLs were signed.
     settings: String,
-    /// The marker of the last restore whose revocations the CRLs include.
+    /// The `restore::marker` of the last restore whose revocations the CRLs include.
     restore: u64,
     /// The frames of the complete CRL and the delta CRL, each with the index of its first entry. `None` if no
     /// issuer of the scope signs CRLs.

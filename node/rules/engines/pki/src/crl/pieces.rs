@@ -1,6 +1,6 @@
-//! The entries of one CRL, split into records of bounded size, called pieces. A piece is never changed in
-//! place: its replacement gets a new name. So the revision of the head, which lists the names, covers all
-//! pieces.
+//! The entries of one CRL, split into records of bounded size, called pieces. A piece is never changed in place: its
+//! replacement gets a new name. The CRL's `Head` record lists the names, so its revision changes whenever any piece
+//! does.
 
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
@@ -102,8 +102,8 @@ impl<'a> Pieces<'a> {
         let mut pool = Vec::new();
         let is_changing = !added.is_empty() || self.entries().any(is_expired);
 
-        // Dissolve the pieces that have expired entries or that can take more. Unless entries may be dropped,
-        // only the last piece takes more, because the delta CRL relies on the order.
+        // Dissolve the pieces that have expired entries, or room for more. Unless expired entries are being dropped,
+        // only the last piece takes more, because the delta CRL relies on the order of the entries.
         for (index, (name, entries)) in std::mem::take(&mut self.all).into_iter().enumerate() {
             let may_grow = index + 1 == count || expired_before_s.is_some();
             let has_room = is_changing && may_grow && entries.len() < ENTRIES_MAX;

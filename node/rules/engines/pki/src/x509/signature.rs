@@ -186,7 +186,7 @@ pub struct PublicKey {
     pub der: Vec<u8>,
     /// The content of the bit string in `der`.
     pub bytes: Vec<u8>,
-    /// The type of the key. An RSA key of another size gets the type that is nearest in cost.
+    /// The type of the key. An RSA key whose size no type has gets the type that is nearest in cost.
     pub key_type: KeyType,
     pub bits: u64,
 }

@@ -240,8 +240,8 @@ fn read_versions(ctx: &Context<'_>, key: &mut Key, document: &Value) -> Result<(
     Ok(())
 }
 
-/// Parses the key type of a backup from Vault or OpenBao. The number that both use differently means HMAC if
-/// the key has a size, because only HMAC keys have one.
+/// Parses the key type of a backup from Vault or OpenBao. The number [`VAULT_HMAC`] means XChaCha20 in OpenBao. It is
+/// read as HMAC if the key has a size, because only HMAC keys have one.
 fn read_key_type(policy: &Value) -> Result<KeyType, Error> {
     // The oldest keys have no type.
     let number = policy.get("type").map_or(Some(0), Value::as_u64);
@@ -274,7 +274,7 @@ fn read_entry(key: &Key, policy: &Value, entry: &Value) -> Result<Version, Error
     let bytes = |name: &str| text::decode(entry[name].as_str().unwrap_or_default(), name);
     let damaged = || malformed("a version of the key is damaged");
 
-    // Old keys name the method once, in the policy, for all their versions.
+    // Old keys name the method of convergent encryption once, in the backup's `policy`, for all their versions.
     let method = [entry, policy]
         .iter()
         .find_map(|source| source["convergent_version"].as_u64().filter(|method| *method > 0));

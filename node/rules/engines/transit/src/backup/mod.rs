@@ -37,7 +37,7 @@ pub const IMPORT_VERSIONS: Importable =
 
 #[derive(Request)]
 pub struct BackupQuery {
-    /// Which server will restore it. Default: `openbao`, which suits Conclave.
+    /// The kind of server that will restore the backup. Default: `openbao`, which also suits Conclave.
     format: OneOf<BackupFormat>,
 }
 
@@ -61,7 +61,7 @@ pub struct RestoreRequest<'a> {
     /// What `backup` has returned.
     #[api(required, secret)]
     backup: Option<&'a Value>,
-    /// Replace a key of the same name.
+    /// Whether to replace a key of the same name.
     force: Deferred<bool>,
 }
 

@@ -223,8 +223,8 @@ impl Rotation {
             return;
         };
 
-        // At `createSecret` the webhook may be making a value, which must be known before it can be revoked.
-        // So the run is only marked then.
+        // At `createSecret` the webhook may be making a value, which must be known before it can be revoked. So at that
+        // step the rotation is only marked as cancelled, and ends later.
         run.is_cancelled = true;
         if is_function || run.step != Step::Create {
             self.give_up(ctx.now_ms);

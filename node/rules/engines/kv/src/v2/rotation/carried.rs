@@ -24,7 +24,7 @@ pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'
     };
 
     let restored = restored.map(|found| found.value);
-    // A follower needs no merge here. Its static role is merged, and that makes the follower fall due.
+    // A secret that follows a static role needs no merge here. The merge of that role makes the secret fall due.
     if rotation.follows.is_some() || restored.as_ref().is_some_and(|restored| restored.follows.is_some()) {
         return Ok(());
     }

@@ -8,7 +8,7 @@ use conclave_schema::Payload;
 use super::{load, put, record_name};
 use crate::v2::path_to_change;
 
-/// Records a consumer's report. Once all consumers have the newest value, the earlier value ends.
+/// Records a consumer's report. Once all consumers have the newest value, the grace period of the earlier value ends.
 ///
 /// # Errors
 /// [`Error::NotFound`] if the secret has no rotation that waits for reports.

@@ -40,7 +40,7 @@ pub struct Source {
     /// password.
     username_field: String,
     password_field: String,
-    /// When the credentials that the secret has were made, or 0 if it has none yet.
+    /// When the role made the credentials that the secret now has, or 0 if the secret has none yet.
     #[serde(default)]
     given_ms: u64,
 }
@@ -52,10 +52,10 @@ pub struct FollowRequest {
     pub mount: String,
     /// For `database`: the static role to follow.
     pub static_role: String,
-    /// For `database`: the field that gets its username. Default: `username`.
+    /// For `database`: the field that gets the role's username. Default: `username`.
     #[api(bytes_max = FIELD_BYTES_MAX)]
     username_field: String,
-    /// For `database`: the field that gets its password. Default: `password`.
+    /// For `database`: the field that gets the role's password. Default: `password`.
     #[api(bytes_max = FIELD_BYTES_MAX)]
     password_field: String,
 }
@@ -104,8 +104,8 @@ impl FollowRequest {
     }
 }
 
-/// Returns the API path of the static role's credentials. A caller who has them written to a secret must be
-/// allowed to read this path.
+/// Returns the API path of the static role's credentials. A caller who makes a secret follow the role must be allowed
+/// to read this path.
 ///
 /// # Errors
 /// [`Error::Invalid`] if the request does not say which role to follow.
@@ -165,7 +165,8 @@ pub fn fall_due(
 ) -> Result<due::Step, Error> {
     let mut txn = target.mount.guarded_txn(ctx);
     let rotation = &mut found.value;
-    // An entry that the static role added is not the record's own, so `put` would not remove it.
+    // `put` removes only the entry of due work whose time the record stores. An entry that the static role has added
+    // must be deleted here.
     if entry.due_ms != rotation.due_ms {
         txn.delete(entry.key.clone());
     }

@@ -122,7 +122,7 @@ pub struct Rotation {
     /// Whether the present step's request was sent, and its response is not recorded yet.
     #[serde(default)]
     is_asked: bool,
-    /// Whether a client's request started the present work, and not the schedule.
+    /// Whether the present work was started by a client's request, and not by the schedule.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_requested: bool,
     /// The failure since the last completed rotation, if any.
@@ -555,7 +555,7 @@ pub(crate) fn rotate(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) ->
     change_now(ctx, mount, path, "-rotate", |ctx, rotation| rotation.begin_now(ctx))
 }
 
-/// `confirm-rotation/PATH`: ends the earlier value now, because all consumers have the new one.
+/// `confirm-rotation/PATH`: ends the earlier value's grace period now, because all consumers have the new value.
 pub(crate) fn confirm(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Plan, Error> {
     change_now(ctx, mount, path, "-confirm-rotation", |ctx, rotation| {
         if let Some(retiring) = &mut rotation.retiring {
@@ -565,8 +565,8 @@ pub(crate) fn confirm(ctx: &mut Context<'_>, mount: &Mount, path: &SecretPath) -
     })
 }
 
-/// Changes a rotation, and has the leader look at it at once. `proposed_as` is the argument of `project
-/// propose` for the same change.
+/// Changes a rotation, and makes it due at once. `proposed_as` is the argument of `project propose` for the same
+/// change.
 fn change_now(
     ctx: &mut Context<'_>,
     mount: &Mount,

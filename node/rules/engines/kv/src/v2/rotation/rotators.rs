@@ -42,7 +42,7 @@ struct Rotator {
 
 #[derive(Request)]
 pub struct RotatorRequest {
-    /// A function stores values itself, by AWS's API. A new one needs it.
+    /// The rotator's kind, required for a new one. A webhook is sent the values. A function stores them itself through AWS's API.
     #[api(rename = "type")]
     kind: Option<OneOf<Type>>,
     #[api(flatten)]

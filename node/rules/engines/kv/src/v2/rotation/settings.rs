@@ -24,7 +24,7 @@ pub enum RotatorKind {
     Database,
 }
 
-/// It decides which other fields are read.
+/// The field `rotator`, which decides which other fields of the request are read.
 #[derive(Request)]
 #[api(ignored = "path")]
 pub struct RotatorChoice {
@@ -32,17 +32,17 @@ pub struct RotatorChoice {
     pub rotator: Option<OneOf<RotatorKind>>,
 }
 
-/// For all rotators but `database`.
+/// The fields of `rotation/PATH` for all rotators except `database`.
 #[derive(Request)]
 pub struct RotationRequest {
     #[api(flatten)]
     choice: RotatorChoice,
     #[api(flatten)]
     address: AddressRequest,
-    /// The field of the secret that gets a new value; for `random` also several, with commas. Default: `password`.
+    /// The field of the secret that gets a new value. For `random`, several may be given, with commas. Default: `password`.
     #[api(bytes_max = FIELD_BYTES_MAX)]
     field: Option<String>,
-    /// The password policy for that value.
+    /// The password policy for the new value.
     password_policy: Option<String>,
     #[api(flatten)]
     schedule: ScheduleRequest,
@@ -50,11 +50,11 @@ pub struct RotationRequest {
 
 #[derive(Request)]
 pub struct AddressRequest {
-    /// Where the steps of a rotation are sent. The first write of a webhook needs it.
+    /// The URL that the steps of a rotation are sent to. Required when a webhook is first configured.
     url: Option<String>,
-    /// Authorities of that URL's TLS, in PEM. Default: the system's.
+    /// The CA certificates for the URL's TLS, in PEM. Default: the system's.
     ca_cert: Option<String>,
-    /// Signs the requests: `whsec_` and base64. Default: a new key, which is returned.
+    /// The key that signs the requests: `whsec_` followed by base64. Default: a new key, which is returned.
     secret_key: Option<Zeroizing<String>>,
 }
 
@@ -74,14 +74,14 @@ pub struct AddressResponse {
 pub struct SettingsResponse {
     field: String,
     password_policy: String,
-    /// The registered rotator that stands for the address.
+    /// The name of the registered rotator that is used instead of a URL.
     #[api(omit_empty)]
     rotator_name: Option<String>,
     #[api(flatten)]
     address: Option<AddressResponse>,
     #[api(omit_empty)]
     paused: bool,
-    /// In seconds; 0: until the next rotation.
+    /// How long the earlier value stays valid, in seconds. 0 means until the next rotation.
     grace_period: u64,
     confirmed_by_consumers: bool,
     #[api(flatten)]
@@ -110,7 +110,7 @@ pub struct Settings {
     /// Whether the cluster makes random values itself, and so needs no address. Since format 9.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_random: bool,
-    /// Whether the schedule begins no rotation, until a schedule is given again. Since format 7.
+    /// Whether scheduled rotations are suspended until a schedule is given again. Since format 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused: bool,
     /// With a period of 0, the secret is rotated only on request.

@@ -15,18 +15,18 @@ use crate::v2::path_to_read;
 pub struct RotationStatus {
     /// `webhook`, `function`, `random` or `database`.
     pub rotator: String,
-    /// Null: none is planned.
+    /// When the next rotation is planned. Null if none is.
     pub next_rotation: Option<String>,
-    /// The last ones that are over, the newest last.
+    /// The latest rotations that are over, the newest last.
     pub rotations: Vec<PastRotation>,
     #[api(flatten)]
     pub own: Option<OwnRotation>,
     #[api(flatten)]
     pub followed: Option<FollowedRole>,
-    /// The version that each has reported.
+    /// The version that each consumer has reported.
     #[api(omit_empty)]
     pub consumers: Option<BTreeMap<String, u64>>,
-    /// Until when the earlier value holds, if one does; null: no end is planned.
+    /// When the earlier value stops being valid. Null if no end is planned, and absent if no earlier value is valid.
     #[api(omit_empty)]
     pub previous_ends: Option<Option<String>>,
     #[api(omit_empty)]
@@ -36,18 +36,18 @@ pub struct RotationStatus {
     pub failures: Option<u32>,
 }
 
-/// Of a secret that follows no static role.
+/// The status fields of a secret that follows no static role.
 #[derive(Response)]
 pub struct OwnRotation {
     #[api(flatten)]
     settings: SettingsResponse,
-    /// Null: there is nothing to do.
+    /// The present step of the rotation. Null if there is nothing to do.
     step: Option<OneOf<Step>>,
 }
 
 #[derive(Response)]
 pub struct FollowedRole {
-    /// Empty if the role is gone.
+    /// The path of the static role's mount. Empty if the role is gone.
     pub mount: String,
     pub static_role: String,
     pub username_field: String,
@@ -57,7 +57,7 @@ pub struct FollowedRole {
 #[derive(Response)]
 pub struct PastRotation {
     time: Option<String>,
-    /// The version that it made.
+    /// The version that the rotation made.
     #[api(omit_empty)]
     version: Option<u64>,
     #[api(omit_empty)]

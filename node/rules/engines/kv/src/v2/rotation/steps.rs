@@ -46,8 +46,8 @@ pub struct CurrentVersion {
 }
 
 impl CurrentVersion {
-    /// Returns the next value with these fields, or the reason why it cannot be used. Nobody watches a
-    /// rotation, so it must not change the form that the clouds' clients rely on.
+    /// Returns the next value with these fields, or the reason why it cannot be used. A rotation runs unattended, so it
+    /// must not change the form in which the clouds' clients get the value.
     pub fn next(&self, fields: &[u8], is_by_aws: bool) -> Result<Value, String> {
         if self.value.has_references {
             return Err(NOT_ROTATED.to_owned());
@@ -116,8 +116,8 @@ pub fn fall_due(
     mount_uuid: &str,
     name: &str,
 ) -> Result<due::Step, Error> {
-    // An entry counts only if it is the record's own, except for a follower, which its static role makes due
-    // in between.
+    // An entry of due work is stale unless the record stores its time. The exception is a secret that follows a static
+    // role, because the role adds entries of its own.
     let owns_entry =
         |found: &Stored<Rotation>| found.value.due_ms == entry.due_ms || found.value.follows.is_some();
     let found = load(ctx, mount_uuid, name)?.filter(owns_entry);
@@ -241,8 +241,8 @@ fn message<'r>(rotation: &'r Rotation, present: Option<&CurrentVersion>) -> Opti
 }
 
 impl Rotation {
-    /// Returns the next request. Returns `None` if the rotation's state has changed instead, so that no
-    /// request is to be sent for it.
+    /// Returns the next request to the rotator, or `None` if there is none to send. May change the rotation's state in
+    /// either case.
     fn next_request(
         &mut self,
         ctx: &mut Context<'_>,
@@ -384,7 +384,8 @@ impl Rotation {
                 self.note(ctx.now_ms, Some(version), None);
             }
             _ => {
-                // The retiring value is revoked. A failure stays listed if it has delayed the next rotation.
+                // The rotator has revoked the earlier value. A failure stays listed if it has delayed the next
+                // rotation.
                 self.retiring = None;
                 if self.begins_ms == self.planned_ms {
                     self.recover();
@@ -508,7 +509,7 @@ fn new_fields(
             let field = if is_text { "value" } else { &settings.field };
             let fields = webhook::with_field(current, field, &made)?;
 
-            // No service has a generated value yet, so one that cannot be used is refused before it is
+            // A generated value has not reached any service yet. So if it cannot be used, it is refused before it is
             // recorded.
             if let Some(present) = present {
                 present.next(&fields, is_by_aws)?;
