@@ -110,7 +110,7 @@ impl<const IS_GROUP: bool> Mapping<IS_GROUP> {
     }
 }
 
-/// Whether a user or group of the external system can have this name here.
+/// Whether this server accepts `name` as the name of a user or group of the external system.
 pub fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control)
 }
@@ -171,7 +171,7 @@ pub struct Rules<'a> {
     pub method: Method,
     pub params: &'a TokenParams,
     pub is_case_sensitive: bool,
-    /// The name of the user and of the group whose policies everybody gets.
+    /// If set, everybody gets the policies that are mapped to the user or the group with this name.
     pub default_name: Option<&'static str>,
 }
 

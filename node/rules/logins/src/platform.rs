@@ -93,8 +93,8 @@ pub fn verify(
         issuer,
         subject: "",
         audiences,
-        // The tokens that Vault's clients sign have only `exp`. Without `nbf` and `iat`, this leeway sets how
-        // long before its expiry a token is valid.
+        // The tokens that Vault's clients sign have only `exp`. This leeway sets how long before its expiry a token
+        // without `nbf` and `iat` becomes valid.
         leeways: Leeways { not_before_s: LEEWAY_S_MAX, ..Leeways::default() },
         needs_time: true,
         now_s: now_s(ctx),

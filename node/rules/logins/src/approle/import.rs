@@ -54,8 +54,8 @@ struct Details {
     token_bound_cidrs: Vec<String>,
 }
 
-/// Imports one item of `sys/import/secret-ids`. The item's mark is the number of uses that the secret ID had
-/// left on the other server.
+/// Imports one item of `sys/import/secret-ids`. The item's `mark`, which the import's journal keeps for the next
+/// run, is the number of uses that the secret ID had left on the other server.
 pub fn import_secret_id(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -77,13 +77,14 @@ pub fn import_secret_id(
 
     match secret_id::by_accessor(ctx, mount, &role, &given.accessor)? {
         Some(present) if present.hash != hash => Err(Error::invalid("another secret ID has this accessor")),
-        // The secret ID is already here. Subtract its uses on the other server since the last run.
+        // The secret ID is already here. Subtract the logins that it has made on the other server since the last
+        // import.
         Some(present) => {
             let uses_before = item.mark.parse().unwrap_or(present.stored.value.uses_left);
             subtract_uses(ctx, txn, mount, &role, &present, uses_before.saturating_sub(given.uses_left))?;
             Ok(outcome)
         }
-        // An earlier run imported the secret ID, and it has ended here since. It must not come back.
+        // The secret ID was imported before, and has ended here since. It must not come back.
         None if item.is_known => Ok(Outcome::Ended),
         None => {
             // A record with the same hash but another accessor means that a custom secret ID was destroyed on

@@ -103,10 +103,10 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
             .push(format!("{mount}role/{name} comes back, and its role ID is enough to log in"));
     }
 
-    // If the role ID was replaced after the backup, keep the present ID, and map that to the role.
+    // If the role ID was replaced after the backup, keep the present ID, and make it lead to the role.
     match present.filter(|present| present.role_id != role.role_id) {
         Some(present) => {
-            // Another role may have taken the old ID over, and must keep it.
+            // Another role may have the backup's role ID by now, and must keep it.
             let old_key = role::id_key(ctx.barrier, uuid, &role.role_id);
             let old_mapping = stored::load::<RoleIdMapping>(ctx.view, ctx.barrier, &old_key, 0)?;
             if old_mapping.is_some_and(|found| found.value.name == name) {

@@ -26,9 +26,9 @@ type RoleBody = (RoleRequest, TokenRequest, OldPeriod);
 #[derive(Default, Request)]
 #[api(ignored = "role_name")]
 pub struct RoleRequest {
-    /// What clients name the role by. Default: a random ID.
+    /// The ID by which clients name the role when they log in. Default: a random ID.
     pub role_id: Option<String>,
-    /// Logins need a secret ID. Default: true.
+    /// Whether logins need a secret ID. Default: true.
     bind_secret_id: Option<bool>,
     /// Networks from which clients may log in.
     secret_id_bound_cidrs: Option<Vec<String>>,
@@ -49,11 +49,11 @@ pub struct RoleResponse {
     token: TokenSettings,
     bind_secret_id: bool,
     local_secret_ids: bool,
-    /// `null`: any.
+    /// The networks from which clients may log in, or `null` for any network.
     secret_id_bound_cidrs: Option<Vec<String>>,
-    /// 0: any number.
+    /// How many logins a secret ID is good for. 0 means any number.
     secret_id_num_uses: u64,
-    /// In seconds. 0: no end.
+    /// The lifetime of a secret ID, in seconds. 0 means no expiry.
     secret_id_ttl: u64,
 }
 
@@ -68,10 +68,10 @@ pub struct Role {
     /// Networks that logins may come from; empty: any.
     #[serde(default)]
     pub secret_id_bound_cidrs: Vec<IpNet>,
-    /// 0: unlimited.
+    /// How many logins a secret ID is good for. 0 means any number.
     #[serde(default)]
     pub secret_id_num_uses: u64,
-    /// 0: secret IDs do not expire.
+    /// The lifetime of secret IDs. With 0, they do not expire.
     #[serde(default)]
     pub secret_id_ttl_s: u64,
     /// The HMAC key with which another server hashed the secret IDs that were imported from it.

@@ -39,13 +39,13 @@ pub struct SecretId {
     /// Networks that logins with this secret ID may come from; empty: any.
     #[serde(default)]
     pub cidr_list: Vec<IpNet>,
-    /// Networks that the tokens of its logins can be used from, within the role's networks; empty: the role's
-    /// networks apply.
+    /// The networks from which tokens that were issued for this secret ID can be used. They lie within the role's
+    /// networks. If the list is empty, the role's networks apply.
     #[serde(default)]
     pub token_bound_cidrs: Vec<IpNet>,
     #[serde(default, skip_serializing_if = "Maker::is_unknown")]
     pub maker: Maker,
-    /// The secret ID can no longer log in, and is deleted once its tokens are revoked.
+    /// Whether the secret ID is being retired: it can no longer log in, and is deleted once its tokens are revoked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_retiring: bool,
 }
@@ -60,14 +60,14 @@ impl fmt::Debug for SecretId {
 pub struct SecretIdResponse {
     cidr_list: Vec<String>,
     creation_time: String,
-    /// In the year 1 if it does not expire.
+    /// When the secret ID expires. A date in the year 1 means never.
     expiration_time: String,
     last_updated_time: String,
     metadata: BTreeMap<String, String>,
     secret_id_accessor: String,
     /// Logins that are left. 0: any number.
     secret_id_num_uses: u64,
-    /// In seconds, from its creation.
+    /// The lifetime of the secret ID from its creation, in seconds.
     secret_id_ttl: u64,
     token_bound_cidrs: Vec<String>,
 }

@@ -38,13 +38,13 @@ pub struct NewSecretIdRequest {
     /// A JSON object of strings, as text. Tokens get it as their metadata.
     #[api(kind = Text, with = parse_metadata)]
     metadata: BTreeMap<String, String>,
-    /// Networks from which it logs in, within those of the role.
+    /// The networks from which the secret ID may log in. They must lie within the role's.
     cidr_list: Vec<String>,
-    /// Networks from which its tokens work, within those of the role.
+    /// The networks from which the secret ID's tokens work. They must lie within the role's.
     token_bound_cidrs: Vec<String>,
-    /// How many logins it is good for. Default and limit: the role's.
+    /// How many logins the secret ID is good for. Default and limit: the role's number.
     num_uses: Option<i64>,
-    /// Its lifetime. Default and limit: the role's.
+    /// The lifetime of the secret ID. Default and limit: the role's `secret_id_ttl`.
     #[api(duration)]
     ttl: Option<i64>,
 }
@@ -149,8 +149,8 @@ pub fn destroy_by_id(
     let secret_id = requested_secret_id(request, payload)?;
     let role = existing_role(ctx, mount, name)?;
 
-    // The secret ID may be stored under two hashes. If a restore removed it, undoing that restore must not
-    // bring it back.
+    // The secret ID may be stored under two hashes. It may also be missing because a restore has removed it, and
+    // undoing that restore must not bring it back.
     let mut plan = Plan::from(Reply::no_content());
     for hash in secret_id::hashes(ctx.barrier, &role.value, &secret_id)? {
         if let Some(found) = secret_id::load(ctx, mount, &role.value, &hash)? {

@@ -24,9 +24,9 @@ const ANY: char = '*';
 
 #[derive(Request)]
 pub struct BoundRequest {
-    /// ARNs that may log in; a new role needs one. Each may end in `*`.
+    /// The ARNs of the principals that may log in. Each may end in `*`. A new role needs at least one.
     bound_iam_principal_arn: Option<Vec<String>>,
-    /// Bind to unique IDs, so that a reused name fails. Default: true.
+    /// Whether to bind to unique IDs, so that a new principal with an old name cannot log in. Default: true.
     resolve_aws_unique_ids: Option<bool>,
 }
 
@@ -123,8 +123,8 @@ impl Bound {
         Ok(bound)
     }
 
-    /// Returns a stand-in for the full ARN of an imported token's principal, whose path the other server
-    /// checked but did not keep. The stand-in is the first bound prefix that could have admitted the
+    /// Returns a stand-in for the full ARN of an imported token's principal. The other server checked the path in
+    /// that ARN, but did not keep it. The stand-in is the first bound prefix that could have admitted the
     /// principal. Returns `None` if the path does not matter.
     pub fn stand_in_arn(&self, holder: &Holder) -> Option<String> {
         if self.admits(holder).is_some() {
@@ -210,7 +210,8 @@ impl Bound {
             return Some(true);
         }
 
-        // One matching prefix is enough. Without one, the result is unknown if any prefix needs the path.
+        // One matching prefix is enough. If none matches, but one cannot be checked without the path, the result is
+        // unknown.
         let mut needs_path = false;
         for prefix in self.prefixes() {
             match has_prefix(holder, prefix) {

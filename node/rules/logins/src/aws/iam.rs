@@ -23,9 +23,9 @@ const RESPONSE_BYTES_MAX: usize = 128 * 1024;
 const NODES_MAX: u32 = 2_048;
 const STATUS_NOT_FOUND: u16 = 404;
 const PERMISSIONS_HINT: &str = "the access key of config/client must be allowed iam:GetUser and iam:GetRole";
-/// The signing time is rounded down to a multiple of this, in milliseconds, so that all decisions of one
-/// login build the same request, which is then sent only once. AWS accepts times that are off by up to five
-/// minutes.
+/// The signing time is rounded down to a multiple of this, in milliseconds, because a login is planned again after
+/// each response. Each time must build the same request, so that it is sent only once. AWS accepts times that are
+/// off by up to five minutes.
 const TIME_STEP_MS: u64 = 60_000;
 
 /// A user or role in IAM.
@@ -49,8 +49,8 @@ impl Entry {
         now_ms: u64,
     ) -> Result<Self, Halt> {
         let now_ms = now_ms - now_ms % TIME_STEP_MS;
-        // The time step may have changed since an earlier decision of this login sent its request. If so, use
-        // the response to that request.
+        // The rounded signing time may have advanced since this login sent its request. If so, use the response to
+        // that earlier request.
         let earlier_request = build_request(principal, config, now_ms.saturating_sub(TIME_STEP_MS))?;
         let outcome = match responses.outcome(earlier_request) {
             Ok(outcome) => outcome,

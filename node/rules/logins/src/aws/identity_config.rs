@@ -34,7 +34,7 @@ pub enum IamAlias {
 
 #[derive(Request)]
 pub struct IdentityRequest {
-    /// What names the alias. Default: `role_id`.
+    /// The property of a login that becomes the name of its alias. Default: `role_id`.
     iam_alias: Option<OneOf<IamAlias>>,
     /// Metadata of tokens: `default` (`account_id`, `auth_type`), or a choice of these, `canonical_arn`, `client_arn` and `client_user_id`.
     iam_metadata: Option<Vec<String>>,

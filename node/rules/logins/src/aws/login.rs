@@ -36,7 +36,8 @@ pub fn login(
     LoginOutcome::from_result(authenticate(ctx, mount, request, payload))?.complete(ctx, mount, request)
 }
 
-/// Plans the login. The first decision asks for STS's response.
+/// Plans the login. The first call only asks the server to send the request to STS. The login is planned again with
+/// the response.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the signed request is not `GetCallerIdentity`, STS refuses it, or the role does not
@@ -143,8 +144,8 @@ fn verify_caller(
     let (config_revision, config) =
         config.map_or_else(Default::default, |found| (found.revision, found.value));
 
-    // The request is built again at each decision, because the settings may have changed meanwhile. Only a
-    // response to the request under the current settings counts.
+    // The request is built again each time that the login is planned, because the settings may have changed
+    // meanwhile. A response counts only if it answers the request that the current settings give.
     let sts_request = config.sts_request(Signed::read(payload.json(), &config)?)?;
     let caller = CallerIdentity::read(request.responses().outcome(sts_request)?)?;
 

@@ -44,7 +44,7 @@ impl CallerIdentity {
             .map_err(|cause| Error::Upstream(format!("error making upstream request: {cause}")))?;
         let status = response.status;
         if status != STATUS_OK {
-            // Redirects are not followed: only the configured server may answer.
+            // A redirect counts as an error too, because only the configured server may answer.
             let message = format!("error making upstream request: received error code {status} from STS");
             return Err(match Refusal::read(response, NAMESPACE) {
                 Refusal::Temporary(code) => {

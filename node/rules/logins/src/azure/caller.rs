@@ -78,8 +78,8 @@ impl ResourceId {
         self.segment(3, "resourcegroups")
     }
 
-    /// Returns the name of the scale set, if it is a uniform one. The machines of a flexible scale set show
-    /// it only in their names, which any other machine could take.
+    /// Returns the name of the scale set, if it is a uniform one. A flexible scale set shows only in the names of
+    /// its machines, and any other machine could take such a name.
     pub fn scale_set(&self) -> Option<String> {
         self.machine("virtualMachineScaleSets")
     }

@@ -14,10 +14,10 @@ use crate::setting::update;
 #[derive(Request)]
 #[api(ignored = "client_secret")]
 pub struct ConfigRequest {
-    /// ID or domain of the tenant whose tokens are trusted. The first write needs it.
+    /// The ID or domain of the tenant whose tokens are trusted. Required in the first write.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     tenant_id: Option<String>,
-    /// The audience that tokens must have. The first write needs it.
+    /// The audience that tokens must have. Required in the first write.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     resource: Option<String>,
     /// The cloud of the tenant. Default: `AzurePublicCloud`.

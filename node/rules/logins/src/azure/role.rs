@@ -125,8 +125,8 @@ impl Role {
         self.admit_resource(caller, identity).or_else(|_| self.admit_resource(caller, machine))
     }
 
-    /// Checks the renewal of an imported token against the bound principals, because only the token's object
-    /// ID is proven. Vault checks no binding at a renewal.
+    /// Checks the renewal of an imported token. Only the bound principals are checked, because the object ID is all
+    /// that is proven about the token's caller. Vault checks no binding at a renewal.
     pub fn admit_imported(&self, object_id: &str) -> Result<(), Error> {
         if allows(&self.principals, [&object_id.to_owned()]) {
             return Ok(());

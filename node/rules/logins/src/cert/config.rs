@@ -22,9 +22,9 @@ const CACHE_SIZES: RangeInclusive<i64> = 2..=100_000;
 #[derive(Request)]
 #[api(ignored = "enable_metadata_on_failures role_cache_size")]
 pub struct ConfigRequest {
-    /// Tokens can be renewed without the key that has logged in.
+    /// Whether tokens can be renewed without the private key with which their login was made.
     disable_binding: Option<bool>,
-    /// The alias gets the metadata of the token, for policy templates.
+    /// Whether the alias gets the token's metadata, so that policy templates can use it.
     enable_identity_alias_metadata: Option<bool>,
     #[api(hidden)]
     ocsp_cache_size: Option<i64>,

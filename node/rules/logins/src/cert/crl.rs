@@ -35,7 +35,7 @@ pub struct CrlRequest {
 
 #[derive(Request)]
 pub struct CrlImport {
-    /// In decimal, with spaces between them. They count for all issuers.
+    /// The revoked serial numbers, in decimal and separated by spaces. They count for all issuers.
     #[api(required)]
     serials: Option<String>,
 }
@@ -52,8 +52,8 @@ pub struct CrlResponse {
 #[derive(Serialize, Deserialize)]
 struct Crl {
     version: u32,
-    /// The DER of the issuer's name, in hex. Empty in an imported CRL, which applies to all issuers, because
-    /// Vault keeps no issuer and does the same.
+    /// The DER of the issuer's name, in hex. It is empty in an imported CRL, because Vault keeps no issuer. Such a
+    /// CRL applies to all issuers, as it does in Vault.
     issuer: String,
     /// The serial numbers in decimal, each with a space before and after it. They are one string, because a
     /// list may be long and a login only searches it for one number.
@@ -93,8 +93,8 @@ fn find(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<Crl>, 
     }
 }
 
-/// Merges a CRL in a restore, so that revocations are not undone. The present CRL wins, or is joined with the
-/// backup's if their order is unknown.
+/// Merges a CRL in a restore, so that revocations are not undone. The present CRL wins. If the backup's CRL has the
+/// same issuer and may be the newer one, the two are joined.
 pub fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let Some(present) = difference.load_present::<Crl>(ctx)?.map(|found| found.value) else { return Ok(()) };
     difference.count(Outcome::Kept, NAME, 1);

@@ -1,6 +1,6 @@
-//! Renews a token of a certificate login: the client must prove again that it has the key of the
-//! login, and the token's role must still accept the certificate (CVE-2026-39388: any other
-//! certificate of the authority was accepted).
+//! Renews a token of a certificate login: the client must prove again that it has the key of the login, and the
+//! token's role must still accept the certificate (CVE-2026-39388 was that any other certificate of the same
+//! authority was accepted).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -25,7 +25,7 @@ const SERIAL_DIGITS_MAX: usize = 128;
 /// keeps only its serial number and key identifiers.
 pub fn adopt(internal: &Map<String, Value>, entry: &mut TokenEntry) {
     let serial = entry.meta.get("serial_number").filter(|digits| digits.len() <= SERIAL_DIGITS_MAX);
-    // As at a login, the maker names the certificate by its serial number.
+    // As at a login, the token's chain of makers names the certificate by its serial number.
     if let Some(serial) = serial.and_then(|digits| digits.parse::<BigUint>().ok()) {
         entry.maker = entry.maker.through(&colon_hex(&serial.to_bytes_be()));
     }

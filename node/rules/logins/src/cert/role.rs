@@ -21,8 +21,8 @@ const CERTIFICATES_MAX: usize = 16;
 /// Maximum number of entries in each list, and maximum size of an entry in bytes.
 const ENTRIES_MAX: usize = 256;
 const ENTRY_BYTES_MAX: usize = 1_024;
-/// The format version of a role that has `organizations`. Releases up to 0.3.0 refuse this version, and would
-/// otherwise ignore the restriction.
+/// The format version of a role that has `organizations`. Releases up to 0.3.0 refuse this version. If they could
+/// read such a role, they would ignore its restriction.
 const VERSION_WITH_ORGANIZATIONS: u32 = 2;
 /// Deprecated field names.
 const OLD_NAMES: [&str; 5] = ["policies", "ttl", "max_ttl", "period", "bound_cidrs"];
@@ -68,7 +68,7 @@ pub struct RoleRequest {
     /// An organization must match one of these globs.
     #[api(with = bounded_list)]
     allowed_organizations: Option<Vec<String>>,
-    /// How old the `thisUpdate` of an answer may be. Default: any age.
+    /// How old the `thisUpdate` of an OCSP response may be. Default: any age.
     #[api(duration)]
     ocsp_this_update_max_age: Option<u64>,
 }

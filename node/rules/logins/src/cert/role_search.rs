@@ -20,7 +20,7 @@ use crate::named;
 
 /// Maximum number of roles that are tried for a login that names none.
 const ROLES_TRIED_MAX: usize = 256;
-/// Maximum number of sets of authorities for which one login searches a certificate chain.
+/// Maximum number of searches for a certificate chain in one login. Each different set of authorities needs one search.
 const CHAIN_SEARCHES_MAX: usize = 8;
 
 const NO_MATCHING_CHAIN: &str = "no chain matching all constraints could be found for this login certificate";
@@ -41,7 +41,7 @@ struct RoleSearch<'t, 'c> {
     guard: Txn,
     /// Whether a certificate was passed over because the cluster has revoked it.
     has_met_revoked: bool,
-    /// Why the first chain that does lead to a role's authority is invalid.
+    /// Set if a chain leads to a role's authority but is invalid. Holds the reason for the first such chain.
     fault: Option<String>,
 }
 
@@ -54,7 +54,8 @@ pub struct RoleMatch {
     revocation_check: Option<RevocationCheck>,
 }
 
-/// An OCSP check that has not confirmed a certificate which a role accepts otherwise.
+/// The state of the OCSP check for a certificate that has passed a role's other checks, but that no responder has
+/// confirmed.
 enum RevocationCheck {
     /// A responder must be asked whether the certificate was revoked.
     Pending(ExternalRequest),
@@ -85,9 +86,9 @@ impl RoleMatch {
     }
 }
 
-/// Finds the role that accepts the certificate: the role `name`, or without a name the first such role in the
-/// order of names. An OCSP request that is still needed is returned separately ([`RoleMatch::into_guard`]), so
-/// that it is sent only after all other checks have succeeded.
+/// Finds the role that accepts the certificate: the role `name` if one is given, and else the first accepting role
+/// in the order of their names. An OCSP request that is still needed is returned separately
+/// ([`RoleMatch::into_guard`]), so that it is sent only after all other checks have succeeded.
 ///
 /// # Errors
 /// [`Error::Invalid`]: no role accepts the certificate.
@@ -227,8 +228,8 @@ impl RoleSearch<'_, '_> {
         Ok(chain.issuer(&self.keep_unrevoked(successors)?, &others, &mut self.fault))
     }
 
-    /// Keeps the authorities that a presented certificate names as its issuer, unless the cluster or a CRL
-    /// has revoked them.
+    /// Returns those authorities that a presented certificate names as its issuer, and that neither the cluster nor
+    /// a CRL has revoked.
     fn keep_unrevoked(&mut self, authorities: Vec<Certificate>) -> Result<Vec<Certificate>, Error> {
         let mut unrevoked = Vec::new();
         for authority in authorities {

@@ -12,13 +12,14 @@ pub fn revoked_error() -> Error {
     )
 }
 
-/// Whether this cluster has revoked the certificate. `guard` gets the preconditions of the answer.
+/// Whether this cluster has revoked the certificate. `guard` gets preconditions that make it conflict if the answer
+/// changes.
 pub fn is_revoked(ctx: &Context<'_>, guard: &mut Txn, certificate: &Certificate) -> Result<bool, Error> {
     Ok(status::revoked_ms(ctx, guard, &certificate.fingerprint)?.is_some())
 }
 
-/// Whether this cluster has revoked a certificate that a role trusts, or withdrawn its issuer. A login's
-/// chain ends at this certificate, so the issuer must be looked up by its name.
+/// Whether this cluster has revoked the certificate `trusted`, which a role trusts, or has withdrawn its issuer. A
+/// login's chain ends at `trusted` and does not contain that issuer, so the issuer is looked up by its name.
 pub fn is_withdrawn(ctx: &Context<'_>, guard: &mut Txn, trusted: &Certificate) -> Result<bool, Error> {
     if is_revoked(ctx, guard, trusted)? {
         return Ok(true);
@@ -38,8 +39,8 @@ pub fn names(leaf: &Certificate, issuer: Option<&Certificate>) -> Vec<String> {
     std::iter::once(hex::encode(&leaf.serial_bytes)).chain(fingerprints).collect()
 }
 
-/// Checks that this cluster has not revoked a login's certificate, its issuer, or its holder or maker.
-/// `guard` gets the preconditions for that.
+/// Checks that this cluster has revoked neither a login's certificate nor its issuer, and that no revocation of the
+/// certificate's holder or maker covers it. `guard` gets the preconditions for that.
 ///
 /// # Errors
 /// [`Error::Invalid`]: one of these [`names`] is revoked.
@@ -58,13 +59,14 @@ pub fn is_own(ctx: &Context<'_>, issuer: &Certificate) -> Result<bool, Error> {
     Ok(!status::issuers(ctx, &issuer.scope)?.is_empty())
 }
 
-/// Returns the renewals that this cluster has made of these authorities, the latest expiry first. A renewal
-/// counts only if it has the same parent, because only an authority's parent can extend the trust in it. It
-/// must also have the same name constraints.
+/// Returns the renewed certificates that this cluster has issued for these authorities, the latest expiry first. A
+/// renewal counts only if the same parent CA has signed it and the original, because only that parent can extend
+/// the trust in an authority. The renewal must also have the same name constraints.
 pub fn successors(ctx: &Context<'_>, authorities: &[Certificate]) -> Result<Vec<Certificate>, Error> {
     let mut successors = Vec::new();
     for trusted in authorities.iter().filter(|authority| authority.is_ca) {
-        // Most renewals have the same parent, so remember the last one whose signature was verified.
+        // Most renewals have the same parent. To save checks of signatures, remember the last parent that was found
+        // to have signed `trusted`.
         let mut verified = None;
         for known in status::issuers(ctx, &trusted.scope)? {
             if verified.as_ref() == Some(&known.renewed_by) || trusted.is_signed_by(&known.renewed_by) {

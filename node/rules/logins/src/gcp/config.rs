@@ -41,11 +41,11 @@ enum GceAlias {
 #[derive(Request)]
 #[api(ignored = "credentials")]
 pub struct ConfigRequest {
-    /// Under `api`: the URL to use in place of `https://www.googleapis.com`.
+    /// A map whose key `api` gives the URL to use in place of `https://www.googleapis.com`.
     custom_endpoint: BTreeMap<String, String>,
-    /// What names the alias of a service account.
+    /// The property that names the alias of a service account's login. Only `role_id` is supported.
     iam_alias: OneOf<IamAlias>,
-    /// What names the alias of an instance. Default: `role_id`.
+    /// The property that names the alias of an instance's login. Default: `role_id`.
     gce_alias: Option<OneOf<GceAlias>>,
     /// Metadata of service accounts' tokens, such as `project_id`. Default: all.
     iam_metadata: Option<Vec<String>>,
@@ -66,8 +66,8 @@ pub struct ConfigResponse {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Config {
     version: u32,
-    /// Custom URLs of Google's services. Only `api` is used, because this server never calls the other
-    /// services that Vault does.
+    /// Custom URLs of Google's services. Only `api` is used, because this server never calls the other services
+    /// that Vault calls.
     endpoints: BTreeMap<String, String>,
     /// Whether each instance is an entity of its own. Otherwise all logins of a role share one entity.
     pub alias_by_instance: bool,

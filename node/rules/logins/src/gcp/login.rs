@@ -43,7 +43,7 @@ fn authenticate(
     let caller = verify_caller(ctx, request, &config, &attempt)?;
     let Attempt { role_name, role, .. } = attempt;
 
-    // A role of the type `iam` treats an instance's token as one of the instance's service account.
+    // A role of the type `iam` treats an instance's token as if the instance's service account had logged in.
     let is_gce = role.value.role_type == RoleType::Gce;
     let instance = if is_gce { caller.instance.as_ref() } else { None };
     let alias = match instance {
@@ -114,8 +114,8 @@ fn verify_caller(
 
     check_audience(&claims, &attempt.role_name)?;
 
-    // The role's limit does not apply to tokens that Google has signed: they last an hour, and no caller can
-    // ask for less.
+    // The role's limit on a token's lifetime does not apply to tokens that Google has signed: they last an hour,
+    // and no caller can ask for less.
     let lifetime_s_max = if is_from_google { JWT_LIFETIME_S_MAX } else { role.jwt_lifetime_s_max };
     let left_s = claims.get("exp").and_then(Value::as_i64).unwrap_or(i64::MAX) - platform::now_s(ctx);
     if u64::try_from(left_s).is_ok_and(|left_s| left_s > lifetime_s_max + CLOCK_SKEW_S) {

@@ -33,7 +33,7 @@ type RoleBody = (RoleRequest, TokenRequest, AllOldFields);
 #[derive(Request)]
 #[api(ignored = "name bound_instance_groups bound_instance_group bound_labels")]
 pub struct RoleRequest {
-    /// For service accounts, or for instances. A new role needs it, and keeps it.
+    /// Whether service accounts (`iam`) or instances (`gce`) log in. A new role needs it, and it cannot be changed.
     #[api(rename = "type")]
     role_type: Option<OneOf<RoleType>>,
     /// Service accounts that may log in, or `*`.
@@ -47,7 +47,7 @@ pub struct RoleRequest {
     /// How long a token that an account signs may last, up to 1h. Default: 15m.
     #[api(duration)]
     max_jwt_exp: Option<u64>,
-    /// A role of the type `iam` takes instances' tokens too. Default: true.
+    /// Whether a role of the type `iam` accepts the tokens of instances too. Default: true.
     allow_gce_inference: Option<bool>,
     /// Older name of `bound_service_accounts`.
     service_accounts: Option<Vec<String>>,
@@ -70,7 +70,7 @@ pub struct AccountsRequest {
     /// Service accounts that may log in from now on.
     #[api(drop_blanks)]
     add: Vec<String>,
-    /// Service accounts that no longer may.
+    /// Service accounts that may no longer log in.
     #[api(drop_blanks)]
     remove: Vec<String>,
 }

@@ -21,7 +21,7 @@ type ConfigBody = (ConfigRequest, TokenRequest, OldTtls);
 pub struct ConfigRequest {
     /// The organization whose members may log in. The first write needs it.
     organization: Option<String>,
-    /// Its ID. Default: GitHub is asked for it.
+    /// The ID of the organization. By default, GitHub is asked for it.
     organization_id: Option<u64>,
     /// The API of GitHub Enterprise, such as `https://git.example.com/api/v3/`.
     base_url: Option<String>,

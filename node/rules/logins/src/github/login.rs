@@ -100,7 +100,7 @@ pub fn fetch_member(config: &Config, token: &str, responses: &ExternalResponses)
     })
 }
 
-/// Returns the error for a token to which GitHub does not show the mount's organization.
+/// Returns the error for the case that GitHub does not list the mount's organization among those of the token's user.
 fn not_a_member(token: &str) -> Error {
     if token.starts_with("github_pat_") {
         return Error::invalid(

@@ -93,7 +93,8 @@ fn name_in_path(request: &Request<'_>) -> String {
     request.param("name").to_lowercase()
 }
 
-/// Lists the users or teams for a plain GET, for which the API's description declares no response.
+/// Lists the users or teams in answer to a GET without `list=true`. The API's description declares no response for
+/// that request.
 fn list_by_get<const IS_GROUP: bool>(
     ctx: &mut Context<'_>,
     mount: &Mount,

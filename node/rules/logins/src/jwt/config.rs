@@ -52,30 +52,30 @@ pub struct ConfigRequest {
     /// URL of the provider. Give this, `jwks_url` or `jwt_validation_pubkeys`.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     oidc_discovery_url: String,
-    /// Authorities of the provider's TLS, in PEM. Default: the system's.
+    /// The CAs to trust for TLS to the provider, in PEM. Default: the system's.
     #[api(bytes_max = PEM_BYTES_MAX)]
     oidc_discovery_ca_pem: String,
     /// This mount's client ID at the provider, for logins in a browser.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     oidc_client_id: String,
-    /// The secret of that client.
+    /// The secret of the client that `oidc_client_id` names.
     #[api(secret, bytes_max = TEXT_BYTES_MAX)]
     oidc_client_secret: String,
-    /// That client has no secret, as in the device flow of Entra ID.
+    /// Whether the OIDC client has no secret, as in the device flow of Entra ID.
     oidc_public_client: bool,
     /// How the provider returns the code. Default: `query`.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     oidc_response_mode: OneOf<ResponseMode>,
-    /// Only `code` is possible.
+    /// The response types to ask the provider for. Only `code` is supported.
     #[api(drop_blanks)]
     oidc_response_types: Vec<String>,
     /// URL of the issuer's JSON Web Key Set.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     jwks_url: String,
-    /// Authorities of that URL's TLS, in PEM. Default: the system's.
+    /// The CAs to trust for TLS to `jwks_url`, in PEM. Default: the system's.
     #[api(bytes_max = PEM_BYTES_MAX)]
     jwks_ca_pem: String,
-    /// In place of those two: several objects with `jwks_url` and `jwks_ca_pem`.
+    /// Several key sets in place of one, each as an object with `jwks_url` and `jwks_ca_pem`.
     #[api(kind = Objects, with = jwks_pairs)]
     jwks_pairs: Vec<JwksPair>,
     /// The issuer's public keys, each in PEM.
@@ -206,8 +206,8 @@ pub fn load(ctx: &Context<'_>, mount: &Mount) -> Result<Option<Stored<Config>>, 
     }
 }
 
-/// A restore keeps the present public keys, the present secret of the same client at the same provider, and
-/// the present key in `provider_config`.
+/// A restore keeps the present public keys. It keeps the present client secret if the client and the provider are
+/// the same, and the present key in `provider_config` if the provider and its API URL are the same.
 pub const MERGE: Merge = Merge::With(|ctx, txn, difference| {
     objects::merge_settings(ctx, txn, difference, |config: &mut Config, present| {
         let is_kept = match (&mut config.signer, present.signer, config.client.as_mut().zip(present.client)) {
@@ -330,7 +330,7 @@ fn plan_write(
     }
 
     let mut plan = put(ctx, mount, found.map_or(0, |found| found.revision), &config, warnings)?;
-    // This warning is added last, because it must not change the status 204.
+    // This warning is added after the reply's status is chosen, because it must not turn 204 into 200.
     plan.reply.warnings.extend(ca_warning);
     Ok(plan)
 }

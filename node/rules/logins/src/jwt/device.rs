@@ -97,8 +97,8 @@ pub fn poll_tokens(
     Ok(parse_response(request.responses().outcome(post)?, &[&client.secret, device_code])?)
 }
 
-/// Returns a colon and the first line of the provider's error description, or an empty string. Clients
-/// without a token see this text, so it is left out if it quotes one of `secrets`, even in escaped form.
+/// Returns the first line of the provider's error description with a colon before it, or else an empty string.
+/// Clients without a token see this text, so it is left out if it quotes one of `secrets`, even in escaped form.
 fn description(answer: &Value, secrets: &[&str]) -> String {
     let line = answer["error_description"].as_str().and_then(|text| text.lines().next()).unwrap_or_default();
     // Escaping leaves letters and digits unchanged, so look for the longest run of them in each secret.

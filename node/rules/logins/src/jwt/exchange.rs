@@ -15,7 +15,7 @@ use super::provider::Provider;
 use super::role::Role;
 use crate::platform::now_s;
 
-/// Begins the error message for a token that is refused; user interfaces look for it.
+/// The start of the error message for a token that is refused. User interfaces look for this text.
 const UNVERIFIED: &str = "Token verification failed. ";
 /// Maximum clock difference when `max_age` is checked, in seconds.
 const AUTH_TIME_SKEW_S: u64 = 60;

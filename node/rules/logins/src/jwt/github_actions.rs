@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub const ID_CLAIMS: [&str; 2] = ["repository_id", "repository_owner_id"];
-/// Claims in which GitHub ignores case, unlike in the names of branches and tags.
+/// The claims whose values GitHub compares without regard to case. The names of branches and tags are case-sensitive.
 const NAME_CLAIMS: [&str; 2] = ["repository", "environment"];
 
 pub type BoundClaims = BTreeMap<String, Value>;

@@ -73,7 +73,7 @@ pub struct Callback {
 pub struct CallbackQuery {
     #[api(flatten)]
     callback: Callback,
-    /// The one that `oidc/auth_url` was given.
+    /// The nonce that the client has sent to `oidc/auth_url`.
     #[api(secret, with = exact_text)]
     client_nonce: String,
 }
@@ -239,9 +239,8 @@ pub fn poll(
     redeem_state(ctx, mount, request, Completion::Poll(payload))?.complete(ctx, mount, request)
 }
 
-/// Plans the login that the request's state belongs to. An accepted login marks the state
-/// as used, whether or not a second factor is then proven. A refused one stores nothing, since any
-/// client can cause it.
+/// Plans the login that the request's state belongs to. An accepted login marks the state as used, whether or not a
+/// second factor is then proven. A refused login stores nothing, since any client can cause a refusal.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the state is unknown, expired or used; or the login is refused.
@@ -274,8 +273,8 @@ fn redeem_state(
 /// Receives the form of the response mode `form_post`, and returns its code and state for the `GET` that
 /// completes the login. Clients send both requests, so the state is not used up here.
 ///
-/// The code is not stored: the caller who began a login could otherwise collect the token of a user whom they have
-/// sent to the provider (CVE-2026-33757).
+/// The code is not stored. If it were, an attacker could begin a login, send a victim to the provider, and then
+/// collect the victim's token (CVE-2026-33757).
 ///
 /// # Errors
 /// [`Error::Unsupported`]: the mount has another response mode. [`Error::Invalid`]: the state is unknown or

@@ -29,7 +29,7 @@ impl Provider {
         let text = |name: &str| document.get(name).and_then(Value::as_str);
         match text("issuer") {
             Some(named) if named == issuer => {}
-            // Often the difference is a trailing slash, so the operator needs to see both.
+            // The two issuers often differ only in a trailing slash, so the error message shows both.
             Some(named) if is_url(named) => {
                 return Err(FetchError::Bad(format!(
                     "the issuer must be spelled as the provider spells it: it calls itself {named:?}, \

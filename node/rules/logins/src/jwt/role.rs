@@ -58,7 +58,7 @@ type RoleBody = (RoleRequest<'static>, TokenRequest, AllOldFields);
 #[derive(Request)]
 #[api(ignored = "name oauth2_metadata oidc_disable_confirmation token_policies_template_claims")]
 pub struct RoleRequest<'a> {
-    /// Logins in a browser, or with a token. Default, also in updates: `oidc`.
+    /// Whether users log in at the provider (`oidc`) or with a token (`jwt`). Default, also in updates: `oidc`.
     role_type: Option<OneOf<RoleType>>,
     /// The claim that names the user's alias. A new role needs it.
     #[api(bytes_max = TEXT_BYTES_MAX)]
@@ -68,7 +68,7 @@ pub struct RoleRequest<'a> {
     /// The claim that lists the user's groups.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     groups_claim: Option<String>,
-    /// The claim `aud` must have one of these.
+    /// The audiences of which a token's claim `aud` must have at least one.
     bound_audiences: Option<Vec<String>>,
     /// The claim `sub` that tokens must have.
     #[api(bytes_max = TEXT_BYTES_MAX)]
@@ -86,15 +86,15 @@ pub struct RoleRequest<'a> {
     /// How long a token without `exp` is valid. Default: 150s.
     #[api(duration)]
     expiration_leeway: Option<i64>,
-    /// Without `nbf` and `iat`: how long before `exp` it works. Default: 150s.
+    /// How long before its `exp` a token without `nbf` and `iat` becomes valid. Default: 150s.
     #[api(duration)]
     not_before_leeway: Option<i64>,
-    /// How far the issuer's clock may differ. Negative: not at all. Default: 1m.
+    /// How far the issuer's clock may differ. A negative value allows no difference. Default: 1m.
     #[api(duration)]
     clock_skew_leeway: Option<i64>,
-    /// `device`: the device flow. Default, also in updates: `client`.
+    /// Whether logins end by a redirect (`client`) or by the device flow (`device`). Default, also in updates: `client`.
     callback_mode: OneOf<CallbackMode>,
-    /// Between the polls of the device flow. Default: the provider's.
+    /// The time between two polls of the device flow. Default: the provider's interval.
     #[api(duration)]
     poll_interval: Option<u64>,
     #[api(hidden)]
@@ -105,7 +105,7 @@ pub struct RoleRequest<'a> {
 struct ClaimsRequest<'a> {
     /// Claims that tokens must have, each with a value or a list of allowed values.
     bound_claims: Option<Cow<'a, Map<String, Value>>>,
-    /// How they are compared. Default, also in updates: `string`.
+    /// How the values of `bound_claims` are compared. Default, also in updates: `string`.
     bound_claims_type: Option<OneOf<Comparison>>,
     /// Claims to copy, each with its name in the token's metadata.
     claim_mappings: Option<BTreeMap<String, String>>,
@@ -137,7 +137,7 @@ pub struct RoleResponse {
     /// In seconds.
     #[api(omit_empty)]
     poll_interval: u64,
-    /// Of a project's service: the events of GitHub Actions whose jobs cannot log in.
+    /// The events of GitHub Actions whose jobs cannot log in. Only the role of a project's service has them.
     #[api(omit_empty)]
     refused_events: Option<Vec<String>>,
     role_type: OneOf<RoleType>,
@@ -431,7 +431,7 @@ impl Role {
         Ok(())
     }
 
-    /// Checks the required fields, and that a role for tokens has at least one restriction.
+    /// Checks the required fields, and that a role of the type `jwt` has at least one restriction.
     fn check(&self) -> Result<(), Error> {
         if self.user_claim.is_empty() {
             return Err(Error::invalid("a user claim must be defined on the role"));

@@ -31,10 +31,10 @@ pub struct ConfigRequest {
     /// The API server: a URL, a host, or `HOST:PORT`.
     #[api(required, bytes_max = TEXT_BYTES_MAX)]
     kubernetes_host: String,
-    /// Its authorities, in PEM. Default: those of the node's pod.
+    /// The CAs to trust for the API server, in PEM. Default: those of the node's pod.
     #[api(bytes_max = PEM_BYTES_MAX)]
     kubernetes_ca_cert: String,
-    /// The token that asks for reviews. Default: the pod's, or else the caller's.
+    /// The token that authorizes TokenReview requests. Default: the pod's, or else the one that logs in.
     #[api(bytes_max = PEM_BYTES_MAX)]
     token_reviewer_jwt: Zeroizing<String>,
     /// Take neither authorities nor a token from the node's pod.
@@ -42,17 +42,17 @@ pub struct ConfigRequest {
     /// Public keys that tokens must be signed by, each in PEM.
     #[api(with = lenient::pems)]
     pem_keys: Vec<String>,
-    /// Where Kubernetes publishes these keys.
+    /// The URL at which Kubernetes publishes the public keys of its tokens.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     jwks_url: String,
-    /// Trust a valid signature alone. Default: true with `jwks_url`.
+    /// Whether a valid signature is enough, without a TokenReview. Default: true if `jwks_url` is set.
     disable_token_review: Option<bool>,
     /// The claim `iss` that tokens must have, if that is checked.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     issuer: String,
-    /// Do not check it. Default: true if tokens are reviewed.
+    /// Whether to skip the check of the claim `iss`. Default: true if tokens are reviewed.
     disable_iss_validation: Option<bool>,
-    /// The alias gets the account's annotations `vault.hashicorp.com/alias-metadata-NAME`.
+    /// Whether the account's annotations `vault.hashicorp.com/alias-metadata-NAME` become metadata of its alias.
     use_annotations_as_alias_metadata: bool,
 }
 
@@ -155,7 +155,7 @@ pub fn read(ctx: &mut Context<'_>, mount: &Mount, _: &Request<'_>) -> Result<Rep
 }
 
 fn show(config: &Config) -> ConfigResponse {
-    // The response has these two settings only if one of them is in use.
+    // The response has `disable_token_review` and `jwks_url` only if one of them is in use.
     let has_either = config.disable_token_review || !config.jwks_url.is_empty();
     ConfigResponse {
         disable_iss_validation: !config.checks_issuer,
@@ -244,8 +244,8 @@ impl Config {
         host_url(&self.host)
     }
 
-    /// Describes `kubernetes_ca_cert` if the API server is reached by plain HTTP over a network. Loopback is
-    /// exempt, because outside a pod the setting is required even for a local proxy.
+    /// Reports `kubernetes_ca_cert` as ignored if the API server is reached by plain HTTP over a network. Loopback
+    /// is exempt, because outside a pod the setting is required even for a local proxy.
     pub fn ignored_ca(&self) -> Option<IgnoredCa> {
         let url = self.api_server();
         if Url::parse(&url).is_ok_and(|url| is_secret(&url)) {

@@ -106,7 +106,7 @@ fn check_token(
     // Without a review by the cluster, these checks alone decide the login, so they are stricter.
     let skips_review = config.disable_token_review;
     if skips_review && role.audience.is_empty() {
-        // Otherwise any service that receives a token could log in with it.
+        // Without a required audience, any service that receives a token could log in with it.
         let message =
             "the role must name an audience: tokens of this mount are not reviewed by their cluster";
         return Err(Error::refused(message).into());

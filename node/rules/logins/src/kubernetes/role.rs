@@ -42,12 +42,12 @@ type RoleBody = (RoleRequest, TokenRequest, AllOldFields);
 pub struct RoleRequest {
     /// Accounts that may log in, or `*`. A new role needs it.
     bound_service_account_names: Option<Vec<String>>,
-    /// Their namespaces, or `*`. A new role needs it.
+    /// The namespaces whose accounts may log in, or `*`. A new role needs it.
     bound_service_account_namespaces: Option<Vec<String>>,
     /// The audience that tokens must have. Default: any.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     audience: Option<String>,
-    /// What names the alias. Default: `serviceaccount_uid`.
+    /// The property of an account that becomes the name of its alias. Default: `serviceaccount_uid`.
     alias_name_source: OneOf<AliasSource>,
     #[api(hidden, bytes_max = TEXT_BYTES_MAX)]
     bound_service_account_namespace_selector: String,

@@ -43,7 +43,8 @@ pub struct Config {
     version: u32,
     pub settings: Settings,
     pub secrets: Secrets,
-    /// Kept outside `Settings`, and signed, because Terraform writes -1 for no paging.
+    /// The page size of searches for groups. It is a signed number, kept outside `Settings`, because Terraform
+    /// writes -1 for no paging.
     pub max_page_size: i64,
     pub params: TokenParams,
 }
@@ -335,8 +336,8 @@ impl Config {
             })?;
         }
 
-        // Try both templates. The sample name has a space, so that a template fails if it uses the name as an
-        // attribute.
+        // Check the templates of the user filter and the group filter by filling them in. The sample name has a
+        // space, so that a template fails if it uses the name as an attribute.
         self.user_filter("a name")?;
         self.group_filter("a name", "cn=a name").map(drop)
     }
@@ -348,8 +349,8 @@ impl Config {
             && self.settings.urls().any(|url| other.settings.urls().any(|own| own == url))
     }
 
-    /// Describes the setting `certificate` if it names a CA, but some connection to the directory is not verified
-    /// with that CA.
+    /// Reports the setting `certificate` as ignored if it names a CA, but some connection to the directory is not
+    /// verified with that CA.
     pub fn ignored_ca(&self) -> Option<IgnoredCa> {
         let settings = &self.settings;
         if settings.certificate.is_empty() {

@@ -29,55 +29,55 @@ pub struct ConfigRequest {
     pub url: Option<String>,
     /// Switch `ldap://` to TLS before anything else is sent.
     pub starttls: Option<bool>,
-    /// Authorities of the directory's TLS, in PEM. Default: the system's.
+    /// The CAs to trust for TLS to the directory, in PEM. Default: the system's.
     pub certificate: Option<String>,
     /// Do not verify the directory's certificate.
     pub insecure_tls: Option<bool>,
-    /// Nothing older than TLS 1.2 is spoken in any case.
+    /// The oldest version of TLS to accept. Versions before 1.2 are never used, whatever this says.
     pub tls_min_version: Option<OneOf<TlsVersion>>,
     /// A certificate to show to the directory, in PEM.
     pub client_tls_cert: Option<String>,
-    /// Its key, in PEM.
+    /// The private key of `client_tls_cert`, in PEM.
     #[api(secret)]
     pub client_tls_key: Option<String>,
-    /// Limit for connecting to one server, within the request's own time.
+    /// The time limit for connecting to one server. The time limit of the login request applies too.
     #[api(duration, with = timeout_s)]
     pub connection_timeout: Option<u64>,
-    /// Limit for one server's answers, within the request's own time.
+    /// The time limit for one server's answers. The time limit of the login request applies too.
     #[api(duration, with = timeout_s)]
     pub request_timeout: Option<u64>,
     /// The account that searches for users and groups.
     pub binddn: Option<String>,
-    /// Its password.
+    /// The password of the account `binddn`.
     #[api(secret)]
     pub bindpass: Option<String>,
-    /// Without such an account: search for the user anonymously.
+    /// Whether to search for the user anonymously if `binddn` and `bindpass` are not set.
     pub discoverdn: Option<bool>,
     /// Where the users are, such as `ou=people,dc=example,dc=com`.
     pub userdn: Option<String>,
     /// The attribute with a user's name, such as `uid` or `sAMAccountName`. Default: `cn`.
     pub userattr: Option<String>,
-    /// Finds the one user. Default: `({{.UserAttr}}={{.Username}})`.
+    /// The search filter that finds exactly one user. Default: `({{.UserAttr}}={{.Username}})`.
     pub userfilter: Option<String>,
-    /// For Active Directory: users are `NAME@` and this domain.
+    /// For Active Directory: the domain in the users' names, which have the form `NAME@DOMAIN`.
     pub upndomain: Option<String>,
     /// With `upndomain`: also find users by `sAMAccountName`.
     pub enable_samaccountname_login: Option<bool>,
     /// Name the alias after the login's name, and not after `userattr`.
     pub username_as_alias: Option<bool>,
-    /// Names below `users/` and `groups/` must match in their case.
+    /// Whether the names below `users/` and `groups/` are case-sensitive.
     pub case_sensitive_names: Option<bool>,
     /// Where the groups are. Without it, none are searched for.
     pub groupdn: Option<String>,
-    /// Finds groups by `{{.Username}}` or `{{.UserDN}}`. Default: by the usual attributes.
+    /// The search filter for a user's groups. It may use `{{.Username}}` and `{{.UserDN}}`. Default: the usual attributes.
     pub groupfilter: Option<String>,
-    /// The attribute of what is found that names groups, such as `memberOf`. Default: `cn`.
+    /// The attribute that names groups in the entries that `groupfilter` finds, such as `memberOf`. Default: `cn`.
     pub groupattr: Option<String>,
-    /// For Active Directory: all security groups, nested ones too.
+    /// For Active Directory: whether to read all security groups, nested ones too, from `tokenGroups`.
     pub use_token_groups: Option<bool>,
     /// Search for groups anonymously.
     pub anonymous_group_search: Option<bool>,
-    /// Take a group's name from its DN only after `CN=` in capitals.
+    /// Whether a group's name is taken from its DN only if `CN=` is written in capitals there.
     pub use_pre111_group_cn_behavior: Option<bool>,
     /// Search for groups in pages of this size. Default: no pages.
     pub max_page_size: Option<i64>,

@@ -85,7 +85,7 @@ impl Directory<'_> {
         let settings = &self.config.settings;
         let dn = user.entry.dn.as_str();
 
-        // Without a bind of its own, the search runs with the user's rights.
+        // Choose the bind for the search for groups. If there is none, the search runs with the user's rights.
         let searcher = if settings.anonymous_group_search {
             Some(bind("", ""))
         } else if self.config.has_account() {
@@ -169,7 +169,8 @@ impl Directory<'_> {
 
             let values = entry.texts(groupattr);
             if values.is_empty() {
-                // A user without `memberOf` is not in a group of their own name.
+                // An entry without the attribute names a group by its own DN. The user's own entry is no group, but
+                // it is found here if the attribute is `memberOf` and the user has none.
                 if entry.dn != user_dn {
                     names.push(group_name(&entry.dn));
                 }

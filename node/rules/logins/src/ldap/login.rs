@@ -92,7 +92,7 @@ fn authenticate(
             .push("no LDAP groups found below groupdn: the token has no policies of such groups".to_owned());
     }
 
-    // Without an account of the mount, renewals must bind as the user, so the token keeps the password.
+    // If the mount has no account in the directory, renewals must bind as the user, so the token keeps the password.
     let login_secret = if config.has_account() { "" } else { password.as_str() };
     let mut login = rules.accept(ctx, mount, request, &format!("login/{name}"), member, login_secret)?;
     login.txn.preconditions.push(unchanged);
@@ -160,8 +160,8 @@ fn alias(
         own_name(config, user).map(str::to_owned)
     };
 
-    // Earlier versions of Vault gave the alias this name. An imported entity must keep its user, so that its
-    // restrictions still apply.
+    // Compute the name that earlier versions of Vault gave the alias. A user must keep logging in as their imported
+    // entity, so that the entity's restrictions still apply.
     let earlier = if *username_as_alias {
         Some(name.to_owned())
     } else if config.searches_first() {

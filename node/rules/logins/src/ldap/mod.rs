@@ -83,7 +83,7 @@ struct GroupsRequest {
 #[derive(Response)]
 struct MappingResponse {
     policies: Vec<String>,
-    /// Of a user: further groups, with commas between them.
+    /// The user's groups beside those in the directory, separated by commas. Only users have this field.
     #[api(omit_empty)]
     groups: Option<String>,
 }

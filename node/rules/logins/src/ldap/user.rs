@@ -16,7 +16,7 @@ const LOCK: &str = "nsAccountLock";
 pub const ATTRIBUTES: [&str; 7] = [CHANGED[0], CHANGED[1], CHANGED[2], CONTROL, EXPIRES, LOCKED_AT, LOCK];
 /// The flag in `userAccountControl` that marks a disabled account.
 const DISABLED: u64 = 2;
-/// Active Directory counts steps of 100 ns since 1601.
+/// The milliseconds from 1601 to 1970. Active Directory's times count steps of 100 ns since 1601.
 const MS_BEFORE_1970: u64 = 11_644_473_600_000;
 const STEPS_PER_MS: u64 = 10_000;
 

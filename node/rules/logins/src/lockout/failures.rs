@@ -1,7 +1,7 @@
 //! Counts wrong passwords in the replicated state, so that the count is the same at every node and
 //! survives a change of leader.
 //!
-//! A name is locked out from when its count reaches the threshold until the count's record expires. Names
+//! A name is locked out when its count reaches the threshold, and stays so until the count's record expires. Names
 //! without a user are counted too, because otherwise a client could learn which names exist.
 
 use conclave_faults::{Bug, planted};

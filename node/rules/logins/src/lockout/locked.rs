@@ -31,7 +31,7 @@ pub struct LockedInNamespace {
 pub struct LockedAtMount {
     mount_accessor: String,
     counts: usize,
-    /// The names. `null`: there are none.
+    /// The locked-out names, or `null` if there are none.
     alias_identifiers: Option<Vec<String>>,
 }
 

@@ -26,8 +26,8 @@ pub fn login(
     authenticate(ctx, mount, request, payload)?.complete(ctx, mount, request)
 }
 
-/// Plans the login. The first decision asks for the password to be checked; for a locked-out name
-/// no password is hashed.
+/// Plans the login. The first call only asks the server to check the password, and the login is planned again with
+/// the result. No password is hashed for a locked-out name.
 ///
 /// # Errors
 /// [`Error::Denied`]: the name is locked out, or the client's address is not allowed.

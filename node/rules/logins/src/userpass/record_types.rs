@@ -1,5 +1,5 @@
-//! The record and credential types of `userpass`. A user's record has settings, which have a history and are
-//! rolled back by a restore, and a password, which never comes back once it is replaced.
+//! The record and credential types of `userpass`. A user's record has settings and a password. The settings have a
+//! history, and a restore rolls them back. A password that is known to have been replaced does not come back.
 
 use conclave_access::identity;
 use conclave_faults::{Bug, planted};

@@ -18,7 +18,7 @@ pub struct PresentFactors {
     /// The caller's password.
     #[api(required)]
     current_password: Option<Zeroizing<String>>,
-    /// A code of the device so far, if logins require one.
+    /// A code from the caller's current device, if their logins require one.
     current_passcode: Deferred<Zeroizing<String>>,
 }
 

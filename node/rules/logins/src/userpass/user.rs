@@ -38,7 +38,7 @@ pub struct PasswordRequest {
 
 #[derive(Request)]
 pub struct ChangePasswordRequest {
-    /// The password so far.
+    /// The caller's current password.
     #[api(required)]
     current_password: Option<Zeroizing<String>>,
     /// The new password.
@@ -68,8 +68,8 @@ pub struct User {
     /// name. 0 if an earlier release created the user.
     #[serde(default)]
     pub created_ms: u64,
-    /// The user has chosen a password through an invitation or a reset link. Later passwords must have the
-    /// same minimum length.
+    /// Whether the user has chosen a password through an invitation or a reset link. Their later passwords must
+    /// then have the minimum length that applied there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_invited: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -295,8 +295,8 @@ pub fn change_own_password(
         return Ok(PlanOutcome::Denied(txn, Error::invalid("the current password is wrong")));
     };
 
-    // The maker's entities stay. Otherwise somebody who created a user for their own use could hide that by
-    // changing its password.
+    // Only the maker's chain of credentials is replaced, and its entities stay. Otherwise somebody who created a
+    // user for their own use could hide that by changing its password.
     let maker = Maker { chain: request.requester.maker().chain, ..found.value.maker.clone() };
     let mut txn = named::put(ctx, mount, name, found.revision, &User { hash, maker, ..found.value })?;
     failures::reset(ctx, mount, name, &failure_count, &mut txn);

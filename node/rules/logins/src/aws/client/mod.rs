@@ -31,7 +31,7 @@ const TEXT_BYTES_MAX: usize = 1_024;
 const HEADERS_MAX: usize = 32;
 /// The only accepted value of `max_retries`. In Vault it selects the default of the AWS library.
 const RETRIES_DEFAULT: i64 = -1;
-/// Unsupported settings, for requests to AWS that this server never makes.
+/// Settings that are not supported, because they configure requests to AWS that this server never makes.
 const UNSUPPORTED_FIELDS: [&str; 8] = [
     "endpoint",
     "role_arn",
@@ -49,7 +49,7 @@ const UNSUPPORTED_FIELDS: [&str; 8] = [
 pub struct ClientRequest {
     /// ID of the access key with which principals are looked up in IAM.
     access_key: Option<String>,
-    /// The secret of that key.
+    /// The secret that belongs to `access_key`.
     #[api(secret)]
     secret_key: Option<String>,
     /// URL of IAM. Default: that of the principal's partition.
@@ -60,7 +60,7 @@ pub struct ClientRequest {
     sts_region: Option<String>,
     /// Ask STS in the region that each login is signed for.
     use_sts_region_from_client: Option<bool>,
-    /// Logins must sign `X-Vault-AWS-IAM-Server-ID` with this value.
+    /// The value that logins must have in the signed header `X-Vault-AWS-IAM-Server-ID`.
     iam_server_id_header_value: Option<String>,
     /// Further `X-Amz-` headers that a signed request may have.
     #[api(drop_blanks)]

@@ -80,8 +80,8 @@ impl Answer {
         }
     }
 
-    /// Whether the response is valid at `now_ms`. With `is_strict`, an expired response gets no tolerance for
-    /// clock differences. Use that while a newer response can still be requested.
+    /// Whether the response is valid at `now_ms`. With `is_strict`, an expired response gets no tolerance for clock
+    /// differences. Set `is_strict` as long as a newer response can still be requested.
     pub fn is_current(&self, now_ms: u64, is_strict: bool) -> bool {
         let now_ms = i64::try_from(now_ms).unwrap_or(i64::MAX);
         let skew_ms = if is_strict { 0 } else { SKEW_MS };

@@ -17,14 +17,14 @@ const CERTIFICATES_MAX: usize = 8;
 pub struct OcspSettingsRequest {
     /// Ask an OCSP responder whether the certificate is revoked.
     ocsp_enabled: Option<bool>,
-    /// Further authorities for responders' signatures and TLS, in PEM.
+    /// Further CAs to trust for the responders' signatures and TLS certificates, in PEM.
     ocsp_ca_certificates: Option<String>,
     /// URLs of responders, in place of those in the certificate.
     #[api(drop_blanks)]
     ocsp_servers_override: Option<Vec<String>>,
     /// Accept the certificate if no responder gives a valid answer.
     ocsp_fail_open: Option<bool>,
-    /// All responders must confirm it, not only the first.
+    /// Whether all responders must confirm the certificate, and not only the first that answers.
     ocsp_query_all_servers: Option<bool>,
 }
 
@@ -35,7 +35,7 @@ pub struct OcspSettings {
     ocsp_servers_override: Option<Vec<String>>,
     ocsp_fail_open: bool,
     ocsp_query_all_servers: bool,
-    /// In seconds.
+    /// The maximum age of the `thisUpdate` in a responder's answer, in seconds.
     #[api(omit_empty)]
     ocsp_this_update_max_age: Option<u64>,
 }
