@@ -36,7 +36,7 @@ pub struct Cors {
     /// The origins whose pages may call the API, or `*` for all.
     #[api(required, with = entries)]
     allowed_origins: Vec<String>,
-    /// Request headers that they may send, beside the usual ones.
+    /// The request headers that these origins' pages may send, beside the standard ones.
     ///
     /// The record and the response have the standard ones first.
     #[api(with = entries)]

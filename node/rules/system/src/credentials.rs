@@ -24,7 +24,8 @@ use crate::lease::credential::LEASE;
 
 /// Maximum number of credentials that a [`Tally`] names.
 const NAMED_MAX: usize = 4_096;
-/// Tokens come after all that can log in, so that they are ended when no new ones can come.
+/// The cluster's own credential types. Tokens come after the credentials that can produce tokens, so that no new
+/// token appears after the tokens were ended.
 const OWN: &[CredentialType] =
     &[INVITATION, ACCESS_KEY, STS_SESSION, WRAPPING_TOKEN, BATCH_TOKEN, TOKEN, LEASE];
 
@@ -173,7 +174,8 @@ impl Credentials<'_> {
     fn each_type(self, visit: VisitType<'_>) -> Result<(), Error> {
         let trashed = self.trashed_mounts();
         let mut mounts: Vec<_> = self.mounts.iter().chain(&trashed).collect();
-        // Certificates come before what their logins have made.
+        // Visit secrets engines before login methods, so that a certificate is found before the credentials that
+        // its logins have made.
         mounts.sort_by_key(|mount| mount.is_auth());
         for mount in mounts {
             self.mount_types(mount).iter().try_for_each(|kind| visit(kind, mount))?;
@@ -210,8 +212,8 @@ impl Credentials<'_> {
     }
 
     pub fn survey(self, ctx: &Context<'_>, selection: &Selection) -> Result<Survey, Error> {
-        // A certificate login knows only the certificate's serial number. So this map has the certificates
-        // that were found so far, and whether each is held.
+        // A certificate login knows only the certificate's serial number. So this map has the certificates that
+        // were found so far, each with whether one of the selection's holders holds it.
         let mut certificates = BTreeMap::<String, bool>::new();
         let mut survey = Survey::default();
 
@@ -271,8 +273,8 @@ impl Credentials<'_> {
     }
 }
 
-/// Groups the credentials that still work by mount and type, with no more in a group than its type ends at a
-/// time.
+/// Groups the credentials that still work by mount and type, and limits each group to the number that one
+/// transaction may end.
 fn batches(found: &[Found]) -> Vec<Vec<&Found>> {
     let mut batches: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for found in found.iter().filter(|found| !found.credential.is_revoked) {
@@ -300,9 +302,9 @@ pub fn end(ctx: &mut Context<'_>, txn: &mut Txn, found: &[Found]) -> Result<(), 
     Ok(())
 }
 
-/// Writes revocations for the tokens of logins with these certificates. Such a token names only the serial
-/// number. So once the certificate has ended, no search leads to a batch token, or to a token that is issued
-/// at this moment.
+/// Writes revocations for the tokens of logins with these certificates. Such a token names only the serial number.
+/// A search cannot replace these revocations: batch tokens have no record, and a token may be issued while the
+/// certificate is being ended.
 fn revoke_logins_with(ctx: &mut Context<'_>, txn: &mut Txn, certificates: &[&Found]) -> Result<(), Error> {
     let table = MountTable::load(ctx.view, ctx.barrier)?;
     let logins = table.iter().filter(|mount| Method::of(mount) == Some(Method::Cert));
@@ -314,8 +316,8 @@ fn revoke_logins_with(ctx: &mut Context<'_>, txn: &mut Txn, certificates: &[&Fou
     certificates.iter().try_for_each(|found| revocation::put(ctx, txn, &found.credential.id, true, until_ms))
 }
 
-/// Ends the batch tokens and unstored certificates that descend from the credential with this ID. Nothing
-/// says how long those last, so the revocation never expires.
+/// Ends the batch tokens and unstored certificates that descend from the credential with this ID. Their lifetimes
+/// are not recorded, so the revocation never expires.
 pub fn revoke_unstored(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Result<(), Error> {
     revocation::put(ctx, txn, id, true, 0)
 }

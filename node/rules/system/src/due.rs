@@ -1,4 +1,5 @@
-//! Decides about entries of the index of due work, by asking whatever owns them.
+//! Decides what to do about an entry in the index of due work. The code for the entry's kind of item, such as a
+//! lease or an engine's record, chooses the step.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +26,8 @@ pub fn decide(
 ) -> Result<Step, Error> {
     let schedule = |engine: &str| engines.schedule_of(engine).ok_or_else(stored::unknown);
 
-    // The entry itself is gone by now: the request's intent has moved it to a later time.
+    // Handle a response before looking for the entry. The entry is no longer at its key, because the intent that
+    // was committed before the request has moved it to a later time.
     if let Some((request, outcome)) = results.responses.last()
         && let Item::Record { engine, mount_uuid, name } = &entry.item
     {
@@ -34,8 +36,8 @@ pub fn decide(
 
     let Some(stamp) = ctx.view.stamp(&entry.key)? else { return Ok(Step::Settled) };
     let changed = results.change.as_deref();
-    // A restore may have put the cluster on hold since the entry was picked. The result of a change is
-    // recorded in any case.
+    // A restore may have put the cluster on hold since the entry was picked. But if a change in another system was
+    // made already, its result is recorded in spite of the hold.
     if changed.is_none()
         && let Some(hold) = Hold::load(ctx.view, ctx.barrier)?
         && hold::applies_to(&hold, ctx, engines, &Entry { revision: stamp.revision, ..entry.clone() })?

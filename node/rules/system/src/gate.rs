@@ -21,7 +21,7 @@ use crate::undo::{Realm, may_name_by, on_view};
 
 /// Maximum number of objects of login methods that a report names.
 const LOGINS_MAX: usize = 50;
-/// Maximum number of secrets whose resource policies are compared for everybody.
+/// Maximum number of secrets for which the report works out who gains access by their resource policies.
 const SECRETS_MAX: usize = 20;
 /// Fields that only shape a login's token and admit no other logins, with or without the prefix `token_`.
 /// Policies are compared separately, by the rights that they give.
@@ -67,7 +67,8 @@ impl Gate<'_> {
             report.withheld.extend(withheld);
         }
 
-        // An import sends thousands of requests, so only one that replaces a policy is compared for everybody.
+        // Comparing everybody's access is slow, and an import sends thousands of requests. So an import's request
+        // gets that comparison only if it replaces a policy.
         let mut reaches_others =
             !self.replay.is_import && writes_any(txn, &[Kind::Policy, Kind::Mounts, Kind::Group]);
         for write in txn.writes.iter().filter(|write| Kind::Policy.matches(&write.key)) {
@@ -82,8 +83,8 @@ impl Gate<'_> {
         Ok(report)
     }
 
-    /// Runs the rows' gate rules, which add writes to `txn` so that withdrawals and safeguards still hold
-    /// after it.
+    /// Runs the gate rules of the record types, which add writes to `txn` so that withdrawals and safeguards still
+    /// hold after it.
     pub fn keep(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<Vec<Kept>, Error> {
         let mut kept = Vec::new();
         for rule in self.types.rows(None).filter_map(|row| row.gate_rule) {
@@ -105,7 +106,7 @@ impl Gate<'_> {
             before,
             &on_view(ctx, after),
             Review { mounts: &table, ..self.review },
-            // New users, roles and groups are the purpose of an import.
+            // An import does not report new users, roles and groups, because they are its purpose.
             !self.replay.is_import,
         )?;
 

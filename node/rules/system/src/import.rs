@@ -39,12 +39,12 @@ const NAME_BYTES_MAX: usize = 128;
 const NOTE_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of records that one request deletes.
 const DELETES_MAX: usize = 8_192;
-/// The revision of what an earlier item of the same batch has written.
+/// The revision that a record shows if an earlier item of the same batch has written it.
 const UNCOMMITTED: u64 = u64::MAX;
 
-/// The records of what imports have removed. A restore brings journal entries back, while some items stay
-/// deleted, such as users. These records outlast the restore, so that such a deletion is not taken for an
-/// operator's.
+/// The records that say which items an import has removed. A restore brings journal entries back, but some of their
+/// items stay deleted, such as users. These records outlast the restore, so that the next import does not conclude
+/// that an operator has deleted those items.
 pub const REMOVALS: RecordType = RecordType {
     area: &[REMOVED],
     ..RecordType::new(Kind::ImportJournal, "removals by imports", Class::Derived(Merge::With(merge_removal)))
@@ -85,7 +85,7 @@ struct JournalItem {
     fingerprint: String,
     #[api(bytes_max = NOTE_BYTES_MAX)]
     note: String,
-    /// An import has removed the item, and a restore has brought its entry back.
+    /// Whether an import has removed the item, and a restore has brought its entry back since.
     #[api(read_only, omit_empty)]
     removed: bool,
 }
@@ -104,7 +104,7 @@ pub struct EntriesRequest<'a> {
     /// The number of the newest run; 0 before the first.
     #[api(required)]
     run: Option<i64>,
-    /// Up to 1024, each with `id`, `fingerprint` and `note`. Without a note it is deleted.
+    /// Up to 1024 entries, each with `id`, `fingerprint` and `note`. An entry without a note is deleted.
     #[api(required, with = items, kind = Objects)]
     items: Vec<&'a Fields>,
 }
@@ -117,7 +117,7 @@ pub struct IdsRequest {
 
 #[derive(Request)]
 pub struct GroupRequest {
-    /// Without `ids`: all entries of this group, in pages.
+    /// The group whose entries are all returned, in pages, if `ids` is not given.
     #[api(bytes_max = NAME_BYTES_MAX)]
     group: String,
 }
@@ -142,10 +142,10 @@ pub struct JournalDeletion {
     done: bool,
 }
 
-/// Of all routes that use [`batch`].
+/// The request of all routes that use [`batch`].
 #[derive(Request)]
 pub struct BatchRequest<'a> {
-    /// Up to 1024, each with its `data`; for the journal also `id`, `fingerprint` and `note`.
+    /// Up to 1024 items, each with its `data`. With `source`, each also has `id`, `fingerprint` and `note`.
     #[api(required, with = items, kind = Objects)]
     items: Vec<&'a Fields>,
     /// The journal in which the items are looked up and noted. Default: none.
@@ -164,13 +164,13 @@ pub struct BatchRequest<'a> {
 struct BatchItem<'a> {
     #[api(flatten)]
     entry: JournalItem,
-    /// That of an unchanged item is not read.
+    /// The item's fields. They are not read if the item is unchanged, unless `overwrite` is set.
     data: Deferred<Option<&'a Fields>>,
 }
 
 #[derive(Response)]
 pub struct BatchResponse {
-    /// In the order of the items.
+    /// The result of each item, in the order of the request.
     results: Vec<ItemResult>,
 }
 
@@ -178,7 +178,7 @@ pub struct BatchResponse {
 struct ItemResult {
     /// `written`, `same`, `unchanged`, `differs`, `ended` or `refused`.
     status: String,
-    /// Why it was refused.
+    /// Why the item was refused.
     #[api(omit_empty)]
     error: Option<String>,
 }
@@ -221,8 +221,8 @@ impl<'a> Journal<'a> {
         Ok(ctx.view.stamp(&self.removal_key(ctx, id))?.is_some())
     }
 
-    /// Checks that the request's `run` is the newest, and returns a transaction that requires this, with the
-    /// run's number. That is 0 before the first run.
+    /// Checks that the request's `run` is the newest, and returns a transaction that requires this, together with
+    /// the run's number. The number is 0 before the first run.
     fn fence(self, ctx: &Context<'_>, given_run: Option<i64>) -> Result<(Txn, i64), Error> {
         let (revision, run) = self.head(ctx)?.map_or((0, 0), |head| (head.revision, head.value.run));
         if given_run != Some(run) {
@@ -291,7 +291,8 @@ impl<'a> Journal<'a> {
         Ok(Plan { txn, reply: Reply::no_content() })
     }
 
-    /// Returns the entries of `ids` that a batch would go by, or a page of all entries of a `group`.
+    /// Returns the entries for `ids`, except those of items that an import has removed. Without `ids`, returns a
+    /// page of all entries of a `group`.
     pub fn lookup(
         self,
         ctx: &Context<'_>,

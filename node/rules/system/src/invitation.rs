@@ -1,4 +1,5 @@
-//! The record of an invitation or reset link, and how restores, offboarding and the answer to a leak treat it. `conclave-teams` has the rest.
+//! The record of an invitation or reset link, and how restores, offboarding and the response to a leak treat that
+//! record. `conclave-teams` has all other code for invitations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +52,7 @@ pub struct Invitation {
     /// The group IDs of the teams, by the teams' names. Since format 10.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub teams: BTreeMap<String, String>,
-    /// The entities to whom the person will owe their account. Empty if an administrator has invited them.
+    /// The entities that will be the invited person's sponsors. Empty if an administrator has made the invitation.
     pub sponsors: BTreeSet<String>,
     pub maker: Maker,
     /// The maker's token and its keyed hash, from which their present rights are worked out.

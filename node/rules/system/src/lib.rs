@@ -1,5 +1,5 @@
-//! The top floor of Conclave's rules: all below `sys/`, the seal, the audit log's records, and the background work that needs both
-//! tokens and engines. It is as pure as `conclave-kernel`, and knows no engine by name.
+//! The upper layer of Conclave's rules: the API below `sys/`, the seal, the audit log's records, and the background
+//! work that needs both tokens and engines. It is as pure as `conclave-kernel`, and knows no engine by name.
 
 pub mod alert;
 pub mod audit;

@@ -1,4 +1,5 @@
-//! Offboarding over all types of credentials, and what lesser measures leave alive.
+//! Offboards a person by ending their credentials of all types. Also warns of the credentials that stay valid when
+//! an entity is only disabled or deleted, or a token is revoked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,8 +43,8 @@ pub fn plan(
     let selection = selection(person);
     let survey = all.survey(ctx, &selection)?;
     if revokes_created && survey.made.total() > 0 {
-        // This is never the last step: nothing locks out the holders of these credentials, so they may make
-        // more until it is committed.
+        // Another step must follow. The holders of these credentials are not locked out, so they may make more
+        // credentials until this transaction is committed.
         credentials::end(ctx, &mut txn, &survey.made.first)?;
         return Ok((txn, None));
     }

@@ -48,7 +48,7 @@ pub const OWN: &[RecordType] = &[
     TRASHED,
     RecordType { area: &["sys"], ..VERSIONS },
     RecordType { area: &["sys"], ..TRASHED },
-    // `crate::restore` has steps of its own for these, except for the leases of tokens.
+    // `crate::restore` merges the following types in steps of its own. Only the leases of tokens use the rule here.
     RecordType::new(Kind::Lease, "leases", Derived(Merge::Intersection)),
     RecordType::new(Kind::Due, "due work", Derived(Merge::Backup)),
     RecordType::new(Kind::Mounts, "tables of mounts", Data(Merge::Backup)),
@@ -60,8 +60,8 @@ const VERSIONS: RecordType = RecordType::new(Kind::ObjectVersion, "versions of o
 const TRASHED: RecordType =
     RecordType::new(Kind::TrashedObject, "objects in the trash", Derived(Merge::With(merge_trashed)));
 
-/// Merges a record of the trash, which stays as it is at present: a purge holds, and a key that is only in
-/// the trash is not lost.
+/// Merges a record of the trash. The present record wins if it is newer, or if the backup has none. So a purge is
+/// not undone, and a key that is only in the trash is not lost.
 fn merge_trashed(_: &mut Context<'_>, txn: &mut Txn, record: &mut Difference<'_>) -> Result<(), Error> {
     if record.is_present_newer || record.restored.is_none() {
         record.take_present(txn);
@@ -69,7 +69,7 @@ fn merge_trashed(_: &mut Context<'_>, txn: &mut Txn, record: &mut Difference<'_>
     Ok(())
 }
 
-/// The rows of a server without login methods.
+/// Returns the record types of a server without login methods.
 pub const fn of_engines(engines: Engines) -> RecordTypes {
     RecordTypes { common: COMMON, engines, of_login_mount: |_| &[] }
 }

@@ -1,5 +1,5 @@
-//! Which of a person's credentials end when their account is reset. Certificates, and what they made for others, may keep servers
-//! running, so a forgotten password does not end them.
+//! Which of a person's credentials end when their account is reset. The person's certificates, and the credentials
+//! that the person made for others, may keep servers running. So a forgotten password does not end those.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -16,7 +16,7 @@ const COMPARED_MAX: usize = 16;
 
 /// Warns of the policies that `body` names and that do not exist. They may be written later, so that is no error.
 ///
-/// `may_list` says that the caller may know the names of all policies, and so is told which one was probably
+/// `may_list` says that the caller may know the names of all policies, and so is told which policy was probably
 /// meant.
 pub fn of_policies(
     ctx: &Context<'_>,

@@ -18,7 +18,8 @@ const SILENCES_MAX: usize = 256;
 /// Longest time of a silence, and of a rule's repeat interval and learning time.
 const DAYS_MAX: u64 = 366;
 const DAY_S: u64 = 86_400;
-/// Nodes report a secret that a client goes on reading twice a minute, so a shorter window would miss some.
+/// The shortest window of a rule. If a client keeps reading a secret, nodes report that only twice a minute, so a
+/// shorter window would miss some secrets.
 const WINDOW_S_MIN: u64 = 60;
 const WINDOW_S_MAX: u64 = DAY_S;
 const THRESHOLD_MAX: u64 = 1_000_000_000;
@@ -26,7 +27,7 @@ const THRESHOLD_MAX: u64 = 1_000_000_000;
 /// one.
 const SECRETS_THRESHOLD_MAX: u64 = 1_000;
 
-/// A rule has only the numbers that it needs.
+/// The numeric settings of a rule. Each rule has only those that it needs.
 #[derive(Request, Response)]
 struct RuleNumbers {
     /// The least time between two alerts about one client.
@@ -35,10 +36,10 @@ struct RuleNumbers {
     /// For a rule that counts: the count that raises an alert.
     #[api(omit_empty)]
     threshold: Option<u64>,
-    /// For a rule that counts: the time in which it counts.
+    /// For a rule that counts: the period within which the count must reach the threshold.
     #[api(duration, omit_empty)]
     window: Option<u64>,
-    /// For a rule about what is new: how long it only observes a client.
+    /// For a rule about new secrets or networks: how long a new client is only observed, without alerts.
     #[api(duration, omit_empty)]
     learning_time: Option<u64>,
 }
@@ -64,16 +65,16 @@ pub struct AlertSilence {
     /// How long the silence lasts.
     #[api(duration, required)]
     ttl: u64,
-    /// Only the alerts of this rule.
+    /// Silence only the alerts of this rule.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     rule: String,
-    /// Only alerts about the token with this accessor.
+    /// Silence only the alerts about the token with this accessor.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     accessor: String,
-    /// Only alerts about this entity.
+    /// Silence only the alerts about this entity.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     entity_id: String,
-    /// Only alerts about this path.
+    /// Silence only the alerts about this path, and the paths below it.
     #[api(bytes_max = TEXT_BYTES_MAX)]
     path: String,
     /// Why these alerts are expected.

@@ -18,11 +18,11 @@ use super::settings::Settings;
 use super::usual::{BATCH_MAX, Familiarity, ResourceKind, Usual};
 use super::{ALERTS_MAX, Alert, Client, EXAMPLES_MAX, alert_key, load};
 
-/// Maximum number of clients whose recent requests are counted. `TOKENS_MAX` is the same for remembered
-/// tokens. The most recently used ones are kept.
+/// Maximum number of clients whose recent requests are counted. `TOKENS_MAX` limits the remembered tokens in the
+/// same way. The most recently seen clients and tokens are kept.
 const CLIENTS_MAX: usize = 20_000;
-/// Maximum number of new alerts in one transaction, which has a copy of each for each receiver. The others
-/// follow in the next.
+/// Maximum number of new alerts in one transaction. It is small because the transaction has a copy of each alert
+/// for each receiver. Further alerts follow in the next transaction.
 const MESSAGES_MAX: usize = 16;
 const TOKENS_MAX: usize = 50_000;
 /// Maximum number of different secrets that are remembered of a client, unless a threshold needs more.
@@ -33,7 +33,8 @@ const PARTS: u64 = 20;
 /// particular client.
 const NEW_PER_MINUTE_MAX: usize = 20;
 const MINUTE_MS: u64 = 60_000;
-/// How often new baseline entries and alert counts are written to the state.
+/// The pause between two writes of new baseline entries to the state. `COUNTS_PAUSE_MS` is the pause for the counts
+/// of alerts.
 const USUAL_PAUSE_MS: u64 = 10_000;
 const COUNTS_PAUSE_MS: u64 = 30_000;
 const FORGET_PAUSE_MS: u64 = DAY_MS;
@@ -107,7 +108,7 @@ struct TrackedAlert {
     has_changed: bool,
 }
 
-/// What is being written to the state.
+/// What the last plan writes to the state: alerts by their IDs, and a number of baseline entries.
 #[derive(Default)]
 struct Written {
     alerts: Vec<u64>,
@@ -136,7 +137,7 @@ pub struct Detector {
 struct Finding<'a> {
     /// The count with which a new alert starts.
     rule_count: u64,
-    /// The part of the count that is new, which is added to an alert that was raised before.
+    /// The amount that is added to the count of an alert that was raised before.
     more: u64,
     acts: &'a [Act],
     networks: &'a [String],
@@ -177,7 +178,8 @@ impl Detector {
         })
     }
 
-    /// Takes over from a detector whose changes the state has not accepted: another leader was faster.
+    /// Takes over the unwritten alerts, the recent requests and the tokens of the detector `before`. That one's
+    /// transaction has conflicted, because another leader wrote first.
     pub fn replace(&mut self, before: Self) {
         for tracked in before.alerts.into_iter().filter(|tracked| tracked.written_ms == 0) {
             let id = self.next_id();
@@ -198,7 +200,7 @@ impl Detector {
     ) -> Result<(), Error> {
         let client = Client::of(activity);
         if activity.held_back > 0 {
-            // A client that only tries to log in has no valid token, but has a name too.
+            // A client that only tries to log in has no valid token, but the activity still has a display name for it.
             let client = Client { display_name: activity.display_name.clone(), ..client };
             let held_back = Finding::new(activity, activity.held_back, activity.held_back);
             self.raise(
@@ -323,7 +325,8 @@ impl Detector {
         activity: &Activity,
     ) {
         let learning_s = |rule| settings.tuning(rule).learning_s;
-        // A token without an entity that ends before it has a baseline would only fill the state.
+        // Keep no baseline for a token that has no entity and expires within the learning time. It would only fill
+        // the state.
         let is_brief = (1..=learning_s(Rule::FirstRead) * 1_000).contains(&activity.token_ttl_ms);
         if client.key().is_empty() || client.entity_id.is_empty() && is_brief {
             return;
@@ -346,7 +349,7 @@ impl Detector {
         self.raise(ctx, settings, Rule::NewNetwork, client, &finding);
     }
 
-    /// Raises an alert if an invalid token is one that was valid before, and has been revoked since.
+    /// Raises an alert if a client presents a token that was seen to be valid before, and has been revoked since.
     fn check_revoked_token(
         &mut self,
         ctx: &Context<'_>,
@@ -427,8 +430,8 @@ impl Detector {
         self.alerts.iter().rev().map(|tracked| &tracked.alert).find(is_same).map(|alert| alert.id)
     }
 
-    /// Raises a new alert, and returns its ID with `count`. If too many were raised in the last minute, the
-    /// alert is one about many clients.
+    /// Raises a new alert, and returns its ID and `count`. If too many alerts were raised in the last minute, this
+    /// uses the rule's shared alert about "(many clients)" instead, which may exist already.
     fn begin(&mut self, rule: Rule, client: &Client, now_ms: u64, repeat_ms: u64, count: u64) -> (u64, u64) {
         while self.raised_ms.front().is_some_and(|raised_ms| raised_ms + MINUTE_MS <= now_ms) {
             self.raised_ms.pop_front();

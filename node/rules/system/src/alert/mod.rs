@@ -43,7 +43,8 @@ pub const EVENT_TYPE: &str = "conclave/alert";
 /// Maximum number of example paths, and of example networks, in one alert.
 const EXAMPLES_MAX: usize = 10;
 
-/// Who an alert is about: an entity; else a token; else all clients without a valid token in a network.
+/// Who an alert is about. That is an entity if there is one, and else a token. All clients in one network that have
+/// no valid token count as one client.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Client {
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -102,8 +103,8 @@ pub struct Alert {
 }
 
 impl Alert {
-    /// Returns all fields but the accessor, which can revoke a token. This is for destinations with more
-    /// readers than the alerts API.
+    /// Returns all fields but the accessor, which can revoke a token. Use this for destinations that more people
+    /// can read than the alerts API.
     pub fn described(&self) -> Map<String, Value> {
         match self.details().to_json() {
             Value::Object(members) => members,

@@ -1,5 +1,5 @@
-//! Alerts about emergencies and the keys of nodes. Each is queued by a transaction, so it needs no audit device, and no failover
-//! loses it. The leader's detector takes it from there.
+//! Alerts about emergencies and the keys of nodes. Each is queued by a transaction, so it needs no audit device,
+//! and no failover loses it. The leader's detector takes the alerts out of the queue, and raises them.
 
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::scan::any_below;

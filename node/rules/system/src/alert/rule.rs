@@ -20,7 +20,8 @@ pub enum Rule {
     RootToken,
     AuditChanged,
     RevokedToken,
-    /// A node that cannot reach the others still accepts tokens that were revoked meanwhile.
+    /// A client reads at a node that cannot reach the others. Such a node still accepts tokens that were revoked
+    /// meanwhile.
     StaleReads,
     HeavyCaller,
     Emergency,
@@ -40,10 +41,10 @@ pub struct Tuning {
     pub repeat_s: u64,
 }
 
-/// What a rule goes by.
+/// What a rule measures to decide whether it raises an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Measure {
-    /// Any request of a kind.
+    /// Every request of the rule's kind counts, without a threshold.
     Each,
     /// A number of requests within a window.
     Rate { threshold: u64, window_s: u64 },
@@ -106,8 +107,8 @@ impl Rule {
         }
     }
 
-    /// Whether the rule is newer than release 0.3.0. That release cannot read a record that has such a rule
-    /// where it expects one, so these rules are stored in fields of their own.
+    /// Whether the rule is newer than release 0.3.0. That release could not read a record with an unknown rule in a
+    /// field that it knows, so these rules are stored in fields of their own.
     pub(super) fn is_later(self) -> bool {
         matches!(self, Self::HeavyCaller | Self::Emergency | Self::NodeKey)
     }

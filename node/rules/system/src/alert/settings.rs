@@ -18,7 +18,7 @@ use super::Client;
 use super::outbox::{ALERTS_WEBHOOK, Format, REQUESTS_WEBHOOK, Receiver, Subscription, Topic};
 use super::rule::{Rule, Tuning};
 
-/// A link must leave room for the text in a chat's message.
+/// Maximum length of the console's address. A link to it must leave room for the text in a chat's message.
 const CONSOLE_URL_BYTES_MAX: usize = 300;
 
 /// All settings, in one record: every node looks at it every second.
@@ -31,7 +31,7 @@ pub struct Settings {
     pub(super) silences: BTreeMap<String, Silence>,
     #[serde(default)]
     pub webhook: Option<Webhook>,
-    /// Gets the access and change requests of projects.
+    /// The webhook that gets the access requests and change requests of projects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_webhook: Option<Webhook>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -50,7 +50,7 @@ pub struct Settings {
 pub struct WebhookRequest {
     /// Where messages are posted. A new webhook needs it.
     url: Option<String>,
-    /// The CAs to trust for it, as PEM.
+    /// The CAs to trust for TLS to `url`, in PEM.
     ca_cert: Option<String>,
     /// The key that signs the requests. Default: the server makes one and returns it.
     secret_key: Option<Zeroizing<String>>,
@@ -69,7 +69,7 @@ pub struct Webhook {
     /// The scheme, host and port of links to the console.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub console_url: Option<String>,
-    /// Who has chosen the URL. Release 0.5 drops the field.
+    /// Who has chosen the URL. Release 0.5 does not know this field, and drops it when it writes the settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maker: Option<Maker>,
 }

@@ -28,7 +28,8 @@ const FRESH_S: u64 = KEPT_S / 2;
 const ENTRY_BYTES: usize = 20;
 /// The most entries in one batch.
 pub const BATCH_MAX: usize = 2_000;
-/// A batch with fewer entries is small, and this many small batches are merged into one.
+/// A batch with fewer entries than this is small. Once there are `SMALL_BATCHES_MAX` small batches, they are merged
+/// into one.
 const SMALL: usize = 100;
 const SMALL_BATCHES_MAX: usize = 64;
 

@@ -1,5 +1,6 @@
-//! Heads of audit logs, kept in the replicated state: changing a node's files does not change the
-//! heads that a majority of the nodes has noted.
+//! Keeps the *heads* of audit logs in the replicated state. A head is the newest hash of a log's chain, with the
+//! number of its line. Somebody who changes a node's files cannot change the heads that a majority of the nodes has
+//! stored.
 
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Context, Error};
@@ -8,12 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use super::chain::Head;
 
-/// Maximum number of heads that are kept of an audit log since it was last opened. The newest proves all
+/// Maximum number of heads that are kept for the time since an audit log was last opened. The newest proves all
 /// lines before it, and the older ones show since when a log has been replaced.
 const HEADS_OPEN_MAX: usize = 16;
-/// Maximum number of earlier openings of an audit log whose last head is kept. When a log is reopened, its
-/// chain continues from what its files say, so its lines could have been rewritten while it was closed. Heads
-/// that are noted after that must not push out those noted before.
+/// Maximum number of earlier openings of an audit log whose last head is kept. When a log is reopened, its chain
+/// continues from what its files say, so its lines could have been rewritten while it was closed. So heads from
+/// after the reopening must not push out those from before it.
 const HEADS_CLOSED_MAX: usize = 64;
 /// Maximum number of heads in total, so that the record stays small. The oldest are dropped first, such as
 /// those of audit logs that are long gone.
@@ -21,7 +22,7 @@ const HEADS_MAX: usize = 1_024;
 /// The path that the record is sealed with.
 const PATH: &str = "audit-anchors";
 
-/// The newest line of an audit log.
+/// The head of an audit log, and the opening of the log that it belongs to.
 pub struct LogHead {
     pub head: Head,
     /// Identifies one opening of the audit log. It is drawn anew each time that the log is opened.
@@ -96,8 +97,8 @@ fn thin_out(heads: Vec<Anchor>, opening: u64) -> Vec<Anchor> {
     closed.reverse();
 
     while closed.len() > HEADS_CLOSED_MAX {
-        // Drop the head whose neighbours are nearest in time, so that restarting the node often pushes out no
-        // old head.
+        // Drop the head whose neighbours are nearest in time, so that frequent restarts of a node cannot push out
+        // the old heads.
         let gap_ms = |at: &usize| closed[at + 1].noted_ms.saturating_sub(closed[at - 1].noted_ms);
         let Some(crowded) = (1..closed.len() - 1).min_by_key(gap_ms) else { break };
         closed.remove(crowded);

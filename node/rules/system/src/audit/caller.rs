@@ -30,8 +30,8 @@ pub struct Caller<'a> {
 
 /// The serialized JSON members that describe a caller in each of their records. Each begins with a comma.
 pub(super) struct CallerFields {
-    /// The token entry that is described. The cache is keyed by its address, so it is kept alive here to stop
-    /// another entry from getting that address.
+    /// The token entry that is described. The cache's key is the entry's address in memory. The entry is kept alive
+    /// here, so that no other entry can get that address.
     entry: Arc<TokenEntry>,
     resolved: Option<Arc<ResolvedEntity>>,
     /// The `client_id` member of the record's `request` object. `tokens` has that object's members for the
@@ -44,7 +44,7 @@ pub(super) struct CallerFields {
     after_verdict: Vec<u8>,
 }
 
-/// Descriptions of recent callers, by the addresses of their tokens' entries.
+/// Descriptions of recent callers, by the memory addresses of their tokens' entries.
 pub(super) struct Callers(Cache<usize, Arc<CallerFields>>);
 
 impl Default for Callers {

@@ -6,9 +6,9 @@
 //! ```
 //!
 //! The lines of one request are written together and share a hash. The last of them states that hash and the
-//! previous one. The hash is BLAKE2b-256(previous || BLAKE2b-256(lines)), where the lines run from the start
-//! of the first up to the comma before `"previous"`. So a hash proves everything before it, and the head
-//! alone proves the whole audit log, if it is kept where the writer of the lines cannot reach it.
+//! previous one. The hash is BLAKE2b-256(previous || BLAKE2b-256(lines)), where the lines run from the start of the
+//! first up to the comma before `"previous"`. So a hash proves everything before it. The newest hash, the *head*,
+//! proves the whole audit log, if a copy of it is kept where the writer of the lines cannot reach it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub const HASH_BYTES: usize = 32;
 
 /// Maximum length of a node's or device's name when a line is parsed, in bytes. Real names are shorter.
 const NAME_BYTES_MAX: usize = 256;
-/// Expected size of the link at the end of a line, in bytes.
+/// Expected size of a line's link, which is its last member `chain`, in bytes.
 const LINK_BYTES_EXPECTED: usize = 384;
 /// The number of requests whose lines are hashed at once: enough to hash them in parallel, and few enough
 /// that the processor's cache still has what was just written.
@@ -76,8 +76,8 @@ impl Chain {
         self.number
     }
 
-    /// Appends to `out` the lines of requests, each given as its records, which are JSON objects.
-    /// Each line ends with a newline.
+    /// Appends the lines of `requests` to `out`. Each request is given as its records, which are JSON objects. Each
+    /// line ends with a newline.
     pub fn link<'r, R>(&mut self, requests: impl IntoIterator<Item = R>, out: &mut Vec<u8>)
     where
         R: IntoIterator<Item = &'r [u8]>,
@@ -236,7 +236,7 @@ pub(super) fn read(line: &[u8]) -> Option<Link> {
     let object = line.strip_suffix(b"}")?.get(begin + LINK.len() - 1..)?;
     let LinkJson { node, device, number, previous, hash } = serde_json::from_slice(object).ok()?;
 
-    // No audit log gets that far, and the next line could not be numbered.
+    // The number `u64::MAX` is refused: no audit log gets that long, and the next line could not be numbered.
     if node.len().max(device.len()) > NAME_BYTES_MAX || number == u64::MAX {
         return None;
     }
@@ -270,8 +270,9 @@ impl Head {
     }
 }
 
-/// Examines the end of an audit log after a crash. Returns the number of intact bytes, and the offset of the
-/// last group of lines that was written together. Lines after that were never acknowledged.
+/// Examines the end of an audit log after a crash. Returns the offsets at which the last complete group of lines
+/// ends and begins, in that order. A group is the lines that were written together. Anything after its end was
+/// never acknowledged.
 pub fn newest(text: &[u8]) -> (usize, usize) {
     let end = without_open_lines(text, line_begin(text));
     (end, without_open_lines(text, previous_line_begin(text, end).unwrap_or(0)))

@@ -1,5 +1,5 @@
-//! Describes the tokens that an answer hands out in its record: for whom and for what they were
-//! made, but never the tokens themselves.
+//! Describes in an audit record the tokens that a response hands out. The record says for whom and for what they
+//! were made, but never has the tokens in clear.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -38,8 +38,8 @@ pub struct Salt {
 pub(super) enum Texts {
     /// Secrets. Nothing may depend on their content, not even timing.
     Secrets,
-    /// Valid tokens, their accessors, and their properties, most of which are also recorded in clear. These
-    /// are repeated often and impossible to guess, so their hashes may be cached.
+    /// Valid tokens, their accessors, and their properties. These texts are repeated often, and their hashes may be
+    /// cached: tokens and accessors cannot be guessed, and most properties are recorded in clear too.
     OfTokens,
 }
 
@@ -92,8 +92,8 @@ impl Salt {
         }
     }
 
-    /// Appends a string that is a value: times in clear, so that a reader of the audit log can
-    /// follow them, and the hash of all others.
+    /// Appends a string value. A time is written in clear, so that a reader of the audit log can follow it. Any
+    /// other string is hashed.
     pub(super) fn write_value(&self, texts: Texts, text: &str, out: &mut Vec<u8>) {
         if !is_time(text) {
             return self.write_text(texts, text, out);

@@ -36,8 +36,8 @@ pub(super) fn each_member(json: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     })
 }
 
-/// The kind of a token. The scanner keeps the token's position, so this fits into a register, which saves a
-/// sixth of the time to make records.
+/// The kind of a token. The token's position is kept in the scanner and not here, so that this type fits into a
+/// register. That saves a sixth of the time that making a record takes.
 #[derive(Clone, Copy)]
 pub(super) enum Token {
     /// One of `{}[],:`.
@@ -136,7 +136,7 @@ impl<'j> Scanner<'j> {
     fn mark(&mut self, byte: u8) -> Result<Token, NotRewritten> {
         self.at += 1;
         match byte {
-            // JSON parsers go no deeper than that either.
+            // `objects` has room for 128 levels of nesting. JSON parsers go no deeper either.
             b'{' | b'[' if self.depth == u128::BITS => return Err(NotRewritten),
             b'{' | b'[' => {
                 self.depth += 1;
@@ -166,7 +166,7 @@ impl<'j> Scanner<'j> {
                     self.has_escapes = true;
                     self.at += 2;
                 }
-                // A record must stay on one line of the audit log.
+                // A control character is refused, because a record must stay on one line of the audit log.
                 _ => return Err(NotRewritten),
             }
         }
@@ -226,8 +226,8 @@ fn plain_bytes(text: &[u8]) -> usize {
 /// some later bytes.
 fn special_bytes(word: u64) -> u64 {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
-    // Subtracting a greater value from a byte borrows and sets its highest bit. The borrow may also set that
-    // bit in the next byte.
+    // Subtracting a greater value from a byte causes a borrow, and sets the byte's highest bit. The borrow may also
+    // set that bit in the next byte.
     let below = |word: u64, than: u8| word.wrapping_sub(ONES * u64::from(than)) & !word;
     let equal = |to: u8| below(word ^ (ONES * u64::from(to)), 1);
     (below(word, 0x20) | equal(b'"') | equal(b'\\')) & (ONES << 7)

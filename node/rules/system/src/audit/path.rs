@@ -7,11 +7,11 @@ use conclave_access::identity::TOKEN_MOUNT_PATH;
 
 use super::hash::Salt;
 
-/// Routes after which early releases of Vault took a token. Whatever follows them is hidden, because an
-/// imported token can have any form.
+/// The routes in which early releases of Vault took a token as the rest of the path. Whatever follows them is
+/// hidden, because an imported token can have any form.
 const TOKEN_ROUTES: [&str; 7] =
     ["lookup/", "lookup-self/", "renew/", "renew-self/", "revoke/", "revoke-self/", "revoke-orphan/"];
-/// The prefixes before the dot of our, OpenBao's and Vault's tokens.
+/// The prefixes that the tokens of Conclave, OpenBao and Vault have before their dot.
 const TOKEN_PREFIXES: [&str; 6] = ["s", "b", "r", "hvs", "hvb", "hvr"];
 const RANDOM_CHARACTERS_MIN: usize = 24;
 

@@ -1,8 +1,8 @@
 //! Caches the hashed data of large reads. A service reads the same fifty keys again and again, and hashing each
 //! of them takes longer than the rest of its record.
 //!
-//! The time of a read reveals whether its data was cached. So an entry belongs to one path, and only a caller
-//! who has just been sent that data from that path can tell.
+//! The time of a read reveals whether its data was cached. So each entry of the cache belongs to one path. The
+//! timing then tells something only to a caller who has just been sent that data from that path.
 
 use std::hash::Hash;
 use std::ops::RangeInclusive;
@@ -13,7 +13,7 @@ use quick_cache::sync::Cache;
 use siphasher::sip128::{Hasher128 as _, SipHasher24};
 use zeroize::Zeroizing;
 
-/// The sizes of JSON that are cached. Less is hashed as quickly as it is looked up.
+/// The sizes of JSON that are cached. Smaller JSON is hashed as quickly as it would be looked up.
 const CACHED_BYTES: RangeInclusive<usize> = 512..=32 * 1024;
 const CACHE_BYTES: u64 = 4 * 1024 * 1024;
 const ENTRIES_EXPECTED: usize = 1_024;
@@ -24,7 +24,7 @@ const KEY_BYTES: usize = 16;
 #[derive(Clone, Copy, Hash)]
 pub(super) struct ReadPath(u128);
 
-/// The entries have only what the audit log has too, and are found by a keyed hash.
+/// The cache. Its entries contain nothing that is not in the audit log too, and their keys are keyed hashes.
 pub(super) struct Reads {
     key: Zeroizing<[u8; KEY_BYTES]>,
     hashed: Cache<u128, Arc<[u8]>, ByLength>,

@@ -1,5 +1,5 @@
-//! The record that a node writes before it deletes old files of an audit log. It is part of the hash chain, so verification can tell
-//! that deletion from any other.
+//! The record that a node writes before it deletes old files of an audit log. It is part of the hash chain, so
+//! verification can tell the node's own deletion from any other.
 
 use super::json::members;
 use super::write::{member, time};
@@ -33,7 +33,7 @@ impl Retention {
 
     /// Parses a line of an audit log. Returns `None` if the line is another kind of record.
     pub fn parse(line: &[u8]) -> Option<Self> {
-        // The type is the second member: the rest of other lines is not parsed.
+        // Read the type first. It is the second member, so little of a line of another type is parsed.
         let [kind] = members(line, ["type"]);
         if !is_text(kind, RETENTION) {
             return None;

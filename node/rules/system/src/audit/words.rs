@@ -11,8 +11,8 @@ use super::hash::QuotedHash;
 
 /// Maximum number of cached words.
 const WORDS_MAX: usize = 4096;
-/// Only a keyed hash of each word is kept (SipHash, the quickest for short texts), long enough that
-/// no two words ever share one.
+/// The cache's key for a word: a keyed hash, which is long enough that no two words share one. It is made with
+/// SipHash, which is the quickest for short texts.
 type Name = u128;
 /// Length of SipHash's key.
 const KEY_BYTES: usize = 16;

@@ -22,7 +22,7 @@ pub(super) fn object<T>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> T
     result
 }
 
-/// Appends a member whose text is one of this program's own, which need no escapes.
+/// Appends a member whose value is a constant of this program, and so needs no escapes.
 pub(super) fn word(name: &str, value: &'static str, out: &mut Vec<u8>) {
     debug_assert!(value.bytes().all(|byte| byte >= b' ' && !b"\"\\".contains(&byte)));
     key(name, out);

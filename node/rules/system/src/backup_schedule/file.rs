@@ -1,5 +1,5 @@
-//! The names of backup files. Retention deletes by them, so a name has the cluster and the schedule
-//! that the file belongs to.
+//! The names of backup files. Old backups are found and deleted by their names, so a name says which cluster and
+//! schedule the file belongs to.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -43,8 +43,8 @@ impl Series {
         (parsed.strftime(TIME_FORMAT).to_string() == time).then(|| parsed.as_second())
     }
 
-    /// The files among `names` to delete, oldest first, so that `retain` are left of those up to
-    /// `newest`. Newer files are left to the retention of a later backup.
+    /// Returns the files among `names` to delete, the oldest first. Of the files that are not newer than `newest`,
+    /// the last `retain` are kept. Newer files are left to the retention of a later backup.
     pub fn surplus<'n>(
         &self,
         names: impl IntoIterator<Item = &'n str>,

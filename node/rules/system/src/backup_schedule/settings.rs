@@ -7,7 +7,7 @@ use conclave_schema::{Choice, Deferred, Either, Invalid, Object, OneOf, Request,
 const TEXT_BYTES_MAX: usize = 1_024;
 const AUTHORITIES_BYTES_MAX: usize = 64 * 1024;
 
-/// All settings. Those of the other storage type are not read.
+/// The settings of all storage types. Only those of a schedule's own type are read.
 pub const FIELDS: Groups = &[ScheduleRequest::FIELDS, LocalRequest::FIELDS, S3Request::FIELDS];
 
 #[derive(Request)]
@@ -48,7 +48,7 @@ pub struct S3Request {
     /// The name of the bucket.
     #[api(with = line)]
     pub aws_s3_bucket: Option<String>,
-    /// The bucket's region. Default with an endpoint: `us-east-1`.
+    /// The bucket's region. If an endpoint is given, the default is `us-east-1`.
     #[api(with = line)]
     pub aws_s3_region: Option<String>,
     /// The address of an S3-compatible store, instead of AWS.
@@ -58,11 +58,11 @@ pub struct S3Request {
     pub aws_s3_disable_tls: Option<bool>,
     /// Name the bucket in the URL's path, not in its host.
     pub aws_s3_force_path_style: Option<bool>,
-    /// Have the store encrypt the files with its own key too.
+    /// Whether the store should also encrypt the files, with its own key.
     pub aws_s3_server_side_encryption: Option<bool>,
-    /// Have the store encrypt the files with a KMS key too.
+    /// Whether the store should also encrypt the files, with a KMS key.
     pub aws_s3_enable_kms: Option<bool>,
-    /// That KMS key. Default: the store's.
+    /// The KMS key for `aws_s3_enable_kms`. Default: the store's own KMS key.
     #[api(with = deferred_line)]
     pub aws_s3_kms_key: Deferred<Option<String>>,
     /// The CAs to trust for the store, as PEM.
@@ -71,7 +71,7 @@ pub struct S3Request {
     /// The ID of an access key. Default: the node's own credentials.
     #[api(with = line)]
     pub aws_access_key_id: Option<String>,
-    /// The secret of that access key.
+    /// The secret that belongs to `aws_access_key_id`.
     #[api(secret, with = line)]
     pub aws_secret_access_key: Option<String>,
     /// The session token, if the key is a temporary one.
@@ -79,7 +79,7 @@ pub struct S3Request {
     pub aws_session_token: String,
 }
 
-/// As Vault shows it, without any credential.
+/// A schedule in the form that Vault returns, without any credentials.
 #[derive(Response)]
 pub struct BackupSchedule {
     /// In seconds.
@@ -94,7 +94,7 @@ pub struct BackupSchedule {
 
 #[derive(Response)]
 pub struct LocalSettings {
-    /// In bytes. 0: no limit.
+    /// The most bytes that local backups may take. 0 means no limit.
     pub local_max_space: u64,
 }
 

@@ -1,7 +1,7 @@
 //! Access keys: an id, and either a secret that signs AWS's requests or the public key of a Google service account.
 //!
-//! A key has an orphan token of its own, which lasts as long as the key and never leaves the cluster; or it stands for the token of
-//! its creator.
+//! Each key stands for a token. That is either its creator's token, or an orphan token of its own, which lasts as
+//! long as the key and never leaves the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const ID_ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 pub(super) const SECRET_CHARACTERS: usize = 40;
 const POLICIES_MAX: usize = 256;
 const LISTED_MAX: usize = 100_000;
-/// A century, so that no sum of times overflows.
+/// The longest lifetime of a key. It is a century, so that no sum of times overflows.
 const TTL_S_MAX: u64 = 100 * 366 * 24 * 3_600;
 /// The fields that describe the token of a key.
 const TOKEN_FIELDS: [&str; 5] = ["entity", "role", "policies", "ttl", "bound_cidrs"];
@@ -329,7 +329,8 @@ pub fn revoke(ctx: &mut Context<'_>, id: &str) -> Result<Plan, Error> {
     let mut txn = Txn::default();
     let key = match find(ctx, id) {
         Err(Error::NotFound) => {
-            // A restore may have removed the key as too new, and undoing that must not bring it back.
+            // A restore may have removed the key because it was newer than the backup. Undoing that restore must
+            // not bring the key back.
             restore::end_rolled_back(ctx.view, &mut txn, &record_key(ctx.barrier, id))?;
             return if txn.is_empty() {
                 Err(Error::NotFound)

@@ -114,8 +114,8 @@ fn key_references(
     Ok(targets.map(|target| (format!("{ACCESS_KEY_PATH}/{}", key.id), target)).collect())
 }
 
-/// Returns the mounts that the settings name, unless they are the defaults: nobody misses the default mount
-/// of an API that is not in use.
+/// Returns the mounts that the settings name, except for default ones. A default mount may well be missing, because
+/// its API may not be in use.
 fn mount_references(
     _: &Context<'_>,
     _: &MountTable,

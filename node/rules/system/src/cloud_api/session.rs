@@ -1,4 +1,5 @@
-//! STS's temporary credentials. Nothing is stored: the session token carries the secret key and the token of the login, sealed.
+//! STS's temporary credentials. Nothing is stored: the session token carries the secret key and the token of the
+//! login in encrypted form.
 
 use std::ops::RangeInclusive;
 
@@ -57,7 +58,7 @@ impl Session {
         Self::open_any(barrier, session_token).filter(|session| session.id == id)
     }
 
-    /// Opens a session token whatever its key, for one that has leaked without it.
+    /// Opens a session token without checking the ID of its key. This is for a token that has leaked without that ID.
     pub fn open_any(barrier: &Barrier, session_token: &[u8]) -> Option<Self> {
         let payload = barrier.open_carried(Carried::AwsSession, &BASE64.decode(session_token).ok()?)?;
         serde_json::from_slice(&payload).ok()

@@ -20,7 +20,8 @@ const SIGNED_HEADERS_MAX: usize = 64;
 const CACHED_KEYS_MAX: usize = 4_096;
 const DATE: &str = "x-amz-date";
 const BODY_HASH: &str = "x-amz-content-sha256";
-/// A signature without one of these could be used for another server, time, operation or session.
+/// The headers that must be signed if the request has them. Otherwise the signature could be used for another
+/// server, time, operation or session.
 const MUST_BE_SIGNED: [&str; 4] = ["host", DATE, "x-amz-target", "x-amz-security-token"];
 
 type HmacSha256 = Hmac<Sha256>;

@@ -35,8 +35,9 @@ pub fn creates(ctx: &Context<'_>, owner: &Identified, path: &str) -> Result<bool
 ///
 /// # Errors
 /// [`Error::Denied`]: the permit is for another operation. [`Error::Invalid`], [`Error::NotFound`],
-/// [`Error::Unsupported`], [`Error::TooLarge`]: as the rules say. [`Error::Corrupt`],
-/// [`Error::View`]: the stored state is damaged or cannot be read.
+/// [`Error::Unsupported`], [`Error::TooLarge`]: the request is refused, for example because its token is a batch
+/// token or its secret does not exist. [`Error::Corrupt`], [`Error::View`]: the stored state is damaged or cannot
+/// be read.
 pub fn handle(
     ctx: &mut Context<'_>,
     permit: &Permit,
@@ -103,7 +104,7 @@ fn change(
 ) -> Result<Plan, Error> {
     let hash = owner.hash();
     let found = cubbyhole::load(ctx, &hash)?;
-    // An expired record that still exists belongs to a token that has expired, too.
+    // If the record has expired but is still stored, its token has expired too.
     let (mut kept, revision) = found.map(|found| (found.value, found.revision)).unwrap_or_default();
     edit(&mut kept);
 

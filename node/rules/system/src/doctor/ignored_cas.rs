@@ -1,4 +1,4 @@
-//! Finds stored settings that name a CA and do not use it, by the table of record types.
+//! Finds stored settings that name a CA but do not use it. The table of record types says which settings to check.
 
 use std::ops::ControlFlow;
 

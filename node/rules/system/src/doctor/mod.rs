@@ -22,10 +22,10 @@ use conclave_schema::Choice as _;
 
 use crate::backup_schedule::{CONFIGURED, Schedule, Schedules, status};
 
-/// How long before its end a certificate is a finding.
+/// How long before its expiry a certificate is reported.
 const CERTIFICATE_WARNING_MS: u64 = 14 * DAY_MS;
-/// How long before its end a token is a finding. That applies only to a token that was made to last at least
-/// four times as long, whose holder does not seem to renew it.
+/// How long before its expiry a token is reported. This applies only to a token that did not come from a login, and
+/// whose lifetime is at least four times as long. The holder of such a token does not seem to renew it.
 const TOKEN_WARNING_MS: u64 = 7 * DAY_MS;
 /// The last backup may be this many intervals old, plus `BACKUP_GRACE_MS` while the next one is made.
 const BACKUP_INTERVALS_MAX: u64 = 2;
@@ -52,7 +52,8 @@ impl Examiner<'_> {
         }
 
         let folder = path.trim_end_matches(|sign| sign != '/');
-        // An object with both a name and an ID is listed elsewhere too.
+        // An object with both a name and an ID is also listed in a second folder. The right to list either folder
+        // is enough.
         let other = folder.replace("/id/", "/name/").replace("/issuer/", "/issuers/");
         self.could(ctx, Operation::Read, path)
             || [folder, other.as_str()].iter().any(|list| self.could(ctx, Operation::List, list))
@@ -234,7 +235,7 @@ impl AccessFindings {
             }
 
             let is_ending = token.expires_at_ms > 0 && token.expires_at_ms < now_ms + TOKEN_WARNING_MS;
-            // A client that has logged in can log in again.
+            // Tokens from logins are not reported, because their clients can log in again.
             if is_ending && token.entry.login.is_none() && token.entry.ttl_ms >= 4 * TOKEN_WARNING_MS {
                 let case = format!("{name} ({holder}) at {}", shown(token.expires_at_ms));
                 let lifetime_s = token.entry.ttl_ms / 1_000;
@@ -280,7 +281,7 @@ impl AccessFindings {
     }
 }
 
-/// The first of many cases with their remedies, and the number of all.
+/// The first few cases of a problem with their remedies, and the total number of cases.
 #[derive(Default)]
 struct Examples {
     named: Vec<String>,

@@ -1,4 +1,5 @@
-//! Finds each reference whose target is gone, by the table of record types, and the way to get the target back.
+//! Finds each reference whose target is gone, and the way to get the target back. The table of record types says
+//! which references a record has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

@@ -16,7 +16,7 @@ const REASON_BYTES_MAX: usize = 256;
 
 #[derive(Request)]
 pub struct HoldMountsRequest {
-    /// The mounts to hold, in addition to those that are held.
+    /// The mounts to hold, in addition to those that are held already.
     #[api(required)]
     mounts: Vec<String>,
     /// A note for the operator who finds the hold.

@@ -18,7 +18,7 @@ const LOOKS_MAX: usize = 10_000;
 /// The work that is due by now.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// The number of revocations that wait for the end of the hold. `rotations` is the same for rotations.
+    /// The number of revocations that wait for the end of the hold. `rotations` counts the rotations that wait.
     pub revocations: u64,
     pub rotations: u64,
     /// Whether more work may be due than was counted.
@@ -37,7 +37,8 @@ pub fn applies_to(hold: &Hold, ctx: &Context<'_>, engines: Engines, entry: &Entr
                 return Ok(false);
             }
 
-            // A request that the backup has caught halfway was made to the other cluster.
+            // A rotation that a client has requested does not wait, unless it came with the backup. It was then
+            // requested from the cluster that made the backup.
             let is_restored = hold.scope == Scope::Cluster && entry.revision < hold.revision;
             Ok(is_restored || !engine.is_requested(ctx, mount_uuid, name)?)
         }
@@ -47,9 +48,11 @@ pub fn applies_to(hold: &Hold, ctx: &Context<'_>, engines: Engines, entry: &Entr
         // A token's entry revokes no secret itself. It only leads to entries for owners of leases, which are
         // judged below.
         (Item::Token(_), _) => Ok(false),
-        // Clients use imported tokens here, and expect that revoking one ends its leases.
+        // If only some mounts are held, the end of a token is not held. Clients use their imported tokens at this
+        // cluster, and expect that revoking one ends its leases.
         (Item::Owner(owner), Scope::Mounts(held)) if !held.contains(owner) => Ok(false),
-        // The end of a token or of a mount would take the other cluster's users with it.
+        // The end of a token or mount revokes its leases. That must wait if it would drop a user that the other
+        // cluster still needs.
         (Item::Owner(owner), _) => {
             let mut keeps_any = false;
             secret::each_of(ctx.view, ctx.barrier, owner, |found| {

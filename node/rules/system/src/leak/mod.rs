@@ -1,7 +1,8 @@
-//! A leaked credential in the state: what it is, what descends from it, and the transaction that ends both.
+//! Identifies a leaked credential, finds the credentials that descend from it, and plans the transaction that ends
+//! them all.
 //!
-//! Records name their makers. Those of earlier releases do not, and a credential that has ended has no record at all: for these the
-//! server adds the hashes that it finds in the audit logs.
+//! A credential's record names its makers. But records of earlier releases do not, and a credential that has ended
+//! has no record at all. For these two cases, the server adds the hashes that it finds in the audit logs.
 
 mod pasted;
 
@@ -23,11 +24,11 @@ use crate::credentials::{self, Credentials, Found, Tally};
 use crate::undo::on_view;
 
 const ACCESSOR_CHARS: usize = 24;
-/// Maximum number of records that restores have removed and that are examined. The response says to ask again
-/// after an undo.
+/// Limits how many of the records that restores have removed are searched for the leak. The response tells the
+/// operator to repeat the request after a restore is undone.
 const ROLLED_BACK_MAX: usize = 100_000;
 
-/// All that a leaked credential and its descendants are known by.
+/// All texts, IDs and hashes that identify a leaked credential and its descendants.
 #[derive(Default)]
 pub struct Leak {
     /// Every text in the pasted input that may be the credential.
@@ -36,8 +37,8 @@ pub struct Leak {
     pub is_several: bool,
     /// The public IDs of the leaked credential.
     pub ids: BTreeSet<String>,
-    /// The IDs of descendants that were found earlier. They are needed because a long chain of makers loses
-    /// its middle.
+    /// The IDs of descendants that were found earlier. They are needed because a record keeps only the start and
+    /// the end of a long chain of makers.
     pub made_ids: BTreeSet<String>,
     /// The hashes of the credential, as the audit devices in `devices` write them. `made_hashes` has those of
     /// its descendants.
@@ -46,7 +47,7 @@ pub struct Leak {
     pub devices: BTreeSet<String>,
 }
 
-/// What one view has of a leak.
+/// The leaked credential and its descendants, as one view of the state has them.
 #[derive(Default)]
 pub struct Extent {
     /// The credential itself, if it has a record. A text may have several.
@@ -67,7 +68,8 @@ impl Leak {
         let mut leak = Self::default();
         let mut certain = BTreeSet::new();
         for text in texts {
-            // Records name people too, whom only offboarding may end.
+            // Skip texts that name a person. Records name people as makers too, but only offboarding may end what a
+            // person has made.
             let is_person = text.starts_with("auth/")
                 || ResolvedEntity::load(ctx.view, ctx.barrier, &text)?.is_some()
                 || former::load(ctx.view, ctx.barrier, &text)?.is_some();
@@ -175,7 +177,8 @@ impl Leak {
 
         for id in self.ids.union(&extent.maker_ids) {
             credentials::revoke_unstored(ctx, &mut txn, id)?;
-            // A restore may have removed the credential as too new, and undoing that would bring it back.
+            // A restore may have removed the credential because it was newer than the backup. Undoing that restore
+            // must not bring it back.
             for kind in [Kind::Token, Kind::AccessKey] {
                 restore::end_rolled_back(ctx.view, &mut txn, &ctx.barrier.key(kind, [id.as_str()]))?;
             }
@@ -189,14 +192,14 @@ impl Leak {
         Ok(txn)
     }
 
-    /// Returns the keys of the records that ending the leak would delete, if the records that restores have
-    /// removed as too new were back.
+    /// Restores remove the records that are newer than their backups. Returns the keys of the records that ending
+    /// the leak would delete if those records were back.
     fn rolled_back_keys(&self, ctx: &mut Context<'_>, all: Credentials<'_>) -> Result<Vec<Vec<u8>>, Error> {
         let prefix = restore::rolled_back_key(&[]);
         let mut back = Txn::default();
         for kind in [Kind::AccessKey, Kind::SecretId, Kind::SecretIdAccessor, Kind::Token] {
             scan(ctx.view, &restore::rolled_back_key(&[kind.byte()]), None, |key, record| {
-                // Skip the notes whose content is withheld.
+                // Skip a removed record if the restore kept only a placeholder for its content.
                 if ctx.barrier.open(&key[prefix.len()..], &record.sealed).is_ok() {
                     back.put_until(key[prefix.len()..].to_vec(), record.sealed.clone(), record.expires_at_ms);
                 }

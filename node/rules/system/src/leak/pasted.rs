@@ -7,7 +7,8 @@ use conclave_kernel::Error;
 const TEXT_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of candidates. Each may cost a search of all leases and keys.
 const CANDIDATES_MAX: usize = 32;
-/// Shorter words beside a credential are names and labels.
+/// The minimum length of a word that may be a credential. Shorter words in a pasted text are taken for names and
+/// labels.
 const WORD_CHARS_MIN: usize = 16;
 const ACCESS_KEY_CHARS: usize = 20;
 

@@ -45,7 +45,7 @@ enum CountedLeases {
 
 #[derive(Response)]
 pub struct LeaseCounts {
-    /// By the accessor of the mount.
+    /// The number of leases of each mount, by the mount's accessor.
     counts: BTreeMap<String, u64>,
     lease_count: u64,
 }
@@ -69,7 +69,7 @@ enum ListedLeases {
 
 #[derive(Response)]
 pub struct IrrevocableLeases {
-    /// With those beyond the limit.
+    /// The number of irrevocable leases, including those beyond the limit.
     lease_count: usize,
     leases: Vec<IrrevocableLease>,
 }
@@ -77,13 +77,13 @@ pub struct IrrevocableLeases {
 #[derive(Response)]
 struct IrrevocableLease {
     lease_id: String,
-    /// The accessor of its mount. Null if that is gone.
+    /// The accessor of the lease's mount, or null if the mount is gone.
     mount_id: Option<String>,
     error: String,
 }
 
-/// Renews the lease `id`. `changed` is the result of the change in another system that an earlier decision of
-/// this request has asked for.
+/// Renews the lease `id`. If the renewal needs a change in another system, the first call asks for that change, and
+/// the second gets its result in `changed`.
 pub fn renew(
     ctx: &mut Context<'_>,
     engines: Engines,
@@ -156,8 +156,9 @@ fn renew_secret(
         return Err(Error::invalid("lease is not renewable"));
     }
 
-    // The other cluster may have granted more time since the backup, which this renewal would take away in the database.
-    // After an import or a promotion, though, clients move here before the hold ends.
+    // A held copy of another cluster renews none of that cluster's leases. That cluster may have extended the lease
+    // since the backup, and a renewal here would shorten it again in the database. A hold after an import or a
+    // promotion allows renewals, because clients move here before it ends.
     if Hold::load(ctx.view, ctx.barrier)?.is_some_and(|hold| hold.is_copy() && hold.keeps(&found)) {
         return Err(Error::invalid(
             "this lease came with another cluster's backup, and cannot be renewed while this cluster is held: \
@@ -168,12 +169,12 @@ fn renew_secret(
     let max_ttl_s = lease.max_ttl_s.min(mount.effective_max_lease_s());
     let mut latest_ms = lease.issued_ms.saturating_add(max_ttl_s * MS_PER_S);
     if lease.is_imported {
-        // The other server's configuration file may have allowed more than this cluster's.
+        // The server that the lease was imported from may have allowed a longer lifetime than this cluster does.
         latest_ms = latest_ms.max(lease.expires_ms);
     }
     let asked_s = if increment_s > 0 { increment_s } else { lease.ttl_s };
     let asked_ms = ctx.now_ms.saturating_add(asked_s.saturating_mul(MS_PER_S));
-    // A renewal never takes time away that was given.
+    // A renewal does not shorten the lease, unless the lease ends after `latest_ms`.
     let expires_ms = asked_ms.min(latest_ms).max(lease.expires_ms.min(latest_ms));
     if expires_ms <= ctx.now_ms {
         return Err(Error::invalid("past the max TTL, cannot renew"));

@@ -1,4 +1,5 @@
-//! Finds the revocations of very many leases that have ended at once, so that their secrets go before their records do.
+//! When very many leases have ended at once, finds the changes that revoke their secrets. The secrets can then be
+//! revoked before the leases' records are deleted.
 //!
 //! A database drops users faster than the cluster deletes leases, and access should end first. Nothing is written here: each
 //! lease is still due, and a leader that does not know of its revocation repeats it.
@@ -11,7 +12,7 @@ use conclave_kernel::{Context, Error, hold};
 
 use super::expiry;
 
-/// Revocations that can share transactions.
+/// One page of revocations that the other system can make together, in shared transactions.
 pub struct Page {
     /// Each revocation with the id of its lease.
     pub revocations: Vec<(String, ExternalChange)>,
@@ -43,7 +44,7 @@ pub fn page(
     };
 
     let mut revocations = Vec::new();
-    // Leases that fit on one page are gone in a moment anyway.
+    // If all leases fit on one page, they need no bulk revocation: they are revoked one by one in a moment.
     if from.is_none() && next.is_none() {
         return Ok(Page { revocations, next });
     }
@@ -53,7 +54,7 @@ pub fn page(
         if let Some(found) = secret::find(ctx.view, ctx.barrier, &id)?
             && !hold.as_ref().is_some_and(|hold| hold.keeps(&found))
             && has_ended(ctx, &found.lease)?
-            // A failure is noted when the lease has its turn.
+            // An error is ignored here. It is recorded when the lease is revoked on its own.
             && let Ok(Some(change)) = expiry::revocation(ctx, engines, &found.lease)
             && change.shares_transactions
         {
@@ -63,8 +64,8 @@ pub fn page(
     Ok(Page { revocations, next })
 }
 
-/// Whether a lease's secret may be revoked now. A lease that is not active must be due first, because its
-/// secret may still be in the making.
+/// Whether a lease's secret may be revoked now. A lease that is not active must be due first, because its secret
+/// may still be being created.
 fn has_ended(ctx: &Context<'_>, lease: &SecretLease) -> Result<bool, Error> {
     match lease.state {
         State::Active => Ok(expiry::remains_valid_until(ctx, lease)?.is_none()),

@@ -6,7 +6,7 @@ use conclave_kernel::lease::secret::{self, State, StoredLease};
 use conclave_kernel::{Context, Error, Mount, MountTable};
 use conclave_proto::log::Txn;
 
-/// Begins the description of a lease whose end does not end its credential.
+/// The start of a lease's description if the credential keeps working after its lease is revoked.
 pub const ONLY_THE_LEASE: &str = "only the lease";
 
 pub const LEASE: CredentialType = CredentialType {

@@ -1,4 +1,5 @@
-//! Decides when the lease of a secret ends, which depends on its token too, and has its engine revoke the secret.
+//! Decides when the lease of a secret ends, which also depends on the lease's token. Then asks the lease's engine
+//! to revoke the secret.
 
 use conclave_access::token;
 use conclave_kernel::backend::Engines;
@@ -77,7 +78,7 @@ pub fn revocation(
     engine.revocation(ctx, lease)
 }
 
-/// Adds to `txn` the writes that revoke a secret which no other system has.
+/// Adds to `txn` the writes that revoke a secret which exists only within this cluster.
 pub fn revoke_within(
     ctx: &mut Context<'_>,
     engines: Engines,
@@ -96,7 +97,7 @@ pub fn prolong(
 ) -> Result<(), Error> {
     found.lease.renewed_ms = ctx.now_ms;
     found.lease.expires_ms = expires_ms;
-    // Its token may expire before the new end of the lease.
+    // The lease's token may expire before the new end of the lease.
     let due_ms = remains_valid_until(ctx, &found.lease)?.ok_or(Error::Denied)?;
     change_due(ctx, txn, found, due_ms)
 }

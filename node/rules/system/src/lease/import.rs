@@ -161,7 +161,7 @@ impl LeaseImport<'_> {
             },
             holder: String::new(),
             maker: self.caller.maker(),
-            // The time must not be in the future, because revocations spare what is dated after them.
+            // The time must not be in the future, because a revocation spares the leases that were issued after it.
             issued_ms: given.issued_ms.min(ctx.now_ms),
             renewed_ms: 0,
             expires_ms: 0,

@@ -4,10 +4,10 @@
 //! it is certain that all leases will be revoked, even if nodes fail. The leader processes the jobs. A
 //! request whose client waits continues the work itself, until no lease is left or its time is up.
 //!
-//! A lease can fail to be revoked only if its record or that of its token cannot be read here, as
-//! after a return to an earlier program. It does not block the others, is listed by
-//! `sys/leases?type=irrevocable`, and is tried again for as long as it is there, with ever longer
-//! pauses. `revoke-force` deletes records that it cannot read, and leases whose secret could not be revoked.
+//! A batch leaves a lease behind only if the record of the lease or of its token cannot be read, for example after
+//! a downgrade. Such a lease does not block the others, and `sys/leases?type=irrevocable` lists it. It is tried
+//! again for as long as it exists, with ever longer pauses. `revoke-force` deletes records that it cannot read, and
+//! leases whose secret could not be revoked.
 
 use std::ops::ControlFlow;
 
@@ -27,8 +27,8 @@ const BATCH: usize = 256;
 const LOOKS_MAX: usize = 4_096;
 /// How far another node's clock may be ahead when it stamps a login, in milliseconds.
 const CLOCKS_APART_MS: u64 = 2_000;
-/// Pause before leases that could not be revoked are tried again, in milliseconds. It doubles each
-/// time, up to the longest.
+/// Pause before leases that could not be revoked are tried again, in milliseconds. It doubles each time, up to a
+/// limit.
 const PAUSE_MS: u64 = 1_000;
 const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
 /// The most leases below one path that are reported as irrevocable.
@@ -92,14 +92,15 @@ pub fn plan_below(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool)
     let from = record::key(ctx.barrier, &path);
 
     let mut txn = Txn::default();
-    // Includes leases that a node with a clock ahead of this one has stamped.
+    // The first batch has no time limit, so that it includes leases from a node whose clock is ahead of this one's.
     let swept = sweep(ctx, &mut txn, &path, from, u64::MAX, force)?;
 
     let job_key = ctx.barrier.key(Kind::LeaseRevoking, [path.as_str()]);
     let earlier = stored::load::<Job>(ctx.view, ctx.barrier, &job_key, 0)?;
     let is_last = swept.next.is_none();
     let are_ending = swept.are_ending;
-    // Another client that has asked for the same revocation may have seen later logins.
+    // If another client has asked for the same revocation, keep the later of the two time limits: that client may
+    // have seen later logins.
     let until_ms = ctx.now_ms.saturating_add(CLOCKS_APART_MS);
     let mut job = Job {
         until_ms: earlier.as_ref().map_or(until_ms, |earlier| until_ms.max(earlier.value.until_ms)),
@@ -127,7 +128,8 @@ pub fn plan_below(ctx: &mut Context<'_>, prefix: &str, waits: bool, force: bool)
 
     txn.require(job_key.clone(), earlier.map_or(0, |earlier| earlier.revision));
     stored::put(ctx, &mut txn, &job_key, &job.prefix, &job, 0)?;
-    // Once secrets must be revoked, the rest is left to the leader, with all leases that follow them.
+    // Once a batch has secrets that must be revoked in other systems, the request stops. The leader revokes those
+    // secrets and all remaining leases.
     let mut reply = Reply { has_more_steps: waits && !is_last && !are_ending, ..Reply::empty(202) };
     if is_last {
         reply.warnings.push(LEFT.to_owned());
@@ -203,7 +205,7 @@ pub enum Progress {
     GoingOn,
     /// This secret could not be revoked at the last attempt.
     Failed(Irrevocable),
-    /// Some leases are left that this program cannot read.
+    /// Some leases are left that this release cannot read.
     Unreadable,
 }
 
@@ -325,7 +327,8 @@ fn sweep(
         end_all(ctx, txn, tokens.iter().map(|(hash, entry)| (hash.as_str(), entry)))?;
     }
 
-    // A held copy must not reach the users of the cluster that it was copied from.
+    // A forced revocation only forgets held leases. It must not drop their users, which the cluster that issued
+    // them may still need.
     let hold = if force { Hold::load(view, barrier)? } else { None };
     let mut are_ending = false;
     for mut secret in secrets {

@@ -34,7 +34,8 @@ impl Comparison<'_, '_, '_> {
             !is_index && class(key).is_some_and(|class| !matches!(class, Class::Credential(..)))
         };
 
-        // Collect the credentials that are valid at the old site, in eight bytes each.
+        // Collect the credentials that are valid at the old site. Each is kept as a digest of eight bytes, to save
+        // memory.
         let mut valid = Vec::new();
         self.each_valid(self.old, mounts.old, rng, &|_, _| Ok(true), &mut |kind, mount, credential| {
             valid.push(digest(&[kind.name, mount.uuid(), &credential.id]))
@@ -47,7 +48,8 @@ impl Comparison<'_, '_, '_> {
         };
         self.each_valid(self.present, mounts.present, rng, &was_there, &mut |kind, mount, credential| {
             if valid.binary_search(&digest(&[kind.name, mount.uuid(), &credential.id])).is_err() {
-                // If its record cannot be read, the comparison of records fails.
+                // An error can be ignored here: if the revocation's record cannot be read, the comparison of
+                // records fails anyway.
                 let was_leaked =
                     matches!(revocation::load(self.old.view, self.old.barrier, &credential.id), Ok(Some(_)));
                 let found = Found { kind, mount: mount.clone(), credential: credential.clone() };
@@ -111,8 +113,9 @@ impl Comparison<'_, '_, '_> {
             && view.get(&key)?.is_some_and(|record| self.cut.was_deleted(&key, &record)))
     }
 
-    /// Whether the old site has revoked or deleted a credential that is not a token. It may also have left
-    /// the credential out as one of its own issuers, or never have had it.
+    /// Whether the old site has revoked or deleted a credential that is not a token. Two other cases make a
+    /// credential look ended there: the old site may leave it out of its list as one of its own issuers, or may
+    /// never have had it.
     fn is_revoked_or_deleted(self, Found { kind, mount, credential }: &Found) -> Result<bool, Error> {
         let Tracking::Stored { find, .. } = kind.tracking else { return Ok(false) };
         let mut is_revoked = None;
@@ -179,8 +182,8 @@ fn issued_loss(kind: &CredentialType, credential: Credential) -> Loss {
     }
 }
 
-/// A view whose scans find only some records. All records can still be read by their keys, so those that are
-/// found are judged as in the whole state.
+/// A view whose scans find only some records. All records can still be read by their keys, so a found credential is
+/// judged to be valid or not exactly as in the whole state.
 struct Filtered<'a> {
     view: &'a dyn View,
     is_found: IsFound<'a>,

@@ -1,4 +1,5 @@
-//! Lists what a superseded site has changed beyond the *cut*, the last entry that the promoted site had of it.
+//! Lists what the old site has changed after the *cut*, which is the last log entry that the promoted site got from
+//! it. "Here" and "present" mean the promoted site.
 //!
 //! Neither site has the state at the cut any more. But a record's revision says whether it was written since,
 //! and the old site's log says which records it deleted. Once a change was fetched or repeated here, the
@@ -39,8 +40,8 @@ pub struct Cut {
 }
 
 impl Cut {
-    /// Whether the old site has deleted a present record that its state lacks. If not, the record is new
-    /// here.
+    /// For a record that is here and is missing at the old site: whether the old site has deleted it. If not, the
+    /// record is new here.
     fn was_deleted(&self, key: &[u8], present: &Record) -> bool {
         present.revision <= self.index || self.deleted.contains_key(key)
     }
@@ -157,7 +158,8 @@ impl Loss {
     }
 }
 
-/// Two states of one cluster. Their barriers make the same keys of paths, but may have different terms.
+/// Two states of one cluster. Their barriers turn a path into the same record key, but their keyrings may have
+/// different terms.
 #[derive(Clone, Copy)]
 pub struct Comparison<'a, 'o, 'p> {
     /// The old site's state, at the time of its last entry.

@@ -19,7 +19,7 @@ impl Comparison<'_, '_, '_> {
         // The revocations are ordered by strength: none, one of the holder alone, and one that also covers what
         // the holder has made.
         let with_made = old?;
-        // Nothing is made with a lease, whose ID is a path.
+        // An ID with a slash is that of a lease. It is skipped, because no credential descends from a lease.
         if with_made <= present? || id.contains('/') {
             return Ok(None);
         }
@@ -78,7 +78,8 @@ impl Comparison<'_, '_, '_> {
                 ended(here, "reset", &format!("conclave auth reset {}", quoted(id)))
             }
             (Some(old), Some(here)) if access_fields(old) != access_fields(here) => changed(here, "changed"),
-            // An offboarding leaves such a disabled entity behind, under another ID at each site.
+            // Offboarding leaves a disabled entity behind, which has a different ID at each site. So compare the
+            // aliases.
             (Some(old), None) if old.disabled => self.open_login(old)?.and_then(|name| {
                 ended(
                     old,

@@ -1,4 +1,5 @@
-//! The lost changes that single records show, by the classes of their types.
+//! Finds the lost changes that a comparison of single records shows. The class of a record's type decides how it is
+//! compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +38,8 @@ const SETTINGS: &[(Kind, &str, &str)] = &[
 /// Kinds that are not listed, because other records show their changes.
 const IMPLIED: &[Kind] =
     &[Kind::KvData, Kind::TrashedSecret, Kind::ObjectVersion, Kind::Mounts, Kind::CertificateStatus];
-/// The fields of records that log somebody in, and that their objects neither show nor bring back.
+/// The fields of records that hold a secret for logins. The record's object does not show them, and restoring the
+/// object does not bring them back.
 const LOGIN_SECRETS: &[(Kind, &str, &str)] =
     &[(Kind::UserpassUser, "hash", "password"), (Kind::AppRole, "role_id", "role ID")];
 
@@ -132,7 +134,7 @@ impl Comparison<'_, '_, '_> {
         self.each_pair(&plain_key(Kind::TimedAccess), |pair| {
             let id = self.open(pair)?.path;
             let (category, change, advice) = match pair.old {
-                // The records below a timed access are the notes of what was read.
+                // Skip the records below a timed access, which only note what was read.
                 _ if pair.key != timed::key(self.old.barrier, &id) => return Ok(()),
                 None => (Category::Revocation, "ended", format!("conclave access cancel {}", quoted(&id))),
                 Some(_) => (Category::Credential, "approved", REPEAT.to_owned()),
@@ -257,7 +259,7 @@ impl Comparison<'_, '_, '_> {
     fn secret_loss(self, mounts: [&Mount; 2], pair: &Pair<'_>, secret: DivergedSecret) -> Loss {
         let [path, here] = mounts.map(|mount| [mount.path(), &secret.path].concat());
 
-        // No command of the list deletes a value that was written here.
+        // The suggested commands must never delete a value that was written here.
         let mut commands = Vec::new();
         if pair.old.is_some() || !self.is_changed_here(pair) {
             for verb in &secret.deletions {
@@ -332,15 +334,18 @@ impl Comparison<'_, '_, '_> {
         for here in present.iter().filter(|here| old.iter().all(|object| object.path != here.path)) {
             let by = deletions.get(&here.path).cloned();
             let path = quoted(&[mount_here.map_or("", Mount::path), &here.path].concat());
-            // The promoted site writes a record whenever it has checked its password.
+            // The promoted site writes a static role's record whenever it checks the role's password. That is no
+            // change.
             let is_only_checked = here.noun == "static role"
                 && realm.last_author(self.present, &here.path, self.cut.time_ms)?.is_none();
             let deleted = match is_changed_here && !is_only_checked {
-                // This site may have used a key since, without writing its record.
+                // Suggest no command that deletes a key. This site may have used the key since, without writing its
+                // record.
                 false if is_key(here) => loss(here, "deleted", REPEAT),
                 false => loss(here, "deleted", &format!("conclave delete {path}")),
                 true if by.is_some() || pair.old.is_none() => loss(here, "deleted", REPEAT),
-                // One record may hold many objects.
+                // The record may hold many objects and both sites have written it, so it is unknown which site made
+                // this difference.
                 true => loss(here, "deleted, unless it is new here", REPEAT),
             };
 
@@ -366,8 +371,8 @@ impl Comparison<'_, '_, '_> {
     }
 }
 
-/// Whether an object is a key. The keys of identity tokens are recognised by their noun, because they count
-/// their key pairs as a password.
+/// Whether an object is a key. The keys of identity tokens are recognised by their noun, because their objects
+/// declare their key pairs as a password.
 fn is_key(object: &Object) -> bool {
     matches!(object.secrets, Secrets::Keys(_)) || object.noun == "key"
 }

@@ -1,4 +1,4 @@
-//! Repeats a revocation of the old site. None of these grants anything, so none waits for an operator.
+//! Repeats a revocation of the old site. A revocation grants nothing, so it needs no operator's approval.
 
 use conclave_access::identity::{self, timed};
 use conclave_access::method::LoginMethods;
@@ -53,7 +53,7 @@ impl Replay {
         let all = Credentials { engines: types.engines, methods, mounts, grants };
         let txn = self.plan_step(ctx, types, review, all)?;
 
-        // The last administrator's successor may be among the lost writes.
+        // The old site may have appointed another administrator first, in a write that is lost too.
         if lock_out::leaves_no_administrator(ctx, review, &txn)? {
             return Err(Error::invalid("it would take away the last administrator"));
         }

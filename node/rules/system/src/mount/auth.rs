@@ -62,7 +62,7 @@ pub(super) fn plan_method(
     })?;
     mount.engine_type = method.name().to_owned();
 
-    // Look at the body itself, because parsing treats `null` as absent, and even that is refused.
+    // Look at the raw body, because the field is refused even if it is `null`, which parsing would treat as absent.
     if payload
         .json()
         .get("config")

@@ -24,7 +24,7 @@ use crate::quota;
 
 /// Paths that belong to the server itself.
 const RESERVED: [&str; 4] = ["auth/", "cubbyhole/", "identity/", "sys/"];
-/// The settings that the refusal to tune a built-in mount names, in order of preference.
+/// When a request tunes a built-in mount, the error names the first of these settings that the request has.
 const TUNABLE: [&str; 4] = ["default_lease_ttl", "max_lease_ttl", "description", "options"];
 pub const UPGRADE_WARNING: &str =
     "Upgrading mount from version 1 to version 2: all secrets stay available meanwhile.";
@@ -309,7 +309,8 @@ pub fn remount(
     if let Some(conflict) = table.conflict(&to) {
         return Err(Error::invalid(format!("path already in use at \"{}\"", conflict.path())));
     }
-    // A mount with approvals must not move, or another mount could take its path, with other values.
+    // A mount whose changes need approval must not move. Otherwise another mount with unapproved values could take
+    // its path.
     mount.check_no_approval(None, "the mount is moved")?;
 
     // Tokens and leases end with the move, and quotas follow it.

@@ -1,5 +1,6 @@
-//! Keeps enough of a purged mount that restoring it from a backup revives nothing: its revocations, and a
-//! hash of the ciphertext of each credential that was still valid. None of this grants access.
+//! Keeps some data of a purged mount, so that restoring the mount from a backup revives no credential. The data is
+//! the mount's revocations, and a hash of the ciphertext of each credential that was still valid. None of this
+//! grants access.
 //!
 //! ```text
 //! PurgedRecord [uuid]               a random ID of the purge: hashes from an earlier purge of the same mount do not count
@@ -51,7 +52,7 @@ fn hash(purge_id: &str, record: &Record) -> String {
     blake3::Hasher::new().update(purge_id.as_bytes()).update(&record.sealed).finalize().to_string()
 }
 
-/// Whether the credentials of a row end by a change of their own records. Others end by a revocation.
+/// Whether the credentials of a record type end by a change of their own records. Others end by a revocation.
 pub fn ends_with_its_record(row: &RecordType) -> bool {
     matches!(
         row.class,
@@ -109,8 +110,8 @@ fn batch_for(
         return Ok(txn);
     };
 
-    // The mount's type is forgotten by now, so the rows of all types are tried. KV is left out, because
-    // destroyed secrets are meant to come back from a backup.
+    // The mount's type is forgotten by now, so the record types of all engines and login methods are tried. KV is
+    // left out, because destroyed secrets are meant to come back from a backup.
     let engines =
         engines.iter().filter(|engine| !engine.types().iter().any(|name| name.starts_with(KV_TYPE)));
     let of_methods = methods.iter().flat_map(|method| method.record_types());
@@ -155,9 +156,9 @@ pub fn was_valid(ctx: &Context<'_>, mount: &Mount, key: &[u8], record: &Record) 
     Ok(purge_id(ctx, mount.uuid())?.zip(kept).is_some_and(|(id, kept)| kept.value == hash(&id, record)))
 }
 
-/// Merges one batch of a row's restored records by the row's rule. Revocations are merged with those that
-/// were kept, and keys with what the cluster knows of them, such as that an issuer is revoked. Returns the
-/// key to continue from.
+/// Merges one batch of the restored records of the type `row`, by that type's rule. Revocations are merged with
+/// those that the purge has kept. Key material is merged with what the cluster knows about it, for example that an
+/// issuer is revoked. Returns the key to continue from.
 pub fn merge_batch(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -248,7 +249,7 @@ pub fn end_revoked(
             return Ok(());
         }
 
-        // A user is tied to their entity by name alone, and that entity is deleted.
+        // A user's record names no holder, and offboarding has deleted their entity. So the user is recognized by name.
         let has_left = credential.holder.is_empty() && names.contains(&credential.handle);
         let ids = [credential.id.as_str(), &credential.holder];
         if has_left

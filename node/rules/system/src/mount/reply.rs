@@ -114,7 +114,7 @@ pub fn remount_status(table: &MountTable, id: &str) -> Result<Reply<RemountStatu
 
 fn describe(mount: &Mount) -> MountInfo {
     let record = &mount.record;
-    // A built-in mount cannot go out of use, and has no options of its own.
+    // A built-in mount cannot be deprecated, and has no options of its own.
     let is_built_in = system::is_built_in(&record.path) || record.engine_type == TOKEN_TYPE;
     let is_supported = !is_built_in && record.engine_type != GENERIC_TYPE;
     MountInfo {

@@ -38,7 +38,8 @@ pub(super) fn apply_to_tuned(mount: &mut MountRecord, request: &TuneRequest) -> 
     if default_s.is_some() || max_s.is_some() {
         mount.default_lease_s = default_s.unwrap_or(mount.default_lease_s);
         mount.max_lease_s = max_s.unwrap_or(mount.max_lease_s);
-        // Without a limit of its own, the system limit applies, whatever the request asks for.
+        // Compare the default only with the mount's own maximum. If the mount has none, any default is accepted,
+        // and the cluster's maximum caps it in use.
         let default_s = mount.default_lease_s;
         let max_s = mount.max_lease_s;
         if max_s > 0 && default_s > max_s {

@@ -1,4 +1,5 @@
-//! Mounts in the trash, and its settings. Such a mount has only left the table's list of paths: its records stay where they are.
+//! The mounts in the trash, and the settings of the trash. A trashed mount has only left the table's list of paths:
+//! its records stay where they are.
 
 use conclave_access::policy::{Acl, Right};
 use conclave_access::token::mount_root;
@@ -24,8 +25,8 @@ const RETENTION_S_MAX: u64 = 366 * 86_400;
 /// How long a mount's records are kept after its restore from a backup was interrupted.
 const INCOMPLETE_MS: u64 = DAY_MS;
 
-/// Puts a mount that was taken out of the table into the trash, or has its records deleted. Returns warnings
-/// for the client.
+/// Disposes of a mount that was taken out of the table: puts it into the trash, or else queues its records for
+/// deletion. Returns warnings for the client.
 pub(super) fn dispose(
     ctx: &Context<'_>,
     table: &mut MountTable,
@@ -186,7 +187,7 @@ pub fn check_target(
     let path = to.map_or_else(|| Ok(record.path.clone()), |to| mount_path(to.trim_start_matches('/')))?;
     acl.require(&mount_right(Operation::Write, &path))?;
     if path != record.path {
-        // Other policies apply there, as after a move.
+        // Other policies apply at another path, so this needs the same right as moving a mount.
         acl.require(&Right::new(Operation::Write, "sys/remount").with_sudo(true))?;
     }
 
@@ -221,7 +222,7 @@ pub fn plan_restore(
     let mut mount = table.mount_of(MountRecord { path, ..record.clone() });
     let mut txn = Txn::default();
     if mount.is_auth() {
-        // With the old root, revoked tokens that are not deleted yet would be valid again.
+        // Use a new mount root. With the old one, revoked tokens that are not deleted yet would be valid again.
         mount.record.token_root_id = new_uuid(ctx);
         mount_root::put(ctx, &mut txn, mount.token_root_id())?;
     }

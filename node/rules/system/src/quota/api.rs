@@ -32,9 +32,9 @@ pub struct QuotaConfig {
 #[derive(Request)]
 #[api(ignored = "name")]
 pub(super) struct ScopeRequest {
-    /// The mount, or the path below one, to which it applies. Default: all.
+    /// The mount, or the path below a mount, to which the quota applies. Default: all paths.
     path: Option<String>,
-    /// Only logins with this role, if `path` is an auth mount.
+    /// Limit the quota to logins with this role. `path` must then be an auth mount.
     role: Option<String>,
     #[api(hidden)]
     pub r#type: String,
@@ -50,7 +50,7 @@ pub struct RateLimitRequest {
     /// The requests that a client's address may make in an interval. A new limit needs it.
     #[api(with = rate, kind = Number)]
     rate: Option<f64>,
-    /// That interval. Default: 1s.
+    /// The interval that `rate` refers to. Default: 1s.
     #[api(duration, with = seconds)]
     interval: Option<u64>,
     /// How long a client is refused after it has exceeded the rate.
@@ -65,7 +65,7 @@ pub struct RateLimit {
     path: String,
     role: String,
     inheritable: bool,
-    /// Requests in an interval.
+    /// The number of requests that a client's address may make in an interval.
     rate: Either<u64, f64>,
     /// Seconds.
     interval: u64,
@@ -73,7 +73,7 @@ pub struct RateLimit {
     block_interval: u64,
 }
 
-/// The mount below a path.
+/// The mount that a quota's path leads to.
 pub struct QuotaMount {
     /// `None`: the mount is built in, and not in the mount table.
     pub uuid: Option<String>,

@@ -23,9 +23,8 @@ pub use self::moved::plan_move;
 const RULES_MAX: usize = 1_000;
 /// Maximum number of exempt paths.
 const EXEMPT_PATHS_MAX: usize = 1_000;
-/// Requests below this path are never limited: an operator who has set a limit too low must be able to
-/// undo it. OpenBao limits these requests too, so that an operator can lock out everyone, themselves
-/// included.
+/// Requests below this path are never limited: an operator who has set a limit too low must be able to undo it.
+/// OpenBao limits these requests too, so an operator there can lock out everyone, themselves included.
 const NEVER_REFUSED: &str = "sys/quotas/";
 /// The paths that are exempt by default: those for monitoring and unsealing a cluster.
 const EXEMPT_PATHS: [&str; 7] = [
@@ -134,7 +133,7 @@ impl Quotas {
             return Vec::new();
         }
 
-        // No login has several names, so no rule for a role applies.
+        // A path with several names is never that of a login, so no rule for a role applies.
         let most_specific = |name: &str| self.rule_for(name, || None).map(|(position, _)| position);
         Vec::from_iter(names.applying_rules(most_specific, |position, name| self.rules[position].fits(name)))
     }

@@ -1,4 +1,4 @@
-//! Rules move with their mount, so that moving a mount does not remove its limits.
+//! Quotas move with their mount, so that moving a mount does not remove its limits.
 
 use conclave_kernel::lease::quota::{self, LeaseQuotas, LeaseRule};
 use conclave_kernel::lease::record;
@@ -18,7 +18,7 @@ pub fn plan_move(ctx: &mut Context<'_>, txn: &mut Txn, from: &str, to: &str) -> 
         quotas.rules.sort_by_key(Rule::precedence);
         txn.append(quotas.plan_save(ctx, revision)?);
     } else {
-        // A rule that is created in the meantime would be for a path that no longer exists.
+        // Conflict with a rule that is created in the meantime, because it would be for a path that no longer exists.
         txn.require(record_key(), revision);
     }
 

@@ -1,9 +1,9 @@
 //! Makes sure that a restore leaves an administrator. The backup's administrators may have been revoked or
 //! offboarded, and the present ones may be newer than the backup.
 //!
-//! Two administrators are kept: the caller, if they are one, and a *lasting* one (who can log in, or whose
-//! token need not expire), if the restored state has none. Each step keeps more of the present records that
-//! give them their rights, so that no more is kept than necessary.
+//! The caller stays an administrator if they are one now. A *lasting* administrator is one who can log in, or whose
+//! token need not expire. If the restored state has none, one is kept too. The present records that give them their
+//! rights are kept in steps, so that no more is kept than necessary.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -178,7 +178,7 @@ impl Merger {
         self.keep_rights(ctx, present, needed, step == Step::Overwrite)
     }
 
-    /// Pins those records of `needed` that give rights, together with their indexes.
+    /// Keeps the present version of those records of `needed` that give rights, together with their indexes.
     fn keep_rights(
         &mut self,
         ctx: &Context<'_>,
@@ -277,8 +277,8 @@ impl Merger {
         format!("their user or role at {}", mount.path())
     }
 
-    /// Pins a record that the restored state lacks, or with `overwrites` also one that differs. Returns
-    /// whether the record needed that.
+    /// Keeps the present record if the restored state lacks it. With `overwrites`, also keeps it if the restored
+    /// record differs. Returns whether either was the case.
     fn pin_if_needed(
         &mut self,
         ctx: &Context<'_>,

@@ -41,9 +41,10 @@ impl Merger {
         if Kind::Due.matches(pair.key) {
             let takes_present = match due::item(ctx.barrier, pair.key, record)? {
                 Item::Lease(_) => false,
-                // A token keeps its present expiry, which may be earlier than in the backup.
+                // The present entry is kept, because a token keeps its present expiry, which may be earlier than in
+                // the backup.
                 Item::Token(_) => pair.present.is_some(),
-                // The revocation of a token or mount has not reached all its leases yet.
+                // This entry stands for a revoked token or mount whose leases are not all revoked yet.
                 Item::Owner(_) => {
                     pair.present.is_some() && !hold::is_cluster_held(present.view, ctx.barrier)?
                 }
@@ -55,7 +56,7 @@ impl Merger {
             return Ok(true);
         }
 
-        // A lease whose ID has a token's hash belongs to that token, and is merged by the rule of its row.
+        // A lease whose ID has a token's hash belongs to that token, and is merged by the rule of its record type.
         let id = ctx.barrier.open(pair.key, &record.sealed)?.path;
         if hash_in(&id).is_some() {
             return Ok(false);
@@ -82,7 +83,8 @@ impl Merger {
     ) -> Result<Option<Outcome>, Error> {
         let present_lease = secret::find(present.view, ctx.barrier, id)?;
         let Some(restored) = secret::find(ctx.view, ctx.barrier, id)? else {
-            // The leases that a held cluster got with a backup are the other cluster's to end.
+            // A held cluster must not end the leases that it got with a backup. The cluster that made the backup
+            // ends them.
             let hold = Hold::load(present.view, ctx.barrier)?;
             let Some(present_lease) =
                 present_lease.filter(|present_lease| !hold.is_some_and(|hold| hold.keeps(present_lease)))

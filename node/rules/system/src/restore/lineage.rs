@@ -1,5 +1,5 @@
-//! Tracks whether a state descends from a backup. Only then does a record that the state lacks count as
-//! ended.
+//! Tracks whether a state descends from a backup. If it does, a record that the backup has and the state lacks has
+//! ended since. Otherwise its absence proves nothing.
 //!
 //! The record has ids and times only, and is not sealed: it is also written when the keys of a restored backup are not known yet.
 
@@ -10,7 +10,7 @@ use conclave_kernel::{Error, View, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
-/// All times are Unix milliseconds of a cluster's time.
+/// The restores and recoveries that have led to a state. All times are Unix milliseconds of a cluster's time.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Lineage {

@@ -49,8 +49,9 @@ const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// Maximum size of the writes that a dry run keeps in memory.
 const DRY_RUN_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Returns the writes that give the policies of the present state the paths that their secrets have in the
-/// restored state. The server supplies this function, because only projects know their names.
+/// Returns writes that adapt the present policies to the renames that the restore undoes, so that the policies name
+/// each secret by its path in the restored state. The server supplies this function, because only projects know
+/// their names.
 pub type RestoredNamesFn = fn(&mut Context<'_>, &dyn View) -> Result<Txn, Error>;
 
 #[derive(Debug, Clone, Copy)]
@@ -90,14 +91,14 @@ impl Default for Mode {
 }
 
 enum Task {
-    /// Queues the scans of all rows.
+    /// Queues the scans of all record types.
     Everything,
     /// Merges the records below `prefix`, starting at the key `from`.
     Scan {
         prefix: Vec<u8>,
         from: Vec<u8>,
     },
-    /// Queues these keys, which have changed during the restore, in the order of their rows.
+    /// Queues these keys, which have changed during the restore, in the order of their record types.
     Changed(Vec<Vec<u8>>),
     Record {
         key: Vec<u8>,
@@ -198,7 +199,7 @@ impl Merger {
         Self { probes_of: Some(probes_of), ..self }
     }
 
-    /// Keeps the renames that the restore undoes out of the report of who gains access.
+    /// Lets the report of who gains access ignore the differences that come only from undone renames.
     #[must_use]
     pub fn with_restored_names(self, restored_names: RestoredNamesFn) -> Self {
         Self { restored_names: Some(restored_names), ..self }
@@ -335,7 +336,7 @@ impl Merger {
             Ok(report)
         });
         warnings.extend(match report {
-            // Damage may be the reason for the restore.
+            // A damaged record must not stop the restore, because the damage may be the reason for it.
             Err(Error::Corrupt(_)) => {
                 vec!["Who gains access is not known: a record cannot be read".to_owned()]
             }
@@ -343,7 +344,8 @@ impl Merger {
         });
 
         warnings.into_iter().for_each(|warning| self.report.warn(warning));
-        // Gains can be many. What needs a repair comes last, where a terminal still shows it.
+        // There can be many warnings about gained access. Put the other warnings last, where a terminal still shows
+        // them, because they may call for a repair.
         self.report.warnings.sort_by_key(|warning| !warning.starts_with("Access is gained by"));
         Ok(())
     }
@@ -361,7 +363,7 @@ impl Merger {
     fn queue_everything(&mut self, present: &Present<'_>) {
         self.queue_purged(present);
 
-        // Rows that simply take the backup's records need no scan, unless their mount is kept.
+        // Record types that simply take the backup's records need no scan, unless their mount is kept.
         let mut prefixes = vec![plain_key(Kind::RolledBack), plain_key(Kind::Due)];
         for range in &present.index.ranges {
             if !matches!(range.row.merge(), Merge::Backup) || self.fate(present, range.mount) == Fate::Kept {

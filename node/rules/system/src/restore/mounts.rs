@@ -1,4 +1,5 @@
-//! The mount table after a restore: the backup's, and the newer mounts that hold keys or an administrator, or are protected.
+//! Builds the mount table after a restore. It has the backup's mounts. It also keeps each newer mount that holds
+//! keys, that an administrator needs, or that is protected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -250,8 +251,8 @@ impl Merger {
         Ok(())
     }
 
-    /// Gives a mount root to each login mount of the backup that has lost its own, by being disabled or moved
-    /// since. With the old root, the mount's batch tokens would be valid again.
+    /// Replaces the mount root of each login mount of the backup that was disabled or moved since, which revoked
+    /// its root. With the old root, the mount's batch tokens would be valid again.
     fn renew_mount_roots(&mut self, ctx: &mut Context<'_>, present: &Present<'_>) -> Result<(), Error> {
         for mount in self.mounts.table.mounts.values_mut().filter(|mount| mount.is_auth()) {
             if self.pending.over(ctx.view).get(&root_key(ctx.barrier, mount))?.is_some() {

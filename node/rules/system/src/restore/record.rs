@@ -1,8 +1,8 @@
-//! Merges one record during a restore, by the rule that its row in the table of record types declares.
+//! Merges one record during a restore, by the rule that its record type declares.
 //!
-//! If the present state lacks a record, that record has ended, unless a restore removed it for being newer
-//! than its backup. So each restore notes such *rolled-back* records, and an undo or a newer backup can bring
-//! them back.
+//! A record that the present state lacks usually counts as ended. But an earlier restore may have removed the
+//! record only because it was newer than that restore's backup. So each restore stores a *note* for each such
+//! *rolled-back* record. An undo or a newer backup can then bring the record back.
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::{Class, RecordRange, RecordType};
@@ -37,8 +37,9 @@ impl Merger {
             return self.carry_rolled_back(ctx, present, pair.key);
         };
 
-        // An earlier release may have switched to the restored state without a merge. Then only keys,
-        // revocations and always-merged rows are merged, and records written since the switch are skipped.
+        // An earlier release may have switched to the restored state without a merge. Then only keys, revocations
+        // and the record types with `is_always_merged` are merged, and records written since the switch are
+        // skipped.
         let is_served = self.mode.served_since != 0;
         let is_rewritten = is_served
             && pair.restored.as_ref().is_some_and(|record| record.revision >= self.mode.served_since);
@@ -78,7 +79,8 @@ impl Merger {
             None => present.view.get(&rolled_back_key(pair.key))?,
         };
         let is_reported = fate != Fate::Newer && !present.roots.contains(pair.key);
-        // The keys of a newer mount decide whether it is kept, and its revocations may reach into other mounts.
+        // Of a mount that is newer than the backup, only keys and revocations are merged. Its keys decide whether
+        // it is kept, and its revocations may affect other mounts.
         if !is_mirrored && (fate != Fate::Newer || is_key_or_revocation) {
             self.apply_rule(ctx, present, range, &pair, rolled_back.as_ref(), is_reported)?;
         }
@@ -96,8 +98,8 @@ impl Merger {
             self.report.warn(ROLLED_BACK_RETURN.to_owned());
         }
 
-        // A record that the restored state had needs no note, unless the merge has removed it although the
-        // present state has it or a note of it.
+        // A record of the backup usually needs no note. It needs one only if the merge has removed it, and the
+        // present state has either the record or a note of it.
         if pair.restored.is_some() && (is_restored || (pair.present.is_none() && rolled_back.is_none())) {
             return Ok(());
         }
@@ -115,8 +117,8 @@ impl Merger {
         Ok(())
     }
 
-    /// Runs the row's merge rule for one record, and reports what it counts. In an exact restore, the writes
-    /// of most rules are discarded.
+    /// Runs the record type's merge rule for one record, and reports what it counts. In an exact restore, the
+    /// writes of most rules are discarded.
     fn apply_rule(
         &mut self,
         ctx: &mut Context<'_>,
@@ -234,7 +236,7 @@ impl Merger {
         Ok(mode.is_known && (!is_older || (row.is_always_merged && !mode.is_undo)))
     }
 
-    /// Takes over the present state's note that the record `key` was rolled back, as long as neither state has that record.
+    /// Copies the present state's note that the record `key` was rolled back, if neither state has that record.
     pub(super) fn carry_rolled_back(
         &mut self,
         ctx: &mut Context<'_>,
@@ -282,8 +284,8 @@ impl Merger {
     }
 }
 
-/// Whether the row's rule needs the version that the trash has of a deleted object. The object may have been
-/// rotated, or bound to a repository, before it was deleted.
+/// Whether the record type's merge rule needs a deleted object's last version, which is in the trash. The object
+/// may have been rotated, or bound to a repository, before it was deleted.
 fn needs_last_form(row: &RecordType) -> bool {
     matches!(row.class, Class::KeyMaterial(..))
         || (row.is_always_merged && row.object().is_some())
@@ -304,7 +306,8 @@ fn is_trashed_key(payload: &[u8]) -> bool {
 fn merge_sealed(row: &RecordType, txn: &mut Txn, difference: &Difference<'_>) -> Option<Outcome> {
     let is_union = matches!(row.merge(), Merge::Union);
     let (takes_present, outcome) = match (difference.restored, difference.present) {
-        // Other records may need this one for as long as either state says, so the later expiry wins.
+        // Either record may be the newer one, and other records may depend on it until its expiry. So the later
+        // expiry wins.
         (Some(restored), Some(present)) if is_union && !difference.is_present_newer => {
             let present_lasts_longer = restored.expires_at_ms != 0
                 && (present.expires_at_ms == 0 || present.expires_at_ms > restored.expires_at_ms);
@@ -325,13 +328,15 @@ fn merge_sealed(row: &RecordType, txn: &mut Txn, difference: &Difference<'_>) ->
 /// Returns the note for a present record that the restore removes, if it needs one. The note keeps what a
 /// later merge needs, such as the uses that a token has left, but no secret and no key.
 fn rolled_back_note(mode: Mode, row: &RecordType, fate: Fate, record: Record) -> Option<Record> {
-    // A record that came with an older backup has ended if the newer state that is restored lacks it. But a
-    // record that an undo removes may have come with a newer backup.
+    // If the record came with the last restore, it is older than the state that is restored now. Its absence there
+    // then means that it has ended. That does not hold for the undo of a merged restore, whose backup may have been
+    // the newer state.
     let has_ended = record.revision <= mode.older_until && (!mode.is_undo || mode.follows_exact);
     match row.class {
         Class::Credential(..) | Class::Derived(Merge::Intersection) if has_ended => None,
         Class::Credential(..) | Class::Derived(Merge::Intersection) if mode.is_known => Some(record),
-        // Unless a revocation goes with its newer mount, an exact restore has removed it on purpose.
+        // A revocation needs a note only if it is removed along with a mount that is newer than the backup.
+        // Otherwise an exact restore has removed it on purpose.
         Class::Revocation(_) => (fate == Fate::Newer).then_some(record),
         // Data needs no note, because a restore brings it back whether it was deleted or rolled back.
         Class::Data(_) => None,

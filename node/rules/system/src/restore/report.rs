@@ -10,7 +10,7 @@ const WARNINGS_MAX: usize = 200;
 #[derive(Default)]
 pub struct Report {
     counts: BTreeMap<(Outcome, &'static str), u64>,
-    /// Counts of what had ended, and is brought back by an exact restore.
+    /// The numbers of things that had ended and that an exact restore brings back.
     revived: BTreeMap<&'static str, u64>,
     /// The paths of mounts that are newer than the backup.
     pub kept_mounts: Vec<String>,

@@ -10,7 +10,8 @@ use conclave_kernel::restore::rolled_back_key;
 use conclave_kernel::view::{Cursor, Record, ViewError};
 use conclave_proto::log::Txn;
 
-/// Stands for the content of a rolled-back record that must not linger: a secret or a key.
+/// The placeholder that a note of a rolled-back record has in place of the record's content, if that must not be
+/// kept. For example, it may be a secret or a key.
 pub const WITHHELD: &[u8] = &[0];
 /// Approximate memory that a write takes in addition to its key and value.
 const WRITE_BYTES: usize = 64;
@@ -62,7 +63,8 @@ impl Pending {
     }
 }
 
-/// The present state, with the records that earlier restores have rolled back.
+/// The present state, in which `get` falls back to the records that earlier restores have removed for being newer
+/// than their backups. Cursors do not see those records.
 pub struct WithRolledBack<'a>(pub &'a dyn View);
 
 impl View for WithRolledBack<'_> {

@@ -10,7 +10,7 @@ use conclave_kernel::{Barrier, Context, Error, View};
 use conclave_proto::log::Txn;
 use rand::CryptoRng;
 
-/// Encryptions that are reserved at once: about a hundredth of what a term may do before its rotation.
+/// Encryptions that are reserved at once: about a hundredth of those that one key term allows before it is rotated.
 pub const SEALS_RESERVED_AT_ONCE: u64 = 1 << 24;
 
 /// `[version: 1][term: 4, big endian][seals: 8, big endian]`, sealed like any record.
@@ -31,7 +31,8 @@ pub struct Reservation {
 /// zero.
 ///
 /// # Errors
-/// [`Error::Corrupt`], [`Error::View`]: the count cannot be read. [`Error::Invalid`]: the term is worn out.
+/// [`Error::Corrupt`], [`Error::View`]: the count cannot be read. [`Error::Invalid`]: the active term allows no
+/// more encryptions.
 pub fn plan_reservation(ctx: &mut Context<'_>) -> Result<(Reservation, Txn), Error> {
     let (from, revision) = load(ctx.view, ctx.barrier)?;
     let until = from.saturating_add(SEALS_RESERVED_AT_ONCE);

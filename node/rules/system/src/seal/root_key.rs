@@ -1,5 +1,6 @@
-//! Replaces the root key. One transaction writes the seal and the keyring, so a crash leaves either key in force, and never
-//! a mixture. Nothing in it is encrypted by a key that the old root key opens.
+//! Replaces the root key. One transaction writes the seal and the keyring, so after a crash either the old or the
+//! new key is in force, and never a mixture. Nothing in that transaction is encrypted by a key that the old root
+//! key opens.
 
 use conclave_kernel::crypto::{Keyring, Kind, RootKey, plain_key};
 use conclave_kernel::{Context, Error};

@@ -1,7 +1,8 @@
-//! The slot of an automatic seal: the root key, wrapped by a random slot key, which a KMS or a static key wraps.
+//! The slot of an automatic seal. It holds the root key, wrapped by a random *slot key*. A KMS or a static key
+//! wraps that slot key.
 //!
-//! So a KMS never sees the root key. The slot of a key file is *direct*: its key is the slot key. All releases
-//! know that form, and only those since [`SINCE_FORMAT`] know the other.
+//! So a KMS never sees the root key. The slot of a key file is *direct*: the key in the file is itself the slot
+//! key. All releases know direct slots, but only those since [`SINCE_FORMAT`] know slots with a wrapped slot key.
 
 use conclave_api::cluster::seals::SealVersion;
 use conclave_kernel::Error;

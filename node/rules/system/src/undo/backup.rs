@@ -69,8 +69,8 @@ impl Undo<'_> {
         Ok(batch)
     }
 
-    /// Selects the backup's objects from the path `from` on. It returns one more than fits into a batch,
-    /// which tells where the next batch starts.
+    /// Selects the backup's objects, starting at the path `from`. Returns one more object than fits into a batch,
+    /// so that the caller knows where the next batch starts.
     fn select_in(
         &self,
         backup: &Context<'_>,
@@ -92,8 +92,9 @@ impl Undo<'_> {
         Ok(selected)
     }
 
-    /// Whether `path` selects all keys of the mount. That is so for a fixed path that can be deleted but is
-    /// no object itself, such as `root` of a PKI mount, because people name the path that they have deleted.
+    /// Whether `path` selects all keys of the mount. That is so for a fixed path that can be deleted but is no
+    /// object itself, such as `root` of a PKI mount. People who have deleted keys at such a path will name that
+    /// path to get them back.
     fn stands_for_all_keys(&self, path: &str) -> bool {
         let mount = self.realm.mount.filter(|mount| !mount.is_auth() && !self.realm.is_object_path(path));
         let engine = mount.and_then(|mount| self.realm.types.engines.of(mount).ok());
@@ -127,7 +128,8 @@ impl Undo<'_> {
     /// Brings back an object that no longer exists.
     fn recreate(&self, ctx: &mut Context<'_>, batch: &mut Batch, found: &Found) -> Result<(), Error> {
         let path = &found.object.path;
-        // The trash knows what the backup cannot: later versions of a key, a rotated password, a revocation.
+        // Prefer the object in the trash, which may have changes that the backup lacks: later versions of a key, a
+        // rotated password, or a revocation.
         if found.has_secrets()
             && let Some(entry) =
                 entry::newest(ctx, self.realm, &|entry| entry.path == *path && !entry.was_overwritten)?
@@ -137,7 +139,8 @@ impl Undo<'_> {
             with_trash.add(revived);
             let step = self.put_found_back(ctx, &with_trash, found, path)?;
             if !step.loses_keys {
-                // A key stays as it was deleted: versions that were trimmed before that do not come back unasked.
+                // A key comes back as it was when it was deleted. The backup's form is not applied, because that
+                // would bring back versions that were trimmed on purpose.
                 if !found.has_keys() {
                     with_trash.add(step);
                 }

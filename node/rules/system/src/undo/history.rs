@@ -22,7 +22,7 @@ use super::track::VersionCause;
 
 const AREA: &str = "history";
 const PARTS: [&str; 2] = ["shown", "stored"];
-/// Limits of one object's history. Two versions of any size fit.
+/// The limits of one object's history. `BYTES_MAX` is large enough for two versions of the largest object.
 const VERSIONS_MAX: usize = 20;
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of changed fields that the list names for one version.
@@ -37,8 +37,8 @@ struct Index {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Version {
     pub number: u64,
-    /// The last number that stands for this version. Writes that change nothing only raise this number, so
-    /// they push no version out of the history.
+    /// The highest version number that stands for this version. If an object counts its own versions, a write that
+    /// changes nothing only raises this number, and so pushes no version out of the history.
     pub last_number: u64,
     pub authorship: Authorship,
     pub changed: Vec<String>,
@@ -156,7 +156,8 @@ impl<'a> History<'a> {
         }
 
         let number = if object.version > 0 { object.version } else { self.newest_number() + 1 };
-        // An object's own count can go back, and a number must not have two meanings.
+        // An object's own version number can decrease. Drop the versions from that number on, so that no number
+        // stands for two versions.
         self.versions.retain(|version| version.last_number < number);
         let changed =
             before.iter().flat_map(|before| changes(before, &object.shown)).map(|change| change.field);

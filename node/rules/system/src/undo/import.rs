@@ -1,5 +1,5 @@
-//! Imports an engine's item from another server. Like an earlier form of an object, the item needs the rights
-//! of a write, and is tracked.
+//! Imports an engine's item from another server. As for a rollback, the caller needs the right to write the object,
+//! and the write is recorded in its history.
 
 use conclave_access::review::preview::Preview;
 use conclave_kernel::backend::endpoint::capture;
@@ -15,7 +15,7 @@ use super::track::{Tracker, VersionCause};
 
 #[derive(Request)]
 struct EngineItem<'a> {
-    /// Below the mount.
+    /// The item's path below the mount.
     path: String,
     fields: Option<&'a Object>,
 }
@@ -31,8 +31,8 @@ impl Undo<'_> {
         let (row, name) = found.ok_or_else(|| Error::invalid("this engine imports nothing at this path"))?;
         let body = fields.ok_or_else(|| Error::invalid("missing fields"))?;
 
-        // The mark is a keyed hash of the item's state here. It tells whether the item has changed since it
-        // was imported.
+        // The mark, which the import's journal keeps, is a keyed hash of the item's state in this cluster. It tells
+        // whether the item has changed since it was imported.
         let mark = |ctx: &Context<'_>| {
             let state = row.state.map(|state| state(ctx, mount, name)).transpose()?.flatten();
             let text = state.map(|state| Zeroizing::new(state.to_string()));

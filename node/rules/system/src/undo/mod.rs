@@ -33,7 +33,8 @@ pub use self::put_back::Batch;
 pub use self::realm::{Realm, on_view};
 pub use self::track::{Tracker, VersionCause};
 
-/// A request about the objects at a path. Each needs the rights that a request to the object itself would need.
+/// A request about the objects at a path. For each object, the caller needs the rights that a direct request to it
+/// would need.
 pub struct Undo<'a> {
     pub realm: Realm<'a>,
     pub caller: &'a Caller,

@@ -59,7 +59,7 @@ pub(super) struct Candidate<'a> {
     pub entry: Option<&'a Stored<Entry>>,
 }
 
-/// The plan for one object, with what reading it back has shown.
+/// The plan for one object, and what a preview of the planned state has shown about that object.
 pub(super) struct Step {
     txn: Txn,
     warnings: Vec<String>,
@@ -97,7 +97,8 @@ impl Undo<'_> {
         let ctx = &mut on_view(ctx, &preview);
         let present = realm.read_one(ctx, home, path)?;
 
-        // The rights at an alias count only while it leads to the object, or did when that was deleted.
+        // The caller's rights at an alias count only if the alias leads to the object. For an object in the trash,
+        // it must have led there when the object was deleted.
         let alias_counts = present.as_ref().map_or(entry.is_some(), |present| present.is_at(named));
         let written = if alias_counts { named } else { path };
         let right = self.right(ctx, Operation::Write, written, present.is_none());

@@ -183,8 +183,8 @@ impl<'a> Realm<'a> {
         Ok(())
     }
 
-    /// Returns the full path of each object that both states have in a record that differs, with the fields
-    /// that differ.
+    /// Compares the objects that both states have, in the records that differ. Returns each object's full path, and
+    /// the fields that differ.
     pub(crate) fn changed_fields(
         &self,
         ctx: &mut Context<'_>,
@@ -228,8 +228,8 @@ impl<'a> Realm<'a> {
         Ok(wanted)
     }
 
-    /// Returns the permanent path of the object at `path`, which may be an alias, or `path` itself if there
-    /// are objects below it.
+    /// Returns the permanent path of the object at `path`, which may be an alias. If `path` is a folder with
+    /// objects, returns `path` itself.
     pub fn resolve(&self, ctx: &Context<'_>, path: &str) -> Result<Option<String>, Error> {
         let mut resolved = None;
         self.each(ctx, path, &mut |found| {

@@ -32,7 +32,7 @@ pub struct Tracker<'a> {
 /// What a transaction does to objects.
 #[derive(Default)]
 struct Differences {
-    /// Each written object before the transaction, unless it is new, and after it.
+    /// Each written object, as it is before and after the transaction. A new object has no earlier form.
     written: Vec<(Option<Found>, Found)>,
     /// Each object that is lost, as it was. The flag is set if the object stays, but with fewer keys or
     /// another password.
@@ -148,7 +148,8 @@ impl Tracker<'_> {
         written: &[(Option<Found>, Found)],
         lost: &[(Found, bool)],
     ) -> Result<(), Error> {
-        // A password may always be replaced: it may have been changed in the other system.
+        // Protection never forbids replacing a password, because the password may have been changed in the other
+        // system.
         for (found, _) in lost.iter().filter(|(found, stays)| !stays || found.has_keys()) {
             if found.has_secrets()
                 && let Some(mount) = self.realm.mount
@@ -158,11 +159,11 @@ impl Tracker<'_> {
             self.realm.check_deletable(found)?;
         }
 
-        // An earlier expiry counts as a deletion.
+        // For a protected object, bringing its expiry forward counts as a deletion.
         for (before, after) in written.iter().filter_map(|(before, after)| Some((before.as_ref()?, after))) {
             let ends_sooner = after.expires_at_ms != 0
                 && (before.expires_at_ms == 0 || after.expires_at_ms < before.expires_at_ms);
-            // Nor may a new name take an object out of a protected folder.
+            // A change after which the object is no longer protected, such as a new name, counts as a deletion too.
             if ends_sooner || self.realm.check_deletable(after).is_ok() {
                 self.realm.check_deletable(before)?;
             }

@@ -177,8 +177,8 @@ impl<'a> Undo<'a> {
         }))
     }
 
-    /// Writes an earlier version again, as the newest. A dry run also returns the transaction, because the
-    /// gate needs it. The caller must then drop it.
+    /// Writes an earlier version again, as the newest. A dry run also returns the transaction, because the gate
+    /// needs it. The caller must not commit that transaction.
     pub fn rollback(
         &self,
         ctx: &mut Context<'_>,

@@ -25,14 +25,14 @@ use crate::alert::{Settings, Webhook, WebhookRequest};
 const RECEIVERS_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 64;
 
-/// What a receiver has beside its webhook.
+/// The settings of a receiver, apart from those of its webhook.
 #[derive(Request)]
 pub struct ReceiverRequest {
-    /// Default: that of the URL's host, or `json`.
+    /// The format of messages. Default: that of the chat service at the URL's host, or else `json`.
     format: Option<OneOf<Format>>,
-    /// Some of `alerts`, `requests`, `findings` and `changes`. Default: all but `changes`.
+    /// The topics to send: any of `alerts`, `requests`, `findings` and `changes`. Default: all but `changes`.
     topics: Option<Vec<String>>,
-    /// With `changes`: only these projects and environments, each as `PROJECT` or `PROJECT/ENV`. Default: all.
+    /// The projects and environments whose `changes` are sent, each as `PROJECT` or `PROJECT/ENV`. Default: all.
     projects: Option<Vec<String>>,
 }
 

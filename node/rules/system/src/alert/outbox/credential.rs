@@ -1,5 +1,5 @@
-//! Lets offboarding and the response to a leak find receivers by their makers, and remove them. A receiver
-//! gets alerts and requests at an address that its maker has chosen.
+//! Lets offboarding and the response to a leak find receivers by their makers, and remove them. That matters
+//! because a receiver's maker has chosen the address to which its alerts and requests are sent.
 
 use conclave_kernel::credential::{Credential, CredentialType, Selection, Tracking, Visit};
 use conclave_kernel::{Context, Error, Mount};

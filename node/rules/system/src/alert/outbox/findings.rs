@@ -16,19 +16,20 @@ use crate::alert::Settings;
 
 /// A finding that lasts is sent again after this time.
 const REMINDER_MS: u64 = 7 * DAY_MS;
-/// Maximum number of findings of one code that a message's text names. `ATTACHED_MAX` is the same for its
+/// Maximum number of findings that a message's text names. `ATTACHED_MAX` limits the findings in the message's
 /// data.
 const NAMED_MAX: usize = 5;
 const ATTACHED_MAX: usize = 25;
 /// Maximum number of findings of one examination that are tracked.
 const FINDINGS_MAX: usize = 2_000;
-/// The codes of findings that an operator may have chosen, or that pass by themselves. All others are
+/// The codes of findings about a condition that an operator may intend, or that ends by itself. All others are
 /// serious, so findings with a new code are sent.
 const NOT_SERIOUS: &str = "audit audit-collector audit-rotation github-services heavy-caller incomplete leader-zone long-link open-files \
     preview-services project-drift recovery-keys root-token seal-disabled seal-unused storage-format trash two-sites unguarded-reference versions voters \
     zone-loss zone-missing zone-spelling";
 
-/// The examination that has made some findings. A finding that it no longer makes has ended.
+/// One of the examinations that produce findings. The sent findings are remembered for each scope separately, and
+/// are compared with that scope's next results.
 #[derive(Clone, Copy)]
 pub enum Scope {
     /// The nodes, and the work that they do.
@@ -52,7 +53,7 @@ impl Scope {
     }
 }
 
-/// What it means that a finding which was sent is no longer made.
+/// What to conclude when a finding was sent earlier, and is missing from the new results.
 enum Absence {
     /// The finding has ended, which needs no message.
     Ended,
@@ -62,8 +63,8 @@ enum Absence {
     Unknown,
 }
 
-/// Returns an ID that stays the same while a finding lasts. The finding's problem is left out, because it has
-/// counts and times.
+/// Returns an ID that stays the same while a finding lasts. The text in `problem` is not part of the ID, because it
+/// has counts and times that change.
 pub fn identity(finding: &Finding) -> String {
     let parts = json!([finding.code, finding.nodes, finding.objects, finding.commands]);
     hex::encode(&Sha256::digest(parts.to_string())[..12])
@@ -95,8 +96,9 @@ pub fn message(ctx: &mut Context<'_>, code: &str, findings: &[&Finding]) -> Mess
     )
 }
 
-/// Queues messages about serious findings that are new to a receiver, or due for a reminder. `findings` must
-/// be all findings of the scope. One that is not confirmed is neither sent nor taken to have ended.
+/// Queues messages about serious findings that are new to a receiver, or due for a reminder. `findings` must be all
+/// findings of the scope. A finding that `is_confirmed` rejects is not sent. If it was sent recently, it still
+/// counts as known.
 pub fn plan(
     ctx: &mut Context<'_>,
     scope: Scope,
@@ -110,8 +112,8 @@ pub fn plan(
     plan_messages(ctx, scope, &serious, is_confirmed, |_| Absence::Ended)
 }
 
-/// Queues messages about the jobs that keep failing, and about those that were sent and now `work`. A job's
-/// label identifies it, and is shown to people.
+/// Queues messages about the jobs that keep failing, and about the jobs that were reported as failing and for which
+/// `works` is true now. A job's label identifies it, and is shown to people.
 pub fn plan_jobs(
     ctx: &mut Context<'_>,
     failing_by_label: &BTreeMap<String, Finding>,
@@ -128,7 +130,8 @@ fn resolution(ctx: &mut Context<'_>, label: &str) -> Message {
     Message::new(id, "conclave/resolved", ctx.now_ms, &text, &json!({ "job": label }))
 }
 
-/// Compares the findings of a scope, each with its identity, with those that each receiver knows.
+/// Compares the findings of a scope with those that each receiver knows, and queues messages about the difference.
+/// Each of `findings` comes with its identity.
 fn plan_messages(
     ctx: &mut Context<'_>,
     scope: Scope,

@@ -1,6 +1,7 @@
 //! The bodies that the incoming webhooks of chats take.
 //!
-//! A message's text is plain, except for code spans. What users have chosen is only in these, where no chat looks for markup.
+//! A message's text is plain, except for code spans. Text that users have chosen appears only in code spans, where
+//! no chat looks for markup.
 
 use conclave_schema::Choice;
 use serde::{Deserialize, Serialize};
@@ -51,14 +52,14 @@ impl Format {
 
         match self {
             Self::Json => {
-                // A chat behind `sys/requests/webhook` shows only the text.
+                // Add the link to the text, because a chat behind `sys/requests/webhook` shows only the text.
                 let mut body = body.clone();
                 body["text"] = format!("{text}{link_suffix}").into();
                 body
             }
             Self::Slack => {
                 let text = linked(&text.replace('&', "&amp;"));
-                // Only `verbatim` keeps Slack from making links of host names, and mentions of names.
+                // Without `verbatim`, Slack would turn host names into links, and names into mentions.
                 let section = json!({ "type": "section", "text": { "type": "mrkdwn", "text": text, "verbatim": true } });
                 json!({ "text": text, "blocks": [section], "unfurl_links": false, "unfurl_media": false })
             }
@@ -84,8 +85,8 @@ fn is_in_domain(host: &str, domain: &str) -> bool {
     host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
-/// Converts a line to a block of an Adaptive Card. These have no code spans, but a `TextRun` is never read as
-/// Markdown.
+/// Converts a line to a block of an Adaptive Card. Adaptive Cards have no code spans, but a `TextRun` is never read
+/// as Markdown.
 fn rich_text(line: &str) -> Value {
     let parts = line
         .split('`')

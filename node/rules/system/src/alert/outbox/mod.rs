@@ -7,9 +7,9 @@
 //!        [receiver, "changes", project] the changes that it knows of
 //! ```
 //!
-//! A message is queued for each receiver by the transaction that it reports, and the leader deletes it once
-//! the receiver has accepted it. So it arrives at least once, also after a failover, and a receiver that
-//! fails holds up no other.
+//! The transaction that a message reports on also queues that message, once for each receiver. The leader deletes a
+//! copy once its receiver has accepted it. So a failover loses no message, though one may arrive twice, and a
+//! receiver that fails holds up no other.
 
 pub mod api;
 pub mod credential;
@@ -38,12 +38,12 @@ pub use self::rejection::{Blame, Rejection};
 pub use self::subscription::{ProjectNames, Selection, Subscription};
 use super::{Settings, Webhook};
 
-/// The receivers that `sys/alerts/webhook` and `sys/requests/webhook` configure.
+/// The names of the two receivers that `sys/alerts/webhook` and `sys/requests/webhook` configure.
 pub const ALERTS_WEBHOOK: &str = "alerts-webhook";
 pub const REQUESTS_WEBHOOK: &str = "requests-webhook";
 /// The `type` of the messages of [`Topic::Changes`].
 pub const CHANGES_TYPE: &str = "conclave/changes";
-/// How long a message waits for its receiver, and a failure is remembered: longer than a weekend.
+/// How long a message waits for its receiver, and how long a failure is remembered. It is longer than a weekend.
 const RETENTION_MS: u64 = 3 * DAY_MS;
 /// No more alerts are queued for a receiver that has this many messages waiting, because strangers can raise
 /// alerts.
@@ -55,7 +55,7 @@ pub enum Topic {
     Alerts,
     Requests,
     Findings,
-    /// Stored since format 10.
+    /// The changes of projects. This topic is stored only since storage format 10.
     Changes,
 }
 
@@ -190,7 +190,8 @@ impl Queue<'_> {
         self.push(ctx, txn, message)
     }
 
-    /// Returns the key of the record of what the receiver knows about the project with this fixed name.
+    /// Returns the key of the record that says which changes of a project the receiver knows. `project` is the
+    /// project's fixed name, which no rename changes.
     pub fn progress_key(self, ctx: &Context<'_>, project: &str) -> Vec<u8> {
         ctx.barrier.key(Kind::Outbox, [self.0, "changes", project])
     }
@@ -218,8 +219,8 @@ impl Queue<'_> {
         Ok(found.map(|(id, found)| Waiting { key, message: Message { id, body: found.value } }))
     }
 
-    /// Records an attempt to send the message at `key`, or a test message if `key` is `None`. Only a
-    /// successful test clears the failure of a dropped message.
+    /// Records an attempt to send the message at `key`, or a test message if `key` is `None`. If the recorded
+    /// failure is that of a dropped message, only a successful test message clears it.
     pub fn plan_outcome(
         self,
         ctx: &mut Context<'_>,
@@ -278,7 +279,8 @@ impl Queue<'_> {
             txn.delete(key);
         }
 
-        // Progress that is left over does no harm, because it names the start of its subscription.
+        // Delete the records of which changes the receiver knows. Any that are left over do no harm: each names the
+        // start of its subscription, so it does not count for a later one.
         let writes_max = txn.writes.len() + WAITING_MAX;
         delete_below(ctx.view, txn, [ctx.barrier.key(Kind::Outbox, [self.0, "changes"])], writes_max)?;
         Ok(())

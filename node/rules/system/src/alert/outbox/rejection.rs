@@ -30,8 +30,8 @@ pub enum Blame {
     Receiver,
     /// The receiver will never take this message, so it is dropped.
     Message,
-    /// The status blames the message, but chats also send it when they take no message at all. Only the
-    /// fate of another message can tell.
+    /// The HTTP status blames the message, but chats also answer with that status when they take no message at all.
+    /// Only the attempt to send another message can tell which is the case.
     Unclear,
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of projects and environments that one receiver names.
 const SELECTIONS_MAX: usize = 64;
 
-/// Stored since format 10.
+/// Which changes of projects a receiver gets. It is stored only since storage format 10.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscription {
     /// An empty list selects all projects.
@@ -31,7 +31,8 @@ pub struct ProjectNames {
 }
 
 impl Subscription {
-    /// Returns the subscription to the `typed` projects and environments. Without them, it stays as `before`.
+    /// Returns the subscription to the projects and environments that `typed` names. If `typed` is `None`, returns
+    /// `before`, or else a subscription to all projects.
     pub(super) fn configured(
         ctx: &Context<'_>,
         names: ProjectNames,

@@ -1,9 +1,9 @@
 //! An audit record, in Vault's schema: the caller, the request, the client's address, and the
 //! result.
 //!
-//! A request has two records, before its effect and before its answer. Both have the caller and the
-//! request, so that part is made once ([`AuditedRequest::write`]) for each device, with that device's
-//! hashes. The second record of a login has the holder of the new token in place of the caller.
+//! A request has two records: one is written before the request takes effect, and one before it is answered. Both
+//! have the caller and the request, so that part is made once ([`AuditedRequest::write`]) for each device, with
+//! that device's hashes. The second record of a login has the holder of the new token in place of the caller.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -68,7 +68,7 @@ pub struct AuditedRequest<'a> {
     pub client: Option<SocketAddr>,
     pub token: Option<&'a str>,
     pub caller: Option<Caller<'a>>,
-    /// The display name of the cluster's own work, which has no caller.
+    /// If the request is the cluster's own work and has no caller, the display name of that work.
     pub task: Option<&'static str>,
     /// Whether the request needs no token. Its credentials, if any, are then in its body.
     pub proves_identity_in_body: bool,
@@ -78,7 +78,7 @@ pub struct AuditedRequest<'a> {
     pub query: &'a [(String, String)],
     /// The lifetime of the wrapping token that the caller asks for, in seconds.
     pub wrap_ttl_s: Option<u64>,
-    /// The headers that an operator wants to read.
+    /// The request headers that an operator has chosen to be recorded.
     pub headers: &'a [AuditedHeader<'a>],
 }
 
@@ -120,8 +120,8 @@ pub struct Record {
     read_path: Option<ReadPath>,
 }
 
-/// Vault's name of an operation. Whether a write creates or updates is not known before it is
-/// decided.
+/// Returns Vault's name of an operation. Every write is called `update`, because it is not known yet whether it
+/// will create something.
 pub fn operation_name(operation: Operation) -> &'static str {
     match operation {
         Operation::Read => "read",
@@ -258,8 +258,8 @@ impl AuditedRequest<'_> {
 }
 
 impl Record {
-    /// Appends the record before the request's effect. `error` is set if the request is already known to be
-    /// refused.
+    /// Appends the request's first record, which is written before the request takes effect. `error` is set if the
+    /// request is already known to be refused.
     pub fn request(&self, time_ns: i128, error: Option<&str>, out: &mut Vec<u8>) {
         self.begin(time_ns, "request", None, out);
         if let Some(error) = error {
@@ -268,7 +268,7 @@ impl Record {
         out.push(b'}');
     }
 
-    /// Appends the record before the answer.
+    /// Appends the request's second record, which is written before the answer is sent.
     pub fn response(
         &self,
         time_ns: i128,

@@ -1,8 +1,8 @@
 //! Finds changes made to an audit log after it was written: edited, deleted, inserted, reordered or
 //! cut lines.
 //!
-//! The lines alone cannot show that an audit log was rewritten from some line on, or cut between
-//! two lines at its end: for that the verifier takes heads that were noted elsewhere while the log
+//! The lines alone cannot show that an audit log was rewritten from some line on, or cut between two lines at its
+//! end: for that the verifier takes *heads*, which are hashes of the chain that were noted elsewhere while the log
 //! grew.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use super::retention::{DISK_SPACE, RETENTION, Retention};
 /// Maximum number of findings that are reported. Further ones are only counted.
 const FINDINGS_MAX: usize = 100;
 
-/// A line's place: the position of its file, and of the line in it, both from 1.
+/// A line's place: the number of its file, and the number of the line in that file. Both count from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct LinePosition {
     pub file: usize,
@@ -67,7 +67,7 @@ pub struct Verifier {
     end: LinePosition,
     /// The deletion of old files that reaches furthest, according to the log's own records.
     retention: Option<Retention>,
-    /// The position of the finding that lines are missing before the first one.
+    /// If a finding says that lines are missing before the first one, its index among the verdict's findings.
     missing_begin: Option<usize>,
     verdict: Verdict,
 }
@@ -80,8 +80,8 @@ struct Log {
     noted: BTreeMap<u64, [u8; HASH_BYTES]>,
 }
 
-/// The newest line with a hash that was in its place. If that line was changed, two versions are kept, and
-/// the next line may follow either: the number and hash that it states, and those that were computed for it.
+/// The newest line that states a hash and was not out of order. If that line was changed, two versions of its
+/// number and hash are kept: the stated ones and the computed ones. The next line may follow either version.
 struct LastHashedLine {
     numbers: [u64; 2],
     hashes: [[u8; HASH_BYTES]; 2],
@@ -196,13 +196,14 @@ impl Verifier {
         false
     }
 
-    /// The number of the next line, unless the last one was changed.
+    /// Returns the number that the next line should have. After a changed line, another number is accepted too: see
+    /// `LastHashedLine`.
     fn next_number(&self) -> u64 {
         self.last.as_ref().map_or(self.from, |last| last.numbers[0].saturating_add(1))
     }
 
-    /// Checks the position of unchanged lines, the first of which has this `number`. Returns whether later
-    /// lines may follow them, even if some before them are missing.
+    /// Checks the position of unchanged lines, the first of which has this `number`. Returns whether the chain
+    /// continues from these lines. It does so after a gap, but not if they were moved or inserted.
     fn is_in_its_place(
         &mut self,
         place: LinePosition,
@@ -246,8 +247,8 @@ impl Verifier {
         let noted: Vec<_> = log.noted.range(numbers).map(|(number, noted)| (*number, *noted)).collect();
         for (number, noted) in noted {
             self.verdict.anchors_met += 1;
-            // Only a line that states a hash can be a head: otherwise rewritten lines could hide it
-            // among others that share one hash.
+            // A noted head must be the last line of its group, which states the hash. Otherwise an attacker could
+            // escape the comparison by moving that line into the middle of a group.
             if (number, noted) != (newest, hash) {
                 let message = format!(
                     "line number {number} does not match the hash that was recorded elsewhere: the audit log \
@@ -306,7 +307,8 @@ impl Verifier {
 fn noted_hashes(anchors: &[Head], node: &str, device: &str) -> BTreeMap<u64, [u8; HASH_BYTES]> {
     let mut noted = BTreeMap::new();
     for anchor in anchors.iter().filter(|anchor| anchor.node == node && anchor.device == device) {
-        // The first head noted of a line was noted before the line could be rewritten.
+        // If several heads were noted for one line, use the first. The line may have been rewritten before the
+        // later ones.
         noted.entry(anchor.number).or_insert(anchor.hash);
     }
     noted

@@ -72,8 +72,8 @@ fn find<'s>(schedules: &'s Schedules, named: &str, configured: Option<&'s Schedu
 
 /// Makes the next backup due at once, and answers with the status before that backup.
 ///
-/// If a backup is being made, the caller has to ask again: it has an older state than the caller wants, and
-/// its end sets when the next one is due.
+/// If a backup is being made, nothing is started, and the caller has to ask again. The running backup has an older
+/// state than the caller wants, and its end will overwrite the time at which the next one is due.
 pub fn start(
     ctx: &mut Context<'_>,
     named: &str,
@@ -145,8 +145,8 @@ pub fn write(
         schedules.by_name.insert(named.to_owned(), schedule);
         schedules.plan_save(ctx, &mut txn)?;
 
-        // The first backup shows at once whether the settings are right. A backup that is still being made
-        // with the old settings is no longer recorded.
+        // Make the next backup due at once, so that it shows whether the settings are right. A backup that is still
+        // being made with the old settings is no longer recorded.
         let (status, revision) = status::load(ctx.view, ctx.barrier, named)?;
         let status = status.unwrap_or_else(|| Status::new(ctx.now_ms));
         let status = Status { next_ms: ctx.now_ms, run: None, failure: None, ..status };

@@ -1,5 +1,5 @@
-//! The settings of one schedule, under Vault Enterprise's names, as they come through the API or
-//! from a configuration file.
+//! Parses the settings of one schedule, from the API or from a configuration file. They have the same names as in
+//! Vault Enterprise.
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -57,7 +57,7 @@ pub struct S3 {
     pub encryption: Encryption,
     /// The certificate authorities to trust (PEM); empty: those that the node's system trusts.
     pub authorities: String,
-    /// `None`: the node takes them from its environment.
+    /// The access keys. With `None`, the node takes them from its environment.
     pub keys: Option<Keys>,
 }
 
@@ -74,7 +74,7 @@ pub enum Encryption {
 pub struct Keys {
     pub id: String,
     pub secret: String,
-    /// Empty, unless they are temporary.
+    /// Empty unless the keys are temporary.
     pub session_token: String,
 }
 
@@ -128,7 +128,7 @@ impl Schedule {
         Ok(Self { interval_s, retain, path_prefix, file_prefix, place })
     }
 
-    /// Describes the CA of a store that is reached without TLS.
+    /// Reports the configured CA as ignored if the store is reached without TLS.
     pub fn ignored_ca(&self) -> Option<IgnoredCa> {
         let Destination::S3(s3) = &self.place else { return None };
         let ignored =

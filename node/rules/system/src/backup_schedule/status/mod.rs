@@ -14,11 +14,11 @@ use super::Schedule;
 
 /// How long a claim is valid unless it is renewed, in milliseconds.
 pub const CLAIM_MS: u64 = 60_000;
-/// Pause after a failure, in milliseconds. It doubles with each one in a row, up to the longest.
+/// Pause after a failure, in milliseconds. It doubles with each further failure in a row, up to a limit.
 const RETRY_MS: u64 = 30_000;
 const RETRY_MS_MAX: u64 = 3_600_000;
-/// How long a node waits for each place that is ahead of it in the order of precedence, in milliseconds. The
-/// wait is at most the interval divided by `PRECEDENCE_PART`.
+/// The delay between two ranks in the order in which nodes may begin a backup (see `Status::begins_ms`), in
+/// milliseconds. It is capped at the schedule's interval divided by `PRECEDENCE_PART`.
 const PRECEDENCE_MS: u64 = 5_000;
 const PRECEDENCE_PART: u64 = 8;
 /// Longest error that is kept, in bytes.
@@ -35,7 +35,7 @@ pub struct Status {
     pub run: Option<Run>,
     /// The last backup that was written and verified.
     pub last: Option<Good>,
-    /// The failure of the backups since then.
+    /// Set if backups have failed since the last good one.
     pub failure: Option<Failure>,
     /// Failures since the schedule was made.
     pub failures: u64,
@@ -100,11 +100,13 @@ impl Status {
         Self { since_ms: now_ms, next_ms: now_ms, ..Self::default() }
     }
 
-    /// When this node may begin the next backup. The node that made the last one comes first, so that a
-    /// folder's files stay together; then the leader, then the others, and last the node where it failed.
+    /// When this node may begin the next backup. The node that made the last good backup comes first, so that local
+    /// backup files stay on one node. The leader comes next, and then the other nodes. The node at which the last
+    /// attempt failed comes last, unless it has just been restarted.
     pub fn begins_ms(&self, candidate: Candidate<'_>, interval_s: u64) -> u64 {
         if let Some(run) = &self.run {
-            // A node that asks again has given up the backup that it claimed.
+            // A node calls this only while it makes no backup. So if the claim is its own, it has abandoned that
+            // backup.
             return if run.node_id == candidate.node_id { 0 } else { run.until_ms };
         }
 
@@ -205,9 +207,9 @@ pub(super) fn delete(ctx: &Context<'_>, txn: &mut Txn, name: &str, revision: u64
     txn.delete(key);
 }
 
-/// Claims the next backup for `candidate` if it is due. `url` returns where a backup that begins at a given
-/// time will be. A transaction without a run only records when the schedule was created, from which the other
-/// nodes count.
+/// Claims the next backup for `candidate` if it is due. `url` returns where a backup that begins at a given time
+/// will be. If no `Run` is returned, the transaction only creates the schedule's status, so that all nodes count
+/// from the same start.
 pub fn plan_claim(
     ctx: &mut Context<'_>,
     name: &str,
@@ -217,7 +219,8 @@ pub fn plan_claim(
 ) -> Result<Option<(Txn, Option<Run>)>, Error> {
     let restoring = plain_key(Kind::RestoreMarker);
     let mark = ctx.view.get(&restoring)?;
-    // An empty marker was left by a release that restores in place; otherwise the state is complete.
+    // An empty marker means that an earlier release is restoring in place, so the state is incomplete and must not
+    // be backed up. With any other marker, the state is complete.
     if mark.as_ref().is_some_and(|mark| mark.sealed.is_empty()) {
         return Ok(None);
     }

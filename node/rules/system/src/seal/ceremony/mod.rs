@@ -58,10 +58,11 @@ pub enum Step {
     RekeyUpdate(Target),
     /// Read, restart or continue the verification of the new shares.
     RekeyVerify(Target),
-    /// Read or delete the encrypted copy of the new shares. A cluster has one set of shares, whatever they are called.
+    /// Read or delete the encrypted copy of the new shares. This needs no `Target`, because a cluster has only one
+    /// set of shares, whether they are called unseal keys or recovery keys.
     RekeyBackup,
-    /// Read, begin or cancel a change of the automatic seals. A change that begins at this endpoint concerns
-    /// the key file.
+    /// Read, begin or cancel a change of the automatic seals. A change that begins at this endpoint adds or removes
+    /// the static key in the nodes' key file.
     SealChangeInit,
     /// Submit a share for the change of the seals.
     SealChangeUpdate,
@@ -170,7 +171,7 @@ pub struct Ceremony<'a> {
     pub root_key: &'a RootKey,
     /// The static key in the settings of the node that is asked.
     pub static_key: Option<&'a StaticKey>,
-    /// The answer will be stored for a wrapping token.
+    /// Whether the answer will be stored for a wrapping token.
     pub is_wrapped: bool,
 }
 

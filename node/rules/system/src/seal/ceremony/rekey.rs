@@ -257,8 +257,9 @@ fn make_shares(
     let (mut config, shares) =
         replace_shares(&seal.config, ceremony.root_key, rekey.shares, rekey.threshold, ctx.now_ms, ctx.rng)?;
     if rekey.holders.is_empty() && (ceremony.is_wrapped || ctx.view.format() < format::HISTORY) {
-        // A wrapped response is stored with the new shares in it, encrypted under the present root key. That
-        // key would then lead to every later root key, if those were wrapped to these shares.
+        // A wrapped response is stored with the new shares in it, encrypted under the present root key. So that key
+        // would reveal the shares, and through them every later root key that is wrapped to them. Forgetting the
+        // shares' public key prevents such wrapping.
         config.forget_public_key();
     }
 
@@ -334,7 +335,7 @@ fn plan_seal(
     Ok(txn)
 }
 
-/// Checks that `share` is one of the old or new shares. Without one, a caller who has no token must learn
+/// Checks that `share` is one of the old or new shares. A caller who has neither a token nor a share must learn
 /// nothing about the ceremony.
 fn check_keeper(seal: &Seal, rekey: Option<&Rekey>, share: &str) -> Result<(), Error> {
     if recognise(&seal.config, share).is_ok() {

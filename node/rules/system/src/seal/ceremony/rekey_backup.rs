@@ -1,6 +1,6 @@
 //! `sys/rekey/backup`: the encrypted key shares of a rekey, for holders who did not get theirs.
 //!
-//! Only its holder's PGP key opens each of them, so the cluster still cannot put a quorum together.
+//! Each share can be decrypted only with its holder's PGP key, so the cluster still cannot put a quorum together.
 
 use std::collections::BTreeMap;
 

@@ -90,7 +90,7 @@ pub struct SealConfig {
     root_key_commitment: [u8; 32],
     shares: Option<ShareSlot>,
     static_key: Option<StaticSlot>,
-    /// The slots of all automatic seals except the direct one, which is `static_key`.
+    /// The slots of all automatic seals except that of the key file, which is in `static_key`.
     slots: Vec<Slot>,
 }
 
@@ -361,7 +361,7 @@ impl SealConfig {
             return Err(Error::Invalid(format!("a cluster has {SLOTS_MAX} seals at most: remove one first")));
         }
 
-        // The direct slot has a field of its own, which all releases know.
+        // The slot of the key file has a field of its own, which all releases know.
         if slot.is_direct() {
             self.clear_slot(STATIC);
             self.static_key =

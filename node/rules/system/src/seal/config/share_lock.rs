@@ -1,9 +1,9 @@
 //! Lets a node that has no data yet prove that it was given a quorum of the current key shares.
 //!
-//! A member hands out the root key wrapped by the shares, but never the hashes of the shares. The proof's key
-//! is derived from both the root key and the hashes of the submitted shares. So a member's disk is not
-//! enough, since it has only the hashes. Nor are shares from before a rekey, since they give only the root
-//! key.
+//! A member hands out the root key wrapped by the shares, but never the hashes of the shares. The proof's key is
+//! derived from both the root key and the hashes of the submitted shares. So a stolen disk of a member is not
+//! enough for a proof, since it has the hashes but no usable root key. Shares from before a rekey are not enough
+//! either, since they give the root key but not the current hashes.
 
 use conclave_kernel::Error;
 use conclave_kernel::crypto::{ClusterId, KEY_BYTES, RootKey, derive_key};

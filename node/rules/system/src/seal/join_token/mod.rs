@@ -4,9 +4,9 @@
 //! cj1.<SHA-256 of the cluster's CA certificate, base64url>.<16 random bytes, base64url>
 //! ```
 //!
-//! The first part lets the node authenticate the cluster before it sends anything. The second part lets the
-//! cluster authenticate the node, and never leaves the node: the node only proves that it has it, for one
-//! request ([`JoinProof`]). So a server that answers in the cluster's name, such as a removed node that still
+//! The CA's hash lets the node authenticate the cluster before it sends anything. The random bytes let the cluster
+//! authenticate the node, which never sends them. It only proves that it knows them, and that proof is valid for
+//! one request ([`JoinProof`]). So a server that answers in the cluster's name, such as a removed node that still
 //! has its certificate, learns nothing with which it could join.
 //!
 //! The cluster stores the key that checks such proofs, under a keyed hash, until the token expires. A used
@@ -208,8 +208,8 @@ pub struct Unused {
     expires_at_ms: u64,
 }
 
-/// Looks up a join token and verifies its proof, which the node `holder` has sent with the request that has
-/// this hash.
+/// Looks up a join token and verifies its proof, which the node `holder` has sent. The proof must be for the
+/// request whose hash is given.
 ///
 /// # Errors
 /// [`Error::Denied`]: the token is not known, is shown with another request than it was meant for,
