@@ -17,8 +17,8 @@ use crate::keyspace::Keyspace;
 use crate::record::EncodedRecord;
 use crate::types::{Batch, Response};
 
-/// Maximum number of expired records that one batch deletes, so that no entry takes long to apply. The next
-/// batches delete the others, which readers no longer see either.
+/// Maximum number of expired records that one batch deletes, so that no entry takes long to apply. Later
+/// batches delete the rest. Readers do not see expired records, even before they are deleted.
 pub const EXPIRED_RECORDS_PER_BATCH_MAX: usize = 256;
 
 /// Applies the batch of the log entry at `index`. The index must not be 0: entry 0 is the first membership,
@@ -84,7 +84,8 @@ fn apply_txn<K: Keyspace>(
         }
     }
 
-    // In a conflict, the limits are numbered after the preconditions.
+    // A conflict names the failed check by its position. The positions of the limits follow those of the
+    // preconditions.
     for (position, limit) in txn.limits.iter().enumerate() {
         if !counts.holds(keyspace, limit)? {
             return Ok(Outcome::Conflict { precondition: txn.preconditions.len() + position });

@@ -31,7 +31,7 @@ impl Batch {
         &self.0.encoded
     }
 
-    /// The time on the leader's clock when it proposed the batch, in Unix milliseconds.
+    /// The cluster's time that the leader gave the batch when it appended it, in Unix milliseconds.
     pub fn time_ms(&self) -> u64 {
         self.0.decoded.time_ms
     }

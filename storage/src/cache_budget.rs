@@ -3,7 +3,7 @@
 //! | part | share |
 //! |---|---|
 //! | RocksDB's blocks | 4/16 |
-//! | RocksDB's memtables, with those that are being flushed | 2/16, and at least 4 MiB |
+//! | RocksDB's memtables, not counting those that are being flushed | 2/16, but between 4 and 32 MiB |
 //! | encrypted records | 4/16 |
 //! | decoded records, such as tokens | 1/16 |
 //! | changes that are kept for watchers | 1/16 |
@@ -14,8 +14,8 @@ const MIB: usize = 1024 * 1024;
 /// several times as much. Also, purged entries occupy space in the memtable and the write-ahead log until the
 /// memtable is flushed.
 pub const MEMTABLE_BYTES_MAX: usize = 8 * MIB;
-/// The estimated total size of one entry in each of the caches of decoded records. Those caches are limited
-/// by their number of entries, not by bytes.
+/// The estimated size of one entry, summed over all caches of decoded records. Those caches are limited by
+/// their number of entries, not by bytes.
 const DECODED_BYTES: usize = 1_650;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-//! The version that validates optimistic reads, as the counter of a sequence lock does.
+//! A version of the state, by which a reader checks afterwards that nothing was written during its reads. It
+//! works like the counter of a sequence lock.
 
 /// Identifies the state between two changes.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -16,8 +16,8 @@ use crate::record::EncodedRecord;
 
 /// Approximate size of a change without its key and values.
 const CHANGE_BYTES: usize = 200;
-/// Small keys and values share blocks of this size, which are freed whole. Allocated one by one, they leave holes between
-/// longer-lived objects, and take twice the memory.
+/// Small keys and values are packed into shared blocks of this size, each of which is freed as a whole. If they
+/// were allocated one by one, they would leave holes between longer-lived objects, and take twice the memory.
 const BLOCK_BYTES: usize = 64 * 1024;
 /// Maximum size of a key or value in a shared block. A larger one gets an allocation of its own.
 const PACKED_BYTES_MAX: usize = BLOCK_BYTES / 16;
@@ -43,7 +43,8 @@ pub struct Change {
     /// The cluster's time, Unix milliseconds.
     pub time_ms: u64,
     pub key: Bytes,
-    /// The encrypted values; `None`: the record did not exist before, or was deleted.
+    /// The encrypted values before and after the change. `before` is `None` for a new record, and `after` is
+    /// `None` for a deleted one.
     pub before: Option<Bytes>,
     pub after: Option<Bytes>,
 }
@@ -95,7 +96,8 @@ impl ChangeFeed {
         }
     }
 
-    /// Collects changed keys until the result is dropped. Entries that are being applied at this moment may be left out.
+    /// Returns a collector of the changed keys that `is_wanted` accepts. It collects until it is dropped. The
+    /// keys of entries that are being applied at this moment may be left out.
     pub fn collect_keys(&self, is_wanted: fn(&[u8]) -> bool) -> Arc<ChangedKeys> {
         let collector = Arc::new(ChangedKeys::new(is_wanted));
         let mut collectors = self.collectors.lock();

@@ -1,5 +1,6 @@
-//! Applies entries to RocksDB in chunks: reads see the writes of earlier entries in the same chunk,
-//! and a chunk is written to the database in one atomic batch.
+//! Applies log entries to RocksDB in *chunks*. A chunk is a run of consecutive entries whose effects are
+//! written to the database in one atomic batch. Within a chunk, an entry sees the writes of the earlier
+//! entries.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::Ordering;
@@ -30,8 +31,9 @@ pub const STATE_HASHES_KEPT: u64 = 32;
 const CHUNK_BYTES: usize = 4 * 1024 * 1024;
 const CHUNK_ENTRIES: usize = 4096;
 
-/// A lower bound for the first time in the expiry index. It avoids most seeks, and the tombstones at the
-/// beginning of the index, without changing results.
+/// A time that no entry of the expiry index is earlier than. Until that time, the index need not be searched at
+/// all. Later searches begin there, and so skip the deleted entries at the beginning of the index. This only
+/// saves time, and changes no result.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ExpiryFloor(u64);
 
@@ -128,7 +130,8 @@ impl<'a> Chunk<'a> {
         Ok(response)
     }
 
-    /// Loads the records that the batch may replace. Most do not exist, which RocksDB finds out faster for many at once.
+    /// Loads the records that the batch may replace, all at once. Most of them do not exist, and RocksDB finds
+    /// that out faster for many keys together than for each alone.
     fn load_replaced(&mut self, batch: &Batch) -> Result<(), StorageError> {
         let written = batch.txns().iter().flat_map(|txn| &txn.writes).map(|write| &write.key);
         let unknown: HashSet<&Bytes, DefaultHashBuilder> =
@@ -313,7 +316,7 @@ impl Keyspace for Chunk<'_> {
     }
 }
 
-/// The expiry index from the floor on, including the changes of the chunk.
+/// Iterates over the expiry index from the [`ExpiryFloor`] on, merged with the chunk's unwritten changes to it.
 struct MergedExpiries<'a> {
     stored: Rows<'a>,
     pending: std::iter::Peekable<std::collections::btree_map::Range<'a, (u64, Bytes), bool>>,

@@ -17,8 +17,9 @@ use crate::error::StorageError;
 use crate::own_wal::StampedDb;
 use crate::rocks;
 
-/// Checkpoints are created between two entries, so they must not wait for a memtable flush: RocksDB then
-/// copies its write-ahead log into the checkpoint instead.
+/// The size of the write-ahead log above which RocksDB flushes before a checkpoint, set so that it never does.
+/// No entry is applied while a checkpoint is created, so it must not wait for a flush. RocksDB copies its
+/// write-ahead log into the checkpoint instead.
 const NEVER_FLUSH: u64 = u64::MAX;
 
 /// The disk that instances are opened on.
@@ -261,8 +262,8 @@ impl Db {
         }
     }
 
-    /// Makes all earlier writes durable, by the write-ahead log. For a custom instance use its own
-    /// [`Instance::sync`].
+    /// Makes all earlier writes durable, by syncing the write-ahead log. This blocks. For a custom instance,
+    /// [`Instance::sync`] does the same asynchronously.
     pub fn sync(&self) -> Result<(), StorageError> {
         match self {
             Self::Rocks(db) => Ok(db.flush_wal(true)?),

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 
 /// Opens instances, each identified by the path of a folder.
 pub trait Disk: Send + Sync {
-    /// Opens the instance at `path`, which may come from a checkpoint there. Creates a new one if
+    /// Opens the instance at `path`, which may be a checkpoint of another instance. Creates a new instance if
     /// `create` is true.
     ///
     /// # Errors
@@ -35,7 +35,8 @@ pub trait Instance: Send + Sync {
     /// As [`Instance::sync`], but blocking.
     fn flush(&self) -> io::Result<()>;
 
-    /// Writes a copy of the current content to a new folder, in files with the names of RocksDB's.
+    /// Writes a copy of the current content to a new folder. The files must have names that RocksDB's files
+    /// could have.
     fn checkpoint(&self, folder: &Path) -> io::Result<()>;
 }
 

@@ -39,7 +39,8 @@ pub enum StorageError {
     /// The stored data is inconsistent. The node must not vote with it, and rejoins as a learner.
     #[error("the stored data is damaged: {0}")]
     Damaged(String),
-    /// An announced or received snapshot is invalid.
+    /// A snapshot from another node is refused: it is invalid or incomplete, the disk has no room for it, or
+    /// another snapshot is being received.
     #[error("the snapshot is refused: {0}")]
     Snapshot(String),
     /// An earlier write has failed. Nothing is written any more until the process is restarted.

@@ -68,7 +68,8 @@ impl InstanceFiles {
             *self = Self { folder: db.path().to_owned(), ..Self::default() };
         }
 
-        // With another stamp in its file, the next start would discard the write-ahead log.
+        // Restore the stamp's file (`own_wal.rs`). If it held another stamp, the next start would discard the
+        // write-ahead log.
         let stamp = self.folder.join(own_wal::FILE);
         if durable::read(&stamp)?.as_deref() != Some(db.stamp()) {
             restore(&stamp, &mut db.stamp())?;
@@ -136,9 +137,9 @@ impl InstanceFiles {
         Ok(())
     }
 
-    /// Whether another program has touched the instance's files since the last call, judged by the change
-    /// time of `CURRENT`. The length of a write-ahead log does not reveal that an older copy was written over
-    /// it, because the log is padded.
+    /// Whether another program has touched the instance's files since the last call, judged by the change time
+    /// of `CURRENT`. This detects that an older copy was written over the folder. The length of the write-ahead
+    /// log would not show that, because the file is padded with zeros.
     pub fn was_touched(&mut self) -> bool {
         let Ok(current) = fs::metadata(self.folder.join("CURRENT")) else { return false };
         let time = (current.ctime(), current.ctime_nsec());
@@ -155,7 +156,8 @@ impl InstanceFiles {
             *known == path && (*inode != found.ino() || *length > found.len())
         });
 
-        // RocksDB goes on writing at its own offset, so an emptied file is as long as before, and begins with zeros.
+        // RocksDB goes on writing at its own offset. So after the next write, an emptied file is as long as
+        // before, but begins with zeros.
         let mut head = [0; 8];
         let is_emptied = file.read_at(&mut head, 0)? > 0 && head == [0; 8] && !is_padding(file)?;
         if is_replaced || is_emptied {

@@ -13,7 +13,8 @@ use conclave_runtime::blocking::run_blocking;
 use crate::durable;
 use crate::error::StorageError;
 
-/// Number of attempts to take the lock: a killed process may hold it a moment longer than its parent waits.
+/// The number of attempts to take the lock. A process that was just killed may still hold the lock for a
+/// moment.
 const LOCK_TRIES: u32 = 40;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
@@ -52,7 +53,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Wraps a folder that stays after its last use, unless it is retired.
+    /// Wraps a folder that stays after its last use, unless [`Directory::retire`] is called.
     pub fn kept(path: PathBuf) -> Self {
         Self { path, retired: AtomicBool::new(false) }
     }

@@ -11,9 +11,9 @@
 //! | 9 | the same, with pinned keys of nodes, and the makers and withdrawals of grants; every member reads 9 |
 //! | 10 | the same, with the identities of shares, and the authors of copied values; every member reads 10 |
 //!
-//! A release reads every format since 3. As long as a member may run an earlier release, no format is written
-//! that the earlier release cannot read: so a node that was upgraded too early can be downgraded. Once all
-//! members read the newest format, [`adopt`] is called. From then on earlier releases refuse the directory,
+//! A release reads every format since 3. As long as any member may run an earlier release, the directory keeps
+//! a format that this earlier release can read. So a node that was upgraded too early can be downgraded. Once
+//! all members read the newest format, [`adopt`] is called. From then on earlier releases refuse the directory,
 //! because it may contain data that they do not know.
 
 use std::ops::RangeInclusive;

@@ -1,17 +1,18 @@
 //! An incremental hash of all records, so that replicas can be compared continuously. Updating it
 //! costs the same however many records there are.
 //!
-//! Each record's BLAKE3 hash is added to four wrapping 64-bit lanes when the record is written, and
-//! subtracted when it is deleted. The sum does not depend on the order, so it can be recomputed
-//! from the records (`StateReader::scrub`). It detects replicas that differ because of a bug or a
-//! broken disk. It does not detect forged records, because the sums are not collision-resistant:
-//! the authenticated encryption of records does.
+//! Each record's BLAKE3 hash is added to four wrapping 64-bit lanes when the record is written, and subtracted
+//! when it is deleted. The sum does not depend on the order, so it can be recomputed from the records
+//! (`StateReader::scrub`). It detects replicas that differ because of a bug or a broken disk. It does not
+//! detect forged records, because the sums are not collision-resistant. Forgeries are detected by the
+//! authenticated encryption of the records.
 
 use blake3::{CHUNK_LEN, Hasher};
 
 pub const HASH_BYTES: usize = 32;
 const LANES: usize = 4;
-/// Separates this hash from every other use of BLAKE3 in Conclave; the number is the format.
+/// Separates this hash from every other use of BLAKE3 in Conclave. The number at its end is the version of the
+/// hash.
 const DIGEST_DOMAIN: &[u8] = b"conclave state hash 2";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -18,7 +18,8 @@ use crate::{files, rocks};
 
 pub const POINTER_NAME: &str = "ACTIVE";
 
-/// The folder with a subfolder for each generation of the state.
+/// The folder with a subfolder for each generation of the state. Each installed snapshot begins a new
+/// generation.
 #[derive(Clone)]
 pub struct StateFolder {
     path: PathBuf,
@@ -54,8 +55,8 @@ impl StateFolder {
             rocks::drop_after_gap(&path)?;
         }
 
-        // Open the state before removing the other generations. If the pointer is an old copy, one of the
-        // other folders has the only state.
+        // Open the state before removing the other generations. If the pointer file was restored from an older
+        // copy, the only usable state may be in one of the other folders.
         let state = StateDb::open(path, &self.backing, create)?;
         for name in files::names_in(&self.path)? {
             if name != active && name.parse::<u64>().is_ok() {
@@ -65,7 +66,7 @@ impl StateFolder {
         Ok(state)
     }
 
-    /// Points at the newest generation, unless the pointer names one that exists.
+    /// Makes the pointer file name the newest generation, unless it already names a generation that exists.
     pub fn repair_pointer(&self) -> Result<(), StorageError> {
         files::create_directory(&self.path)?;
         let generations: Vec<u64> =
@@ -102,7 +103,7 @@ impl StateFolder {
 
         let state =
             StateDb::open(path, &self.backing, false).inspect_err(|_| self.remove_generation(generation))?;
-        // Before the pointer is written, every error retires the instance, which removes the folder.
+        // Until the pointer is written, every error must call `retire`, so that the new folder is removed.
         let progress = state.progress().inspect_err(|_| state.retire())?;
         if progress.last_applied != meta.last_log_id {
             state.retire();
@@ -111,13 +112,13 @@ impl StateFolder {
         files::sync_directory(&self.path).inspect_err(|_| state.retire())?;
         hit(Point::InstallOpened);
 
-        // Store the snapshot durably before the pointer changes. The state may be ahead of the log
-        // afterwards, which a start accepts only with that snapshot.
+        // Store the snapshot durably before the pointer changes. The state may then be ahead of the log, and
+        // the next start accepts that only if it finds this snapshot.
         let kept = snapshots.adopt(snapshot).inspect_err(|_| state.retire())?;
         hit(Point::InstallKept);
 
-        // An error must not retire the instance here, because the pointer already names the new folder if only
-        // the last sync failed. The next start removes whichever folder the pointer does not name.
+        // An error must not remove the new folder here: if only the last sync has failed, the pointer already
+        // names that folder. The next start removes whichever folder the pointer does not name.
         self.set_active(generation)?;
         hit(Point::InstallSwitched);
         snapshots.make_current(&kept);

@@ -7,7 +7,7 @@
 //!   permanent loss of quorum;
 //! - [`log_store`], [`state_machine`], [`snapshot`]: Raft's storage on RocksDB;
 //! - [`PendingProposals`]: the outcomes of the transactions that this node proposed;
-//! - [`Upkeep`], [`reclaim`]: save what is deleted by accident, and free the space of what was deleted on purpose;
+//! - [`Upkeep`], [`reclaim`]: restore files that are deleted by accident, and free the disk space of deleted data;
 //! - [`reader`]: consistent views for all other parts.
 //!
 //! This crate receives only keyed hashes as keys, and ciphertext as values (invariant I1): it never

@@ -45,7 +45,7 @@ enum Waiter {
     Purge,
 }
 
-/// Writes to the log, and has its writes synced.
+/// Writes to the log's database, and queues each writer for the thread that syncs.
 pub struct LogIo {
     log: Arc<MarkedLog>,
     failure: Failure,
@@ -90,7 +90,8 @@ impl LogIo {
         Ok(Self { log, failure, synced, queue: Some(Queue::Thread(queue)), thread: Some(thread) })
     }
 
-    /// Begins a batch for the log, with its mark.
+    /// Begins a batch for the log. The batch starts with a mark that holds the last synced sequence number
+    /// ([`torn::mark`]).
     pub fn changes(&self) -> Changes {
         self.log.changes()
     }
@@ -164,8 +165,8 @@ impl Drop for LogIo {
     }
 }
 
-/// The log's instance, and the last synced sequence number. Each write begins with that number, so
-/// that the next start can distinguish a torn end from damage ([`torn`]).
+/// The log's instance, and its last synced sequence number. Each batch begins with a *mark* that holds this
+/// number. The marks let the next start tell a write that a power cut has interrupted from damage ([`torn`]).
 struct MarkedLog {
     db: Arc<Db>,
     /// RocksDB's sequence number of the last durable write.
@@ -195,7 +196,8 @@ impl MarkedLog {
         };
 
         if matches!(*marked.db, Db::Rocks(_)) {
-            // The file must begin with a mark, which identifies its first write.
+            // The new write-ahead log must begin with a mark, which shows the sequence number at which its
+            // writes start.
             marked.write_mark()?;
             marked.sync()?;
         }
@@ -242,8 +244,9 @@ fn run(log: &MarkedLog, waiting: &Receiver<Waiter>, failure: &Failure, synced: &
         let is_synced = result.is_ok();
         notify(group, result, synced);
 
-        // If no batch follows whose mark records this sync, write a mark alone. Otherwise the next start
-        // would mistake damage to the last group for a torn end.
+        // The mark of the next batch records this sync. If no batch is waiting, write a mark alone. Without it,
+        // the next start would mistake damage to the writes just synced for a write that a power cut has
+        // interrupted.
         next = waiting.try_recv().ok();
         if next.is_none()
             && is_synced

@@ -17,7 +17,7 @@ pub struct LogSize {
     appended: AtomicU64,
 }
 
-/// Consecutive entries, up to the next piece.
+/// A group of consecutive entries. It ends where the next piece begins.
 #[derive(Debug, Clone, Copy)]
 struct Piece {
     /// The index of the piece's first entry.
@@ -31,8 +31,8 @@ impl LogSize {
         self.pieces.lock().iter().map(|piece| piece.bytes).sum()
     }
 
-    /// Returns the index of the last entry that is not among the newest entries, which together have at least
-    /// `bytes` bytes. Returns `None` if the log has no older entry.
+    /// Returns the last index that can be purged while at least `bytes` bytes of the newest entries stay.
+    /// Returns `None` if no entry can be purged.
     pub fn last_before_newest(&self, bytes: u64) -> Option<u64> {
         let pieces = self.pieces.lock();
         let mut newest = 0;

@@ -1,8 +1,9 @@
 //! Markers: small files in a data directory that are in force until they are removed.
 //!
-//! A copy into a folder with older copies brings removed files back. So the removal of a marker is noted in a
-//! file that is never removed, and a marker that is noted there no longer counts. For that, each marker must
-//! begin with a random ID. The rest of its content may change. An empty marker is never noted.
+//! If a data directory is copied over an older copy of itself, a marker that was removed in between is back. So
+//! each removal is noted in a file that is never removed, and a marker that is noted there no longer counts. To
+//! be recognised, each marker must begin with a random ID. The rest of its content may change. An empty marker
+//! is never noted.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -10,7 +11,7 @@ use std::path::Path;
 
 use crate::durable;
 
-/// The name of the file that has a line with the hash of each marker that was removed from its folder.
+/// The name of the file that notes the removed markers of its folder. It has one line with a hash for each.
 const ENDED_FILE: &str = "ended-markers";
 /// The length of a marker's beginning, which has its ID.
 const BEGINNING_BYTES: usize = 48;
@@ -25,7 +26,8 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 
 /// Removes the marker at `path` for good, if it is there.
 pub fn remove(path: &Path) -> io::Result<()> {
-    // A full disk must not keep a marker in force.
+    // If the removal cannot be noted, the marker is removed anyway, because a full disk must not keep it in
+    // force.
     if let Err(error) = note_end(path) {
         tracing::warn!(%error, file = %path.display(), "the removal of this file could not be recorded");
     }

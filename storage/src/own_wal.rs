@@ -1,13 +1,15 @@
 //! Tells an instance's own write-ahead logs from those that a copy has left in its folder.
 //!
 //! RocksDB replays every write-ahead log with a high enough number. But the numbers start again when a node
-//! replaces its data, or goes on from a backup. So a copy over another copy can mix the files of two histories.
-//! To tell them apart, each opening of an instance draws a stamp. It saves the stamp in a file with a fixed name,
-//! which every copy overwrites, and ends each batch with it. RocksDB flushes all earlier writes when it opens, so
-//! a write-ahead log with another stamp is not needed.
+//! replaces its data, or goes on from a backup. So copying a data directory over an older copy can mix the
+//! files of two histories.
 //!
-//! Earlier releases write no stamps, and a received snapshot has no file with one. Such write-ahead logs are
-//! judged only by their sequence numbers ([`crate::torn::reach`]).
+//! To tell them apart, an instance gets a random *stamp* each time it is opened. Each write batch ends with the
+//! stamp. The stamp is also saved in a file with a fixed name, which copying always overwrites. A write-ahead
+//! log with another stamp is never needed, because RocksDB flushes all earlier writes when it opens.
+//!
+//! Earlier releases write no stamps, and a received snapshot has no file with one. In these cases the
+//! write-ahead logs are judged only by their sequence numbers ([`crate::torn::reach`]).
 
 use std::fs;
 use std::hash::{BuildHasher as _, RandomState};
@@ -36,7 +38,7 @@ impl StampedDb {
     /// Draws and saves the stamp of an instance that was just opened.
     pub fn begin(db: DB) -> Result<Self, StorageError> {
         let stamp = format!("{PREFIX}{:016x}", RandomState::new().hash_one(SystemTime::now()));
-        // The file need not be replaced atomically, because half a stamp counts as none.
+        // The file need not be replaced atomically, because an incomplete stamp is treated like a missing file.
         let path = db.path().join(FILE);
         durable::write_draft(&path, stamp.as_bytes()).map_err(StorageError::io("write", &path))?;
         Ok(Self { db, stamp })

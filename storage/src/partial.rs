@@ -1,8 +1,9 @@
 //! The files of a partly received snapshot. They survive a broken connection and a restart, so that the
 //! sender need not start over.
 //!
-//! The folder is named after the snapshot's last entry, and each file after its checksum. So a later snapshot of the same sender finds
-//! the files that have not changed. A file loses the suffix `.part` once it is synced and verified.
+//! The folder is named after the snapshot's last entry, and each file after its checksum. So if the same sender
+//! sends a later snapshot, the files that have not changed are reused. A file loses the suffix `.part` once it
+//! is synced and verified.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -1,9 +1,9 @@
 //! Reports the outcomes of the transactions that this node proposed, from its own state machine.
 //!
-//! So a proposer does not depend on a response of the leader, which may be lost. Its node is a
-//! replica: it applies either the proposed transaction, or first an entry of a later leader. Since
-//! the log is ordered by leaders, the transaction can no longer be committed in the second case: it
-//! certainly had no effect.
+//! So a proposer does not depend on a response of the leader, which may be lost. The proposer's node applies
+//! the log like any replica, and sooner or later meets either the transaction or an entry of a later leader. If
+//! the later leader's entry comes first, the transaction can no longer be committed, because the log is ordered
+//! by leaders. It then certainly had no effect.
 //!
 //! This holds because only the leader that a transaction was registered for may append it.
 
@@ -51,7 +51,7 @@ struct Waiter {
     /// The rank of the leader that may append the transaction.
     rank: Rank,
     sender: oneshot::Sender<ProposalOutcome>,
-    /// The transaction was sent: a caller that stops waiting can no longer withdraw it.
+    /// Whether the transaction was sent. If so, a caller that stops waiting can no longer withdraw it.
     claimed: bool,
 }
 
@@ -82,8 +82,8 @@ impl ProposalHandle<'_> {
         (&mut self.outcome).await.unwrap_or(ProposalOutcome::Unknown)
     }
 
-    /// Stops waiting, and returns the outcome as far as it is known now. A transaction that was not claimed
-    /// yet is withdrawn.
+    /// Stops waiting, and returns the outcome as far as it is known now. A transaction that was not sent yet is
+    /// withdrawn.
     pub fn give_up(mut self) -> ProposalOutcome {
         match self.pending.waiting.lock().handles.remove(&self.number) {
             Some(Waiter { claimed: false, .. }) => ProposalOutcome::Discarded,
@@ -195,7 +195,8 @@ impl PendingProposals {
         }
     }
 
-    /// Reports that entries were skipped, so that the outcomes of their transactions stay unknown.
+    /// Reports that this node has skipped entries by installing a snapshot. All waiting callers are told that
+    /// their outcome is unknown.
     pub(crate) fn report_skipped(&self, applied: Option<LeaderId>) {
         let mut waiting = self.waiting.lock();
         waiting.applied = waiting.applied.max(applied.map(Rank::from).unwrap_or_default());

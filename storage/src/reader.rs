@@ -1,8 +1,8 @@
 //! Read access to the state: consistent views, the applied index, and checks of the data.
 //!
-//! All reads of one decision come from the state after the same entry. For most decisions that is
-//! verified afterwards ([`StateReader::read_optimistic`]). Others use a RocksDB snapshot, which
-//! must be short-lived, because it keeps old data on disk. Reads block on the disk.
+//! All reads of one decision come from the state after the same entry. Most decisions read the newest state,
+//! and check afterwards that it has not changed ([`StateReader::read_optimistic`]). The others use a RocksDB
+//! snapshot, which must be short-lived, because it keeps old data on disk. Reads block on the disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +42,8 @@ pub struct StateHashAt {
     pub hash: [u8; HASH_BYTES],
 }
 
-/// The result of a successful scrub: the index that was checked, and the numbers of records found.
+/// The result of a successful [`StateReader::scrub`]: the index that was checked, and the numbers of records
+/// found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScrubReport {
     pub applied_index: u64,
@@ -232,7 +233,8 @@ fn sum_property(db: &Db, families: &[Family<'_>], property: &str) -> u64 {
 /// The state after one entry, without the records that have expired at the view's own time.
 pub struct StateView<'a> {
     state: &'a StateDb,
-    /// `None`: the creator of the view checks afterwards that the state has not changed.
+    /// The RocksDB snapshot that the view reads from. If it is `None`, the view reads the newest state, and its
+    /// creator checks afterwards that the state has not changed.
     snapshot: Option<DbSnapshot<'a>>,
     /// The version of the state when the view was taken; `None`: the state was changing.
     since: Option<CacheVersion>,
@@ -247,13 +249,14 @@ impl<'a> StateView<'a> {
         Self { state, snapshot: Some(state.db().snapshot()), since, time_ms }
     }
 
-    /// Whether all reads so far have seen one state. A view without a snapshot loses that with the next write.
+    /// Whether all reads so far have seen the same state. For a view without a snapshot, this turns `false`
+    /// with the next write to the state.
     pub fn is_consistent(&self) -> bool {
         self.snapshot.is_some() || self.since.is_some_and(|since| self.state.record_cache().is_current(since))
     }
 
-    /// Watches all records whose keys begin with `prefix`, starting from this view. `None`: the
-    /// state has changed since.
+    /// Watches all records whose keys begin with `prefix` for changes after this view. Returns `None` if the
+    /// state has already changed since the view was taken.
     pub fn watch(&self, prefix: &[u8]) -> Option<Arc<PrefixWatch>> {
         // The watch is registered before the version is checked, so that no change between the two is missed.
         let watch = self.state.prefix_watches().watch(prefix);
@@ -261,8 +264,8 @@ impl<'a> StateView<'a> {
         self.state.record_cache().is_current(since).then_some(watch)
     }
 
-    /// Whether none of the watched records has changed: earlier results are valid for this view, or
-    /// for a newer one.
+    /// Whether no watched record has changed since the watch began. If so, results that were computed from
+    /// those records still hold. They may be newer than this view, if the watch began after it.
     pub fn is_unchanged(&self, watch: &Arc<PrefixWatch>) -> bool {
         self.state.prefix_watches().is_unchanged(watch)
     }
@@ -293,7 +296,7 @@ impl<'a> StateView<'a> {
         Ok(self.record(key)?.filter(is_live).map(StoredRecord::from))
     }
 
-    /// As [`StateView::get`], without the content.
+    /// As [`StateView::get`], but returns only the record's revision and expiry.
     pub fn stamp(&self, key: &[u8]) -> Result<Option<Stamp>, StorageError> {
         let stamp = match (&self.snapshot, self.since) {
             (None, Some(version)) => {
@@ -317,8 +320,8 @@ impl<'a> StateView<'a> {
         self.cursor_until(None)
     }
 
-    /// Returns a cursor that may stop before the key `end`. Without that bound, it might step over any number
-    /// of deleted records beyond `end`.
+    /// Returns a cursor for a scan that needs no key from `end` on. Without that bound, RocksDB might step over
+    /// any number of deleted records beyond `end` in search of the next one.
     pub fn cursor_until(&self, end: Option<Vec<u8>>) -> Cursor<'_> {
         let mut options = ReadOptions::default();
         if let Some(end) = end {

@@ -1,6 +1,7 @@
 //! The outcomes of the last transactions that this node has applied, also those of other nodes.
 //!
-//! A proposer that gets a snapshot instead of the log cannot see the outcomes of its own transactions, and asks for them here.
+//! A proposer that gets a snapshot instead of the log cannot see the outcomes of its own transactions, and asks
+//! another node, which looks them up here.
 
 use std::collections::VecDeque;
 

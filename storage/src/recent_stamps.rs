@@ -1,4 +1,5 @@
-//! The stamps that a thread has looked up since the state last changed.
+//! Caches the stamps that a thread has looked up since the state last changed. A record's *stamp* is its
+//! revision and its expiry.
 //!
 //! Every request asks for the same few stamps: those of the keyring, the mount table, the policies and its
 //! token. This table avoids the record cache, where each lookup takes a lock that all threads share.

@@ -22,8 +22,8 @@ const MANUAL_COMPACTION_BYTES_MAX: u64 = 1600 * MIB;
 const WAL_ALLOCATION_BYTES: u64 = MEMTABLE_BYTES_MAX as u64 * 11 / 10;
 /// The unit in which a file system reports the allocated size of a file.
 const BLOCK_BYTES: u64 = 512;
-/// A purge or a burst of writes counts as finished when fewer bytes than this were deleted or appended
-/// between two rounds.
+/// A burst of deletions or appends counts as finished when fewer bytes than this were deleted or appended
+/// between two calls of [`Reclaimer::round`].
 const QUIET_BYTES: u64 = MIB / 4;
 /// Number of small table files above which the log is compacted. Flushes of an idle log create small files
 /// that do not overlap, so RocksDB never merges them, and each takes a file descriptor.
@@ -95,7 +95,8 @@ impl Reclaimer {
         let sizes = table_sizes(rocks)?;
         let live = sizes.iter().sum::<u64>() + unflushed_bytes(log, &rocks::LOG_FAMILIES);
         let needed = reader.log_size().bytes();
-        // After a start, old entries look like garbage, since only the newest are counted.
+        // After a start, `needed` counts only the newest entries, so older ones look like garbage even after a
+        // compaction. The log is therefore compacted again only once its size has changed.
         let has_garbage =
             needed.abs_diff(self.log_compacted_at) >= MIB && is_due(live.saturating_sub(needed), live);
         let is_scattered = sizes.iter().filter(|size| **size < MIB).count() > SMALL_FILES_MAX;
@@ -145,8 +146,8 @@ fn unallocated_wal_bytes(db: &DB) -> Result<u64, StorageError> {
 /// Returns the free space that flushes, compactions and the next write-ahead logs may need, beyond the space
 /// that they already occupy.
 ///
-/// RocksDB allocates space in steps of many MiB. The free space minus this reserve falls evenly with each
-/// write.
+/// RocksDB allocates space in steps of many MiB, so the free space jumps. Subtracting this reserve from it
+/// gives a number that falls evenly with each write.
 pub fn reserved_bytes(reader: &StateReader) -> Result<u64, StorageError> {
     let state = reader.shared().state();
     let mut reserved = 0;

@@ -1,16 +1,18 @@
 //! A cache of recently used records, still encrypted, and consistent reads of the newest state
 //! without a RocksDB snapshot.
 //!
-//! A snapshot locks the whole database, and finding a new record in RocksDB's skip list takes a
-//! dozen CPU cache misses, while most requests read the same few records. So point reads use this
-//! cache, and check afterwards whether a chunk was written meanwhile, like a sequence lock. If so,
-//! they are repeated on a snapshot.
+//! A snapshot locks the whole database, and finding a new record in RocksDB's skip list takes a dozen CPU cache
+//! misses, while most requests read the same few records. So point reads use this cache, and check afterwards
+//! whether a chunk of applied entries (`chunk.rs`) was written meanwhile, as with a sequence lock. If so, they
+//! are repeated on a snapshot.
 //!
-//! The cache never contains outdated records. A reader reserves the key's slot before it reads
-//! RocksDB. The writer updates the slots of changed records after it has written to RocksDB, which
-//! voids such reservations. A new record is not cached until a reader requests it, and a changed one
-//! only if it changes again soon: most records (versions of secrets, tokens, leases and their index
-//! records) are never read again, or much later, and would evict all others.
+//! The cache never contains outdated records. A reader reserves the key's slot before it reads RocksDB. The
+//! *writer*, which applies the log, updates the slots of changed records after it has written to RocksDB. That
+//! cancels a reader's reservation, so the reader cannot cache the old record.
+//!
+//! The writer caches a record only if it has used the same key shortly before. Other records are cached when a
+//! reader requests them. The reason is that most written records (versions of secrets, tokens, leases and their
+//! index records) are never read again, or much later, and would evict all others.
 
 use std::hash::BuildHasher as _;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -54,8 +56,8 @@ pub struct RecordCache {
     /// Unique among the caches of this process.
     id: u64,
     records: Cache<Vec<u8>, CachedRecord, ByteWeighter>,
-    /// Maximum size of a cached record together with its key. An entry must fit into a shard, because the
-    /// cache would drop a larger one without voiding a reader's reservation.
+    /// Maximum size of a cached record together with its key. A record must fit into a shard. The cache would
+    /// silently drop a larger one, without cancelling a reader's reservation of its slot.
     entry_bytes_max: usize,
     /// The counter of the sequence lock. It is odd while a chunk is being written.
     changes: AtomicU64,

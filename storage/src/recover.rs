@@ -44,8 +44,10 @@ impl OfflineStore {
         Ok(Some(Self { opened, membership, damage: None, copy: None }))
     }
 
-    /// Opens a copy of the data in `source`, reads all of it, and repairs it as far as possible. `source` is not changed. The caller
-    /// holds the lock of `data_dir`, where the copy is kept until this is dropped.
+    /// Copies the data in `source` into `data_dir`, and opens the copy. Reads all of the copy, and repairs it
+    /// as far as possible. `source` is not changed.
+    ///
+    /// The caller must hold the lock of `data_dir`. The copy is removed when this store is dropped.
     pub fn open_copy(source: &Path, data_dir: &Path) -> Result<Self, StorageError> {
         let copy = Directory::temporary(data_dir.join(COPY_NAME));
         let (opened, damage) = salvage::open_copy(source, copy.path())?;
@@ -66,7 +68,8 @@ impl OfflineStore {
 
         let Some(copy) = copy else { return Ok(()) };
         let _lock = DirectoryLock::take(data_dir)?;
-        // The format comes last: without it, a start notices that the move was interrupted.
+        // The file `FORMAT` is moved last. If the move is interrupted, the next start finds that file missing,
+        // and refuses the data.
         for name in OWN_NAMES.iter().rev().filter(|name| copy.path().join(name).exists()) {
             files::rename_durably(&copy.path().join(name), &data_dir.join(name), data_dir)?;
         }
@@ -114,9 +117,9 @@ impl OfflineStore {
     }
 }
 
-/// Durably appends a membership of `nodes`, in which only `node_id` votes. The entry's term is above
-/// `after_term`, the vote and every entry. The store must be opened again to see the entry, whose ID is
-/// returned.
+/// Durably appends a membership of `nodes`, in which only `node_id` votes, and returns the new entry's ID. The
+/// entry's term is higher than `after_term`, the term of the vote, and the terms of all other entries. The
+/// store must be opened again to see the entry.
 ///
 /// # Errors
 /// [`StorageError::Damaged`]: `node_id` is not among the nodes. Or the disk's error.

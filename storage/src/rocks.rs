@@ -33,7 +33,8 @@ pub const STATE_FAMILIES: [&str; 3] = [RECORDS, EXPIRY, META];
 const MIB: usize = 1024 * 1024;
 /// Number of flushed memtables of entries that trigger a compaction, which removes purged entries.
 const LOG_LEVEL_0_FILES: i32 = 2;
-/// Maximum number of memtables of the largest size in a family: one is written to, the others are being flushed.
+/// The most full-size memtables that a column family may have: one is written to, and the others are being
+/// flushed. With smaller memtables, the family may have correspondingly more.
 const MEMTABLES_MAX: usize = 3;
 /// A write-ahead log of this size triggers a flush, so that little has to be replayed at start.
 pub const WAL_BYTES_MAX: u64 = 96 * MIB as u64;
@@ -80,10 +81,10 @@ impl Memory {
 pub fn open_log(path: &Path, memory: &Memory, create: bool) -> Result<StampedDb, StorageError> {
     let mut options = database_options(create);
 
-    // Records that a power cut has torn were never acknowledged, and are dropped before
-    // (`torn.rs`). Any other unreadable record may have been acknowledged. Dropping it, as
-    // point-in-time recovery (the default) does, would let this node vote with a shortened log
-    // (I12): so opening the log fails.
+    // Records that a power cut has torn were never acknowledged, and `torn.rs` has dropped them before RocksDB
+    // opens the files. Any other unreadable record may have been acknowledged. Dropping it, as point-in-time
+    // recovery (the default) does, would let this node vote with a shortened log (I12). With this mode, opening
+    // the log fails instead.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     if planted::is(Bug::WalDamageTolerated) {
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
@@ -99,8 +100,10 @@ pub fn open_log(path: &Path, memory: &Memory, create: bool) -> Result<StampedDb,
     open(&options, path, vec![(ENTRIES, entries), (META, meta)])
 }
 
-/// Checks the log's write-ahead logs, and removes what must not be replayed. This comes before RocksDB opens
-/// the files, because afterwards it would ignore a missing write-ahead log that an operator puts back.
+/// Checks the log's write-ahead logs, and removes what must not be replayed.
+///
+/// This must come before RocksDB opens the files. If a write-ahead log is missing, an operator can still put it
+/// back now. Once RocksDB has opened the instance without it, that file would be ignored.
 fn prepare_log(path: &Path) -> Result<(), StorageError> {
     let Flushed { sequence, oldest_wal } = read_flushed(path)?;
     let wals = Replayed::find(path, oldest_wal)?;
@@ -114,7 +117,7 @@ fn prepare_log(path: &Path) -> Result<(), StorageError> {
         high_water::check(path, reach.last)?;
     }
 
-    // A gap that is still there without the torn end does not come from a power cut.
+    // Drop a write that a power cut has interrupted. If a gap is left after that, no power cut has caused it.
     torn::drop_torn_end(&wals.own, sequence)?;
     if is_checked
         && !reach.beyond_gap.is_empty()
@@ -147,11 +150,13 @@ pub fn open_state(path: &Path, memory: &Memory, create: bool) -> Result<StampedD
     open(&options, path, vec![(RECORDS, records), (EXPIRY, expiry), (META, meta)])
 }
 
-/// Checks that the files of a flush can be created in the instance's folder, by creating as many.
+/// Checks that a flush will be able to create its files in the instance's folder, by creating that many test
+/// files.
 ///
-/// RocksDB must not find that out itself. Once it has failed to create a write-ahead log, it refuses every
-/// write until it is opened again. The same holds for a table, unless the error is ENOSPC. Measuring the disk
-/// is not enough, because that shows neither quotas, nor permissions, nor a lack of file descriptors.
+/// The check is needed because RocksDB does not recover from such a failure. Once it has failed to create a
+/// write-ahead log, it refuses every write until it is opened again. The same happens if it fails to create a
+/// table file, unless the error is ENOSPC. Measuring the disk is not enough, because that shows neither quotas,
+/// nor permissions, nor a lack of file descriptors.
 pub fn check_new_files(folder: &Path) -> Result<(), StorageError> {
     let refused = |source| StorageError::NoNewFiles { folder: folder.to_owned(), source };
 
@@ -303,8 +308,8 @@ fn family_options(memory: &Memory, point_lookups: bool) -> Options {
 
     let memtable_bytes = memory.budget.memtable_bytes();
     options.set_write_buffer_size(memtable_bytes);
-    // The same number of bytes may wait for a slow disk with any budget. Otherwise a small budget would stall
-    // writes sooner.
+    // Allow more memtables if they are smaller, so that the same number of bytes can wait for a slow disk with
+    // any cache budget. Otherwise a small budget would stall writes sooner.
     options.set_max_write_buffer_number((MEMTABLES_MAX * MEMTABLE_BYTES_MAX / memtable_bytes) as i32);
     options
 }

@@ -1,7 +1,8 @@
 //! Makes a working copy of a stopped node's data, as complete as its files allow.
 //!
-//! Opening RocksDB discards what it cannot use, for example a write-ahead log that somebody could still uncompress. So the original is
-//! never opened. The copy shares its tables, and takes little space.
+//! Opening RocksDB discards what it cannot use, for example a write-ahead log that somebody could still
+//! uncompress. So the original is never opened. The copy shares the original's table files by hard links where
+//! possible, and so takes little space.
 
 use std::path::Path;
 use std::sync::Arc;

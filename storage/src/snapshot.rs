@@ -1,14 +1,16 @@
 //! Snapshots of the state, each in its own folder.
 //!
-//! To purge the log, Raft needs a snapshot, of which it only reads the metadata. The flushed state on disk
-//! serves as that snapshot: it is flushed before a snapshot is reported, and so never needs older entries.
+//! To purge the log, Raft needs a snapshot, but reads only its metadata. So the state on disk serves as that
+//! snapshot, and no copy is made. The state is flushed before the snapshot is reported to Raft, and so never
+//! needs the purged entries again.
 //!
-//! Only a snapshot for another member has files of its own, a checkpoint. A checkpoint links RocksDB's
-//! immutable files and copies its write-ahead log, and its checksums are computed when it is sent. It exists
-//! only while it is in use and for a while afterwards, because the leader requests it again for each attempt
-//! to reach the member.
+//! A snapshot that is to be sent to another member needs files of its own: a RocksDB *checkpoint*. A checkpoint
+//! links RocksDB's immutable files and copies its write-ahead log, and its checksums are computed when it is
+//! sent. It exists only while it is in use and for a while afterwards, because the leader requests it again for
+//! each attempt to reach the member.
 //!
-//! Only a snapshot that was received from another node is stored with a manifest, until the next one is made.
+//! Only a snapshot that was received from another node gets a manifest, and so survives a restart. It is kept
+//! until the next snapshot is made.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -33,8 +35,9 @@ use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 const READ_BUFFER_BYTES: usize = 1024 * 1024;
 const DRAFT_SUFFIX: &str = ".tmp";
 
-/// The number of the next folder. All stores of a process share it, because a snapshot may outlive its store.
-/// It then removes its folder while a store that was opened later uses the same directory.
+/// The number of the next snapshot folder. All stores of a process share this counter, because a snapshot may
+/// outlive its store. If the directory were opened again and the number reused, dropping the old snapshot would
+/// remove the new one's folder.
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
 
 /// A snapshot with its metadata, as openraft passes it around.
@@ -56,8 +59,8 @@ struct Inner {
     directory: Directory,
 }
 
-/// Keeps a snapshot current. While a hold exists, no newer snapshot is made, so the held snapshot is offered
-/// again, and the log after it is not purged.
+/// Keeps a snapshot from being replaced. While a hold exists, no newer snapshot is made. So Raft is offered the
+/// held snapshot again, and does not purge the log after it.
 pub struct SnapshotHold {
     _counted: Arc<()>,
     _snapshot: SnapshotData,
@@ -439,7 +442,8 @@ fn take_number() -> u64 {
     NEXT_NUMBER.fetch_add(1, Ordering::Relaxed)
 }
 
-/// An incomplete snapshot. Dropping its last clone removes its files.
+/// A snapshot that has not yet passed through [`SnapshotStore::finish`]. Dropping the last clone of a new one
+/// removes its files.
 #[derive(Clone)]
 pub enum Draft {
     /// The current snapshot already holds this state.

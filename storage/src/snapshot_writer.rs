@@ -90,7 +90,8 @@ impl SnapshotInbox {
     }
 
     /// Removes the received files of a snapshot that ends before the index `applied`. They are not removed as
-    /// soon as the snapshot is installed, because the leader sends it again if the response is lost.
+    /// soon as the snapshot is installed, because the leader sends the snapshot again if the response is lost,
+    /// and then need not send these files.
     pub async fn forget_before(&self, applied: u64) {
         let is_old = || self.store.partial.index().is_some_and(|index| index < applied);
         // Check again while holding the slot, because a newer snapshot may have arrived meanwhile.
@@ -203,8 +204,8 @@ impl SnapshotWriter {
             let path = unverified_path(&self.folder, announced);
             let file = File::options().create(true).append(true).open(&path);
             let file = file.map_err(StorageError::io("create", &path))?;
-            // Hash the existing part from the disk, so that the checksum covers what a power loss has left of
-            // it.
+            // The part that was received earlier is read back from the disk for the checksum, because a power
+            // cut may have damaged it.
             let (written, hasher) = digest_file(&path)?;
             if written != offset || written > bytes {
                 return Err(mismatch());

@@ -1,7 +1,7 @@
 //! The state instance: records, expiry index, and how far it has been applied.
 //!
-//! All changes of an entry are in one write batch with the progress, so that after a crash the
-//! state is always that after some entry. This file reads; [`crate::chunk`] writes.
+//! All changes of an entry are in one write batch with the progress, so that after a crash the state never
+//! holds only a part of an entry. This file reads; [`crate::chunk`] writes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -194,8 +194,8 @@ impl StateDb {
     /// Writes a batch that changes these records, without waiting for the disk.
     pub fn change(&self, batch: Changes, changed: Vec<RecordUpdate>) -> Result<(), StorageError> {
         let write = |changed: &[RecordUpdate]| {
-            // At this point the cache already reports a change, so a reader that begins to watch
-            // now notices it.
+            // The record cache already reports that a change is under way. So a reader that begins to watch
+            // after this call still notices the change.
             self.prefix_watches.mark_changed(changed.iter().map(|changed| &changed.key[..]));
             self.db.write(batch)
         };
@@ -236,8 +236,8 @@ pub fn hash_key(index: u64) -> Vec<u8> {
 /// The part of the state machine that all readers share.
 pub struct SharedState {
     state: ArcSwap<StateDb>,
-    /// The highest index that views may include. It is ahead of the published index only while a
-    /// chunk is written.
+    /// The highest index that views may include. It is ahead of the applied index only while new entries are
+    /// being written to the state.
     visible_index: AtomicU64,
     applied_index: AtomicU64,
     applied_time_ms: AtomicU64,
@@ -302,7 +302,8 @@ impl SharedState {
         self.visible_index.load(Ordering::Acquire)
     }
 
-    /// Announces that views may include entries up to `index`. Must be called before they can.
+    /// Announces that views may include entries up to `index`. Must be called before those entries are written
+    /// to the state.
     pub fn announce(&self, index: u64) {
         self.visible_index.store(index, Ordering::Release);
     }

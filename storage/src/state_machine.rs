@@ -123,7 +123,8 @@ impl StateMachine {
                 answers.push((responder, response));
             }
 
-            // Go on only with an entry that is ready now, so that the applied entries do not wait for it.
+            // Go on only if the next entry is ready now. Waiting for it would delay the entries that are
+            // applied already.
             if chunk.is_full() {
                 break;
             }
@@ -175,8 +176,8 @@ impl StateMachine {
     /// it and reads are waiting for it.
     async fn wait_for_disk(&mut self, entry: &Entry) -> io::Result<u64> {
         let index = entry.log_id.index();
-        // A membership entry always waits for its sync. Files outside the store are updated from the applied
-        // membership, so the entry must survive a power cut.
+        // A membership entry is never applied before its sync. Files outside the store are updated from the
+        // applied membership, so the entry must survive a power cut.
         let must_wait =
             matches!(entry.payload, EntryPayload::Membership(_)) || planted::is(Bug::ApplyWaitsForDisk);
         let may_apply_unsynced =
@@ -245,8 +246,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(first) = entries.next().await {
             let first = first.map_err(log_unreadable).map_err(|error| self.fail(error))?;
             if begins_stream && self.shared.pending_proposals.own_txns(&first.0).is_empty() {
-                // The entry's clients wait at another node, so let the tasks that send to that node run
-                // first.
+                // This node has proposed nothing in the entry, so its clients wait at other nodes. Let the
+                // tasks that tell those nodes of the commit run first.
                 tokio::task::yield_now().await;
             }
 
@@ -261,8 +262,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// Creates a checkpoint only with `force`. Without it, Raft only wants to purge its log, and gets a
-    /// snapshot without files: a checkpoint would be thrown away, and all writes would wait while it is made.
+    /// Creates a checkpoint only if `force` is set. Otherwise Raft only wants to purge its log, and gets a
+    /// snapshot without files, or none while the current snapshot is held. A checkpoint would go unused then,
+    /// and all writes would wait while it is made.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         if force {
             return Some(self.get_snapshot_builder().await);
@@ -325,8 +327,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// Returns the current snapshot, or creates one: another node needs it, or Raft starts and
-    /// needs the last entry whose effects are on disk. While a member that needs a snapshot is
+    /// Returns the current snapshot, or creates one. Raft calls this when another node needs a snapshot, and at
+    /// its start, to learn the last entry whose effects are on disk. While a member that needs a snapshot is
     /// unreachable, Raft calls this every second.
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         if let Some(kept) = self.snapshots.current() {
@@ -368,7 +370,8 @@ async fn forget_unused(snapshots: Weak<SnapshotStore>) {
 pub struct SnapshotBuilder {
     snapshots: Arc<SnapshotStore>,
     draft: Option<Result<Draft, StorageError>>,
-    /// Whether to wait while no files can be created. Only the purge of the log is then delayed.
+    /// Whether to wait and try again while no files can be created, instead of failing. This is set if waiting
+    /// delays only the purge of the log.
     may_wait: bool,
 }
 

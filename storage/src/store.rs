@@ -42,8 +42,8 @@ pub struct Options {
 /// moved and erased together with the log.
 pub const EPOCH_FILE: &str = "EPOCH";
 
-/// The files and folders of the store. The format is removed first: a directory
-/// with data but without a format is refused, so that a crash during the removal is noticed.
+/// The files and folders of the store, in the order in which they are removed. `FORMAT` comes first, so that a
+/// crash during the removal is noticed: a directory with data but without that file is refused.
 pub(crate) const OWN_NAMES: [&str; 6] = [format::FILE, "log", "state", "snapshots", "incoming", EPOCH_FILE];
 
 /// Opens data directories.
@@ -74,9 +74,11 @@ impl Store {
         Ok(())
     }
 
-    /// Moves the node's log, state and snapshots to the folder `aside`, for an operator to examine,
-    /// so that the directory is as before its first use. After a crash a repeated call completes
-    /// it: files in `aside` stay, and files that were created since then are removed.
+    /// Moves the node's log, state and snapshots to the folder `aside`, where an operator can examine them. The
+    /// directory is then as before its first use.
+    ///
+    /// After a crash, a repeated call completes the move. What is in `aside` already stays there. If it has
+    /// been created in the directory again since then, that new file or folder is removed.
     pub fn set_aside(directory: &Path, aside: &Path) -> Result<(), StorageError> {
         let _lock = DirectoryLock::take(directory)?;
         files::create_directory(aside)?;
@@ -123,7 +125,8 @@ impl Store {
         let progress = state.progress()?;
         let membership = state.membership()?;
 
-        // A directory gets its format last. Without a format, it may only be empty.
+        // The file `FORMAT` is written last when a directory is created. So a directory without it must have no
+        // data.
         if is_new {
             if !log.is_empty() || progress.last_applied.is_some() {
                 return Err(StorageError::damaged("the file FORMAT is missing, although there is data"));
@@ -163,10 +166,13 @@ impl Store {
     }
 }
 
-/// Whether the state or the log vouches for a kept snapshot that ends with the entry `last`.
+/// Whether a stored snapshot that ends with the entry `last` belongs to this state and log. It does if it ends
+/// where the state or the purged part of the log ends, or if the state needs it because it lacks purged
+/// entries.
 ///
-/// Any other snapshot was released, or its installation was never acknowledged, or a copy has left it over. It
-/// may belong to another history, and Raft would install it if it is ahead of the state.
+/// Any other snapshot was no longer needed, or its installation was never acknowledged, or it is left over from
+/// an older copy of the directory. It may belong to another history, and Raft would install it if it is ahead
+/// of the state.
 fn is_own_snapshot(last: Option<&LogId>, applied: Option<&LogId>, purged: Option<&LogId>) -> bool {
     if last < purged {
         return false;
@@ -193,9 +199,9 @@ fn check_agreement(
     let current = snapshots.current();
     let snapshot = current.as_ref().and_then(|snapshot| snapshot.meta().last_log_id.as_ref());
 
-    // A snapshot that was just installed may be ahead of the log. Other applied entries were
-    // durable in the log before: if they are missing, the node may have acknowledged them and lost
-    // them.
+    // The state may be ahead of the log only if a snapshot was just installed. All other applied entries were
+    // once durable in the log. If they are missing now, the node may have lost entries that it has
+    // acknowledged.
     let last = log.last();
     if let Some(applied) = applied
         && last.as_ref().max(snapshot) < Some(applied)
@@ -218,9 +224,9 @@ fn check_agreement(
     Ok(())
 }
 
-/// Checks that the vote is not older than the last entry. A node saves a vote for a term before it
-/// appends entries of that term, so a missing one was lost, and the node could vote twice in a
-/// term. Only the first entry of a cluster, from before its first election, needs no vote.
+/// Checks that the vote is not older than the last entry. A node saves a vote for a term before it appends
+/// entries of that term, so an older vote means that the newer one was lost. The node could then vote twice in
+/// a term. Only the first entry of a cluster, from before its first election, needs no vote.
 fn check_vote(log: &LogStore) -> Result<(), StorageError> {
     let Some(last) = log.last() else { return Ok(()) };
     let entry_term = last.leader_id.term;

@@ -30,7 +30,8 @@ impl SupersededStore {
             Some(disk) => Store::open_with_disk(folder, disk)?,
         });
 
-        // A log that is purged beyond the applied entries belongs to a snapshot that was never installed.
+        // If the log is purged beyond the last applied entry, it continues after a snapshot that was never
+        // installed. Its entries then cannot be applied to this state.
         let shared = store.0.reader.shared();
         let state = shared.state();
         let first = shared.applied_index() + 1;

@@ -1,8 +1,8 @@
 //! Tells the state machine up to which entry the log is durable.
 //!
 //! Other nodes may commit an entry before this node has synced it, and applied changes can reach the disk at
-//! any time. So a state that gets ahead of the synced log must record that. Otherwise the next start would
-//! conclude that the log was truncated.
+//! any time. So if the state gets ahead of the synced log, it must record this fact. Otherwise the next start
+//! would conclude that the log was truncated.
 
 use std::io;
 
@@ -15,7 +15,7 @@ use crate::error::StorageError;
 struct Ends {
     written: u64,
     synced: u64,
-    /// Nothing more will be synced.
+    /// Whether the log has failed, so that nothing more will be synced.
     stopped: bool,
 }
 
@@ -88,7 +88,7 @@ impl SyncWaiter {
         if index < ends.synced {
             return Ok(ends.synced);
         }
-        // An entry beyond the written end did not come from this log, so the log cannot lose it.
+        // An entry beyond the log's end is not in this log, so there is no sync to wait for.
         if index >= ends.written { Ok(u64::MAX) } else { Err(stopped()) }
     }
 }

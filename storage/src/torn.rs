@@ -1,10 +1,10 @@
-//! Repairs the end of the log's write-ahead log after a power cut during a sync.
+//! Repairs the *torn end* of the log's write-ahead log: the data whose sync a power cut has interrupted.
 //!
-//! Such a sync leaves any part of its data: the file ends early, or some of its sectors are zeros,
-//! possibly followed by intact records. None of this data was acknowledged, so it is dropped.
-//! Damage can look the same. To distinguish them, each batch contains a mark with the last sequence
-//! number that was synced when the batch was written ([`mark`]): all data up to there was durable.
-//! RocksDB itself silently skips zeros, or refuses the whole log because of them.
+//! An interrupted sync may leave any part of its data on the disk: the file ends early, or some of its sectors
+//! are zeros, possibly followed by intact records. None of this data was acknowledged, so it is dropped. Damage
+//! can look the same. To tell the two apart, each batch contains a *mark* with the last sequence number that
+//! was synced when the batch was written ([`mark`]). If data up to that number is missing, it is damage.
+//! RocksDB cannot be left to decide: it silently skips zeros, or refuses the whole log because of them.
 //!
 //! Zeros from the end of a batch to the end of its file are padding ([`crate::wal_padding`]), and are cut
 //! off. If the zeros have replaced data, the file is then treated like any file that ends early.
@@ -50,8 +50,8 @@ struct Hole {
     at: usize,
     /// The first sequence number that is missing.
     missing: u64,
-    /// Whether unreadable bytes are present. Otherwise a file ended early, which also happens if
-    /// the next one was flushed completely and removed.
+    /// Whether the hole consists of unreadable bytes. If not, it is only a gap in the sequence numbers. Such a
+    /// gap can also be harmless, when a file in between was flushed completely and removed.
     is_unreadable: bool,
 }
 
@@ -59,7 +59,8 @@ struct Hole {
 /// RocksDB opens them. `flushed`: the last sequence number in its tables.
 ///
 /// # Errors
-/// [`StorageError::Damaged`]: data is missing that was durable. Or the disk's error.
+/// [`StorageError::Damaged`] if unreadable bytes cannot come from a power cut, or the disk's error. Durable
+/// writes that are missing altogether are no error here: [`reach`] finds that gap.
 pub fn drop_torn_end(files: &[PathBuf], flushed: u64) -> Result<(), StorageError> {
     // Find the first hole, then look behind it for a batch which proves that the missing write was durable.
     // `next` is the sequence number that the next batch should have, or 0 before the first batch.
@@ -119,8 +120,9 @@ pub struct Reach {
     pub last: u64,
     /// The write-ahead logs with later writes, and the offsets at which these begin.
     pub beyond_gap: Vec<(PathBuf, usize)>,
-    /// A write-ahead log that repeats sequence numbers. It or an earlier one belongs to another history, so the
-    /// writes of all count as beyond the gap.
+    /// The first write-ahead log that repeats earlier sequence numbers, if there is one. Either this file or an
+    /// earlier one belongs to another history. It is unknown which, so all files are then listed in
+    /// `beyond_gap`.
     pub overlapping: Option<PathBuf>,
 }
 
@@ -238,7 +240,8 @@ struct Batch {
 }
 
 impl Batch {
-    /// Whether this batch proves that the write with this sequence number was durable before.
+    /// Whether this batch proves that the write with this sequence number was durable before the batch was
+    /// written. A batch without a mark counts as proof, so that no data of an earlier release is dropped.
     fn proves(&self, sequence: u64) -> bool {
         self.synced.is_none_or(|synced| synced >= sequence)
     }
@@ -304,8 +307,8 @@ impl<'a> Records<'a> {
         matches.then_some(Record { content, begins, ends, end })
     }
 
-    /// Whether a part of `[from, to)` was never written: the file ends before `to`, or the part of
-    /// a sector in this range is all zeros.
+    /// Whether the range `[from, to)` looks as if a part of it was never written. That is so if the file ends
+    /// before `to`, or if a sector in the range holds only zeros. Bytes before `from` are ignored.
     fn is_torn(&self, from: usize, to: usize) -> bool {
         let is_blank = |number: usize| {
             let sector =
@@ -355,7 +358,8 @@ impl Iterator for Records<'_> {
                 return Some(WalItem::Padding { at: std::mem::replace(&mut self.at, self.bytes.len()) });
             }
 
-            // A record must begin a batch exactly if no batch is open.
+            // A record that begins a batch must not come in the middle of another batch, and any other record
+            // must continue one.
             let Some(record) = self.record(self.at) else { return Some(self.skip_unreadable(began)) };
             if record.begins != batch.is_none() {
                 if !record.begins {
@@ -377,7 +381,8 @@ impl Iterator for Records<'_> {
     }
 }
 
-/// Masks a checksum as RocksDB does, because data that contains checksums also has one of its own.
+/// Masks a checksum as RocksDB does before it stores one. RocksDB does so because a CRC is weak for data that
+/// itself contains CRCs.
 fn mask_checksum(checksum: u32) -> u32 {
     checksum.rotate_right(15).wrapping_add(0xa282_ead8)
 }

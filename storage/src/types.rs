@@ -80,7 +80,7 @@ pub struct Node {
     pub zone: String,
     #[serde(default, skip_serializing_if = "Suffrage::is_voter")]
     pub suffrage: Suffrage,
-    /// The pin of the member's current key. Empty until the member has replaced its first key.
+    /// The pin of the member's current key. It is empty until the member replaces its key for the first time.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key_pin: String,
 }

@@ -72,8 +72,9 @@ impl Upkeep {
             let _deleted_or_failing = files::sync_file(&rocks.path().join(high_water::FILE));
         }
 
-        // Only the state shows which entries are committed. A restored machine snapshot needs that knowledge
-        // to win against older ones, so the state is synced within a round of each write.
+        // Only the state shows which entries are committed. If all machines are later restored from disk
+        // snapshots, the node with the newest data must be able to show that. So the state is synced within a
+        // round of each write.
         if has_room && self.idle_rounds <= 1 {
             let _next_write_reports_it = self.reader.shared().state().db().sync();
         }
@@ -111,8 +112,8 @@ impl Upkeep {
         Ok(restored)
     }
 
-    /// Restores the lost files of both instances, and the small files. After an error it still saves what it
-    /// can, and then returns the first loss, or else the first other error.
+    /// Restores the lost files of both instances, and the small files. After an error it goes on to save what
+    /// it can. It then returns the first error that means a lost file, or else the first other error.
     fn guard(&mut self) -> Result<Vec<PathBuf>, UpkeepError> {
         let mut restored = Vec::new();
         let shared = self.reader.shared();

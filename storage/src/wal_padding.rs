@@ -3,8 +3,9 @@
 //! To sync a file that has grown, the file system must also record its size and its new blocks. To
 //! sync overwritten blocks it only writes these, in less than half the time.
 //!
-//! The zeros are *appended*, and RocksDB writes at its own offset, so they never replace data,
-//! whichever of the two comes first. The next start removes what is left of them ([`crate::torn`]).
+//! The zeros are *appended*, and RocksDB writes at its own offset, so the zeros never replace data, whether
+//! they are written before or after RocksDB's write. The next start removes what is left of them
+//! ([`crate::torn`]).
 
 use std::fs::File;
 use std::io::Write as _;
@@ -21,8 +22,8 @@ const WRITE_BYTES_MAX: usize = PADDING_BYTES / 4;
 
 pub struct WalPadding {
     directory: PathBuf,
-    /// Bytes written since the last padding. The headers of RocksDB's records are not counted, so zeros never
-    /// pile up.
+    /// The bytes written since the last padding. The headers of RocksDB's records are not counted. So slightly
+    /// fewer zeros are added than are overwritten, and unused zeros never pile up.
     used_bytes: AtomicUsize,
 }
 

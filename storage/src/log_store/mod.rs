@@ -1,9 +1,9 @@
 //! Raft's log on RocksDB: entries by index, the vote, and the purged and committed log IDs.
 //!
-//! A write is one atomic batch. It is readable at once, but reported only when the log thread has
-//! synced it. A vote is visible only after that, so that no reader acts on a vote that a crash
-//! could undo. An entry on disk is `[format version u8][protobuf]`, and its key is the index,
-//! big-endian.
+//! A write is one atomic batch. Entries are readable at once, but are reported as stored only when the log
+//! thread has synced them. A vote for a new term or candidate is visible only after its sync, so that no reader
+//! acts on a vote that a crash could undo. An entry on disk is `[format version u8][protobuf]`, and its key is
+//! the index, big-endian.
 
 mod inspection;
 
@@ -203,8 +203,11 @@ impl LogStore {
         self.log.db.sync()
     }
 
-    /// Makes the log continue after the last applied entry, as after a snapshot, if a power cut has removed
-    /// entries that were applied before their sync, and no earlier ones. Blocks on the disk.
+    /// Repairs the log after a power cut has removed entries that were applied before their sync. The log then
+    /// continues after the last applied entry, as after a snapshot.
+    ///
+    /// Does nothing if the log lacks no applied entry, or if it also lacks entries before `unsynced_from`,
+    /// which were synced. Blocks on the disk.
     pub(crate) fn resume_after(&self, applied: LogId, unsynced_from: u64) -> Result<(), StorageError> {
         let end = self.log.memory.lock().extent.end();
         let lacks_only_unsynced = (unsynced_from..=applied.index()).contains(&end);
@@ -466,10 +469,11 @@ fn read_extent(db: &Db, size: &LogSize) -> Result<Extent, StorageError> {
     Ok(Extent { first, last: last.or(purged), purged })
 }
 
-/// Looks for holes in the newest entries. A power loss can destroy the end of a write-ahead log
-/// file that was full but not yet synced, and leave the next file. None of these entries was
-/// acknowledged, but the log must not contain a hole. Older entries are in synced files and need
-/// not be read again; `size` works without them.
+/// Checks that the newest entries have no hole, and adds their sizes to `size`.
+///
+/// A power cut can destroy the end of a write-ahead log file that was full but not yet synced, and leave the
+/// next file intact. None of the affected entries was acknowledged, but the log must not contain a hole. Older
+/// entries are in synced files, so they are neither read nor counted in `size`.
 fn check_tail(mut stored: Rows<'_>, first: u64, last: u64, size: &LogSize) -> Result<(), StorageError> {
     if planted::is(Bug::LogHoleAccepted) {
         return Ok(());
@@ -588,8 +592,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.log.io.write(batch)?;
         hit(Point::VoteWritten);
 
-        // Only a new term or candidate needs a sync. The news that the saved candidate has won binds this
-        // node to nothing new, and is synced with that leader's first entry.
+        // Only a vote for a new term or candidate needs a sync. If the vote merely records that the saved
+        // candidate has won, this node takes on no new obligation. That write is synced with the leader's first
+        // entry.
         let is_new = self.vote().is_none_or(|saved| saved.leader_id != vote.leader_id);
         if is_new && !planted::is(Bug::VoteUnsynced) && !planted::is(Bug::VoteInTwoWrites) {
             self.log.io.sync().await?;
@@ -600,8 +605,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Keeps the committed ID for the next append, whose sync would be the first to cover it anyway. The ID
-    /// only lets a node whose state is older after a power cut catch up at its start.
+    /// Remembers the committed ID, which is written with the next append. Writing it now would not make it
+    /// durable any sooner. Losing it is safe: the ID only lets a node catch up at its start if a power cut has
+    /// left its state older than its log.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.log.io.check()?;
         hit(Point::CommittedSave);
@@ -640,8 +646,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.purge_unsynced(log_id)?;
         self.log.io.sync_purge()?;
 
-        // Wait for the sync only if a snapshot has passed the log, because that log must not reappear after a
-        // power cut. Other purged entries may, and Raft sends no heartbeats while it waits here.
+        // Wait for the sync only if the purge goes beyond the last entry, as after a received snapshot. The old
+        // log must then not reappear after a power cut. In an ordinary purge it does no harm if entries
+        // reappear, and waiting would hold up Raft's heartbeats.
         if is_beyond_log || planted::is(Bug::PurgeBlocksRaft) {
             self.log.io.sync().await?;
         }

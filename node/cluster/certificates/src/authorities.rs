@@ -127,8 +127,8 @@ impl Authorities {
         terms: Terms<'_>,
         is_strict: bool,
     ) -> Result<Identity, IdentityError> {
-        // Peers need a key of their own if it must stay off the disk, or if another CA may have to certify
-        // it.
+        // The cluster port needs a separate key if that key must stay off the disk, or if the CA is being
+        // replaced, so that the two ports may have different issuers.
         let has_two_keys = is_strict || self.replacement.is_some();
 
         let key = NodeKey::generate()?;
@@ -155,8 +155,8 @@ impl Authorities {
         Ok(PeerCredential { key, certificate_pem, ca_pem: self.trusted_by_peers(), is_ephemeral })
     }
 
-    /// Whether `identity` is of the kind that [`Authorities::new_identity`] would create now: it trusts the
-    /// same CAs, and keeps its key for peers off the disk exactly if `is_strict`.
+    /// Whether `identity` is of the kind that [`Authorities::new_identity`] would create now. It must trust the
+    /// same CAs. Its key for peers must be only in memory if `is_strict`, and on disk otherwise.
     pub fn fit(&self, identity: &Identity, is_strict: bool) -> bool {
         let fits =
             |own: PeerCredential| own.ca_pem == self.trusted_by_peers() && own.is_ephemeral == is_strict;

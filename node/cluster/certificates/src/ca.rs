@@ -106,9 +106,9 @@ impl ClusterCa {
         Ok(Self { cluster_id, certificate_pem, key })
     }
 
-    /// Returns the authority with a new certificate, or `None` if renewal is not due yet. Name and key stay
-    /// the same, so a client that trusts any of the authority's certificates accepts all that it has issued
-    /// or will issue.
+    /// Returns the authority with a new certificate, or `None` if renewal is not due yet. Name and key stay the
+    /// same, so a client that trusts any of the authority's certificates accepts every node certificate,
+    /// whether it was issued before or after the renewal.
     ///
     /// # Errors
     /// [`IdentityError::Certificate`] if the present certificate does not parse, or signing fails.
@@ -118,8 +118,8 @@ impl ClusterCa {
             return Ok(None);
         }
 
-        // The new certificate is valid from the same time as the first one, so that a renewal by clocks that
-        // are far ahead does not lock clients out.
+        // The new certificate's validity begins when that of the first one did. Otherwise a renewal at a time
+        // when the clocks are far ahead would give clients a certificate that is not valid yet.
         let founded = from + BACKDATE;
         let validity = now.duration_since(founded).unwrap_or_default() + CA_VALIDITY;
         let mut certificate_pem = self_sign(self.cluster_id, &self.key, founded, validity)?;
@@ -159,7 +159,7 @@ impl ClusterCa {
         &self.certificate_pem
     }
 
-    /// The private key as PKCS#8 PEM, to be sealed before it is stored.
+    /// The private key as PKCS#8 PEM. The caller must encrypt it before storing it.
     pub fn key_pem(&self) -> Secret<String> {
         Secret::new(self.key.serialize_pem())
     }

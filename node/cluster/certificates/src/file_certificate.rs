@@ -16,7 +16,7 @@ use rustls::sign::CertifiedKey;
 /// Minimum time between two checks of the files for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long before a certificate expires the warnings begin at the earliest.
+/// The warnings about a certificate's expiry begin at most this long before it expires.
 const WARNING_TIME: Duration = Duration::from_secs(14 * 86_400);
 /// How often the log repeats an unchanged warning.
 const WARNING_PAUSE: Duration = Duration::from_secs(3_600);
@@ -35,7 +35,7 @@ pub struct FileCertificate {
 #[derive(Debug)]
 struct Loaded {
     certified: Arc<CertifiedKey>,
-    /// The times that the files had when `certified` was read from them.
+    /// The modification times that the files had when `certified` was read from them.
     modified_at: ModifiedTimes,
     checked_at: Instant,
     /// Why the files could not be used at the last reload. It is remembered so that it is logged only once.

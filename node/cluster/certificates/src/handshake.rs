@@ -39,7 +39,7 @@ impl Handshake {
         matches!(self.clients, ClientCertificates::Required { .. })
     }
 
-    /// Returns a configuration that presents the same certificates as `open`, and enforces these
+    /// Returns a copy of the configuration `open` that presents the same certificates, and enforces these
     /// requirements.
     pub fn restrict(&self, open: Arc<ServerConfig>) -> Result<Arc<ServerConfig>, String> {
         if *self == Self::default() {

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::ca::{first_certificate, is_signed_by};
 use super::{Identity, IdentityError, LiveTls, PeerIdentity};
 
-/// The prefix of every signed subject, so that a proof is never valid as another signature of a node's key.
+/// The prefix of everything that is signed here, so that a proof cannot pass for any other signature by a
+/// node's key.
 const CONTEXT: &[u8] = b"conclave/possession/1\0";
 
 #[derive(Serialize, Deserialize)]

@@ -1,15 +1,15 @@
 //! rustls configurations: the cluster port, the API port, and joining.
 //!
-//! - Cluster port: TLS 1.3, certificates on both sides, and the caller expects one certain node of this cluster.
-//! - API port: TLS 1.2 and 1.3, the chain ends in the authority, so that a join token can pin it.
+//! - Cluster port: TLS 1.3, certificates on both sides, and the caller usually expects one specific node.
+//! - API port: TLS 1.2 and 1.3. The chain includes the authority's certificate, so that a join token can pin it.
 //! - Joining: no authority is known yet; the chain must end in the one whose fingerprint the join token carries.
 //!
 //! No configuration here ever skips verification, and none resumes a cluster session: a resumed session would skip
 //! the certificate check.
 //!
 //! Between members the dates of a certificate are ignored, so that nodes which were off for months find each
-//! other and can renew. Dates would lock nobody out there: the membership says which key is current. Dates
-//! are checked wherever no membership says who was removed.
+//! other and can renew. This is safe, because the membership says which nodes and keys are accepted. Where the
+//! peer is not checked against the membership, dates are checked.
 
 use std::fmt;
 use std::sync::Arc;
@@ -39,7 +39,8 @@ const ALPN_HTTP2: &[u8] = b"h2";
 const ALPN_HTTP1: &[u8] = b"http/1.1";
 const ALPN_RAFT: &[u8] = b"conclave-raft/1";
 const ALPN_CALLS: &[u8] = b"conclave-calls/1";
-/// Offered at the API port, and never chosen, by clients that can verify only the cluster's own certificates.
+/// An ALPN protocol that a client offers at the API port to say that it can verify only the cluster's own
+/// certificates. The server never selects it.
 const ALPN_PINNED: &[u8] = b"conclave-pinned/1";
 
 /// The purpose of a connection on the cluster port, agreed upon in the handshake (ALPN).
@@ -132,7 +133,8 @@ impl LiveTls {
     /// cluster, whose dates are ignored.
     ///
     /// # Errors
-    /// [`IdentityError::NotMember`] before init or join.
+    /// [`IdentityError::NotMember`] before init or join. [`IdentityError::NoPeerKey`] while the node has no key
+    /// for the cluster port.
     pub fn cluster_server(&self) -> Result<Arc<ServerConfig>, IdentityError> {
         self.peer()?;
         self.current.load().cluster_server.clone().ok_or(IdentityError::NoPeerKey)
@@ -219,8 +221,8 @@ impl LiveTls {
         Ok(Arc::new(config))
     }
 
-    /// Extends `api`, a configuration with the operator's certificate, so that clients that pin the cluster's
-    /// CA get this node's own certificate instead.
+    /// Returns a copy of `api`, which is a configuration with the operator's certificate. In the copy, clients
+    /// that pin the cluster's CA get this node's own certificate instead.
     pub fn beside(self: &Arc<Self>, api: &ServerConfig) -> Arc<ServerConfig> {
         let mut config = api.clone();
         config.cert_resolver = Arc::new(ApiCertificateResolver {
@@ -239,7 +241,8 @@ impl fmt::Debug for LiveTls {
 
 /// Configures a joining node's client, which trusts only the authority with this fingerprint, at any address.
 ///
-/// The name in the certificate is not compared with the address: the pin says more than a name could.
+/// The name in the certificate is not compared with the address: the fingerprint already proves that the server
+/// is a node of the right cluster.
 ///
 /// # Errors
 /// [`IdentityError::Tls`] if the provider lacks a protocol version.

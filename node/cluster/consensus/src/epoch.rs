@@ -1,4 +1,5 @@
-//! The epoch that a node is in. Each promotion of a site begins one, and no message passes from one to another (I16).
+//! The epoch that a node is in. Each promotion of a site begins a new epoch, and so does a recovery by running
+//! nodes. Raft's messages never pass from one epoch to another (I16).
 //!
 //! The epoch's number is also the high bits of Raft's terms, so it orders votes and log ids.
 
@@ -26,8 +27,8 @@ pub const fn first_term(number: u64) -> u64 {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct EpochState {
     pub record: EpochRecord,
-    /// The epoch number in Raft's vote. While it is above the number in `record`, the node has left one epoch
-    /// and entered no other.
+    /// The epoch number in the term of Raft's vote. While it is above the number in `record`, the node has left
+    /// its epoch and has not entered another one.
     pub ballot: u64,
 }
 
@@ -41,7 +42,8 @@ impl EpochState {
         self.ballot.max(self.epoch().number)
     }
 
-    /// Whether the epoch is known to be final. A cluster's first epoch needs no promotion, and always is.
+    /// Whether the epoch is known to be final, so that it can no longer be given up. A cluster's first epoch is
+    /// always final, because it needs no promotion.
     pub fn is_committed(&self) -> bool {
         self.record.committed || self.epoch().number == 0
     }
@@ -60,13 +62,13 @@ impl EpochState {
 
     /// Whether the node has left its epoch for a promotion that may still fail.
     pub fn is_in_promotion(&self) -> bool {
-        // A node that was admitted into the epoch has no part in its promotion.
+        // A node that joined the cluster in this epoch takes no part in the promotion that began the epoch.
         let is_newcomer = self.active().is_some() && self.record.promotion.is_none();
         !self.is_settled() && !is_newcomer
     }
 
-    /// Whether this node, as a leader, may accept writes. A promotion can be given up until a node has
-    /// recorded its commit, so no write is acknowledged before that.
+    /// Whether this node, as a leader, may accept writes. It must first have recorded that its epoch is
+    /// committed. Until a node has recorded that, the promotion can be given up, which would lose the writes.
     pub fn takes_writes(&self) -> bool {
         plant!(WriteBeforeEpochRecord => return true);
         self.is_settled()

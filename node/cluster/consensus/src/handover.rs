@@ -1,4 +1,5 @@
-//! A leader does one thing at a time: it changes the membership, hands over, or resigns.
+//! Handovers and resignations. A leader does one thing at a time: it changes the membership, hands over, or
+//! resigns.
 
 use std::time::Duration;
 
@@ -69,8 +70,8 @@ impl Machine {
         self.role = Role::Leading(Duty::AwaitingChange { successor, left });
     }
 
-    /// Makes a leader resign at its next step. A leader that no quorum answers must do so, because the few
-    /// followers that still hear it would not elect another leader.
+    /// Makes a leader resign at its next step. A leader must resign if no quorum answers it. Otherwise the few
+    /// followers that still hear it would refuse to elect another leader.
     pub fn resign(&mut self) {
         plant!(LonelyLeaderStays => return);
         if let Role::Leading(duty) = &mut self.role {

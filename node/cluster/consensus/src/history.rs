@@ -1,5 +1,8 @@
 //! Finds the common prefix of two logs, even if they belong to different epochs and their beginnings are
 //! purged.
+//!
+//! A [`History`] is the summary of a log that this needs. A promotion's *founder* is the node from whose log
+//! the new epoch goes on.
 
 use conclave_faults::plant;
 use conclave_proto::log::LogId;
@@ -8,8 +11,8 @@ use conclave_proto::peer::{CommittedPrefix, History, Promotion};
 use crate::Situation;
 use crate::epoch::number_of;
 
-/// The most leaders whose last entry a history lists. Earlier entries count as shared only if they are
-/// committed.
+/// A history lists the last entry of at most this many leaders. Entries of earlier leaders can be proven equal
+/// in two logs only if they are committed.
 const LEADERS_MAX: usize = 64;
 
 impl Situation {
@@ -34,8 +37,8 @@ impl Situation {
         promotion.history.as_ref().map_or(0, |theirs| shared_index(&self.history(), theirs))
     }
 
-    /// Whether the promoted history can continue this log: the entries that it lacks can still be truncated,
-    /// and this log is not ahead of the founder's.
+    /// Whether this node can follow the promotion. It must still be able to truncate the entries that the
+    /// founder lacks, and its log must not be ahead of the founder's.
     pub(crate) fn fits(&self, promotion: &Promotion, is_committed: bool) -> bool {
         plant!(PromotedFromBehind => return true);
         let can_truncate = self.raft.fixed_index <= self.shared_index(promotion);
@@ -50,8 +53,9 @@ impl Situation {
     fn is_ahead_of(&self, promotion: &Promotion) -> bool {
         plant!(RepeatedPromotionTruncates => return self.raft.last() > promotion.cut);
 
-        // The logs are also compared without the entries of interrupted promotions. Such an entry outranks
-        // all entries before it, though its founder may have lacked some of them.
+        // The logs are compared a second time, without the entries that interrupted promotions have appended.
+        // Each of those entries has a higher term than all before it, and so would hide that its log lacks
+        // earlier writes.
         let number = self.epoch.record.last_committed().number;
         let last_settled = |ends: &[LogId]| ends.iter().copied().find(|end| number_of(end.term) <= number);
         let theirs = promotion.history.as_ref().and_then(|history| last_settled(&history.ends));
@@ -80,8 +84,8 @@ pub fn shared_index(ours: &History, theirs: &History) -> u64 {
 
 /// Returns the last entry of each recent leader, newest first. `entry_at` returns `None` for a purged index.
 pub fn leader_ends(last: Option<LogId>, entry_at: impl Fn(u64) -> Option<LogId>) -> Vec<LogId> {
-    // A binary search finds the first entry of `end`'s leader. The entry before it is the previous leader's
-    // last.
+    // A binary search finds the first entry that the leader of `end` wrote. The entry before that is the last
+    // entry of the previous leader.
     let end_before = |end: &LogId| {
         let mut low = 0;
         let mut first = end.index;

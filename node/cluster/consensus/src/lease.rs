@@ -1,9 +1,11 @@
 //! The leader's lease (I4): for a moment after a quorum has answered it, a leader may read without asking again.
 //!
-//! Each message states the length of the lease, and the follower's answer is a [`crate::Promise`] for that
-//! long. An answer counts from the moment at which its message was sent, and for no longer than any length
-//! that was stated since. The length grows with the distance to a majority, or the lease would run out
-//! between two heartbeats.
+//! Each message of the leader states the length of the lease. By answering, a follower makes a
+//! [`crate::Promise`] for that long. The leader relies on an answer from the moment at which it sent the
+//! message, and only for the shortest length that it has stated since then.
+//!
+//! The length grows with the round trip to a majority. Otherwise the lease would run out between two heartbeats
+//! on long links.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +20,7 @@ pub const LEASE_MAX: Duration = Duration::from_millis(920);
 /// Round trips that are added to the lease. An answer is one round trip old when it arrives, and the next
 /// arrives one round trip later.
 const ROUND_TRIPS: u32 = 2;
-/// The length changes only in steps of this size, because each growth shortens the usable lease for a moment.
+/// The length changes only in steps of this size, because each increase shortens the usable lease for a moment.
 const STEP: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -27,9 +29,10 @@ pub struct Lease {
     /// The shortest lease, from this node's settings.
     least: Duration,
     is_fixed: bool,
-    /// The length that messages state at present.
+    /// The lease length that the leader announces in its messages at present.
     stated: Duration,
-    /// For how long no message has stated less than `stated`. It counts up to `stated` at most.
+    /// The time since `stated` was last increased, capped at `stated`. Older messages may have announced a
+    /// shorter lease.
     stated_for: Duration,
 }
 
@@ -58,13 +61,14 @@ impl Lease {
         plant!(LeaseNeverExpires => return Duration::MAX);
         plant!(LeaseWithoutVote => return promised);
 
-        // A leader that is no voter has no lease. It may depend on a sole voter, which elects itself without
-        // a message that could be held back.
+        // A leader that is no voter, or is about to lose its vote, has no lease. The remaining voter may be the
+        // only one, and a sole voter elects itself without sending a vote that a promise could hold back.
         let keeps_vote = voter_sets.last().is_some_and(|voters| voters.contains(&self.node_id));
         if keeps_vote { promised } else { Duration::ZERO }
     }
 
-    /// Adapts the stated length to `distance`, the round trip within which a majority answers.
+    /// Adapts the lease length that the leader announces to `distance`, which is the round trip within which a
+    /// majority answers.
     pub fn follow(&mut self, distance: Duration) {
         if self.is_fixed {
             return;
@@ -73,8 +77,8 @@ impl Lease {
         let steps = (distance * ROUND_TRIPS).as_millis() / STEP.as_millis();
         let length = LEASE_MAX.min(self.least + STEP * steps as u32);
 
-        // The length grows at once. So that it does not follow jitter, it shrinks only by more than one step,
-        // or when the distance is zero.
+        // The length grows at once. It shrinks only if it is too long by more than one step, or if the distance
+        // is zero. This keeps it from following jitter.
         if length > self.stated {
             self.stated = length;
             self.stated_for = Duration::ZERO;

@@ -1,5 +1,5 @@
-//! What Conclave adds to Raft, as one state machine without IO: when a node stands for election, leases, handovers, their order
-//! with membership changes, and the promotion of a site.
+//! What Conclave adds to Raft, as one state machine without IO: it decides when a node stands for election,
+//! keeps leases and promises, orders handovers and membership changes, and promotes a site.
 //!
 //! ```text
 //! time, messages, requests -> Machine -> step(Situation) -> Action -> openraft, the disk, other nodes
@@ -41,7 +41,10 @@ pub struct Settings {
     pub promise: Duration,
 }
 
-/// One node's state. None of it survives a restart. Timers count down, so equal states compare equal at any time.
+/// One node's state. None of it survives a restart.
+///
+/// Timers hold the time that is left instead of a deadline, so that a state can be compared with one that was
+/// reached at another time.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Machine {
     node_id: u64,
@@ -50,8 +53,8 @@ pub struct Machine {
     vote: Vote,
     /// The newest term that is known to have had a leader.
     led_term: u64,
-    /// How much longer this node refuses candidates that reach fewer voters. `None` if it has refused none
-    /// since it last had a leader.
+    /// How much longer this node refuses its pre-vote to candidates that reach fewer voters than it does.
+    /// `None` if it has refused no candidate for that reason since it last had a leader.
     precedence: Option<Duration>,
     pub promise: Promise,
     pub lease: Lease,
@@ -82,13 +85,14 @@ enum Role {
 pub enum Action {
     /// Begin to ask the voters for their pre-votes, and go on while [`Machine::is_canvassing`].
     Canvass,
-    /// Have Raft begin an election.
+    /// Tell Raft to begin an election.
     Elect,
-    /// Have Raft transfer its leadership.
+    /// Tell Raft to transfer its leadership.
     Transfer { to: u64 },
-    /// Vote for [`NOBODY`] in this term.
+    /// Give up the leadership, by voting for [`NOBODY`] in `term`.
     Resign { term: u64 },
-    /// Refuse all calls of lower epochs, and then vote for [`NOBODY`] in the first term of this one.
+    /// Refuse all calls of epochs below `number`, and then vote for [`NOBODY`] in the first term of the epoch
+    /// `number`.
     LeaveEpoch { number: u64, is_committed: bool },
     /// Save the record of a new epoch.
     EnterEpoch(Box<EpochRecord>),
@@ -97,7 +101,7 @@ pub enum Action {
     UpdateEpoch(Box<EpochRecord>),
     /// Append the epoch's first entry: a membership with these voters.
     AppendMembership { voters: Vec<u64> },
-    /// Stop serving for good, and save why.
+    /// Stop serving for good because the cluster goes on in another epoch, and save that reason.
     Depart(Box<Departure>),
 }
 

@@ -1,4 +1,5 @@
-//! A follower's side of the leader's lease (I4): for a while after each message of a leader, its vote counts for no other node.
+//! A follower's side of the leader's lease (I4): for a while after each message of a leader, the follower holds
+//! back its vote for any other node.
 //!
 //! A promise does not make the node refuse a vote, only hold it back. Once Raft has saved the vote, it
 //! acknowledges no more messages of the old leader. So the promise runs out, and then the vote may leave the
@@ -10,8 +11,8 @@ use conclave_faults::plant;
 
 use crate::{LEASE_MAX, LeaderId};
 
-/// A promise that covers the lease of any leader of this release, so that a restarted node need not know what
-/// it has promised.
+/// A promise that is long enough for the lease of any leader of this release. A restarted node holds back its
+/// vote for this long, and so need not remember what it has promised.
 pub const PROMISE_MAX: Duration = covering(LEASE_MAX);
 
 /// Returns the length of the promise that covers `lease`. It is a third longer, because a follower's clock
@@ -30,16 +31,16 @@ pub struct Promise {
     to: Option<LeaderId>,
     /// Whether the leader `to` has given up its lease.
     is_released: bool,
-    /// The newest leader or candidate seen. Earlier leaders get no promise, because Raft refuses them, here
-    /// or at a quorum.
+    /// The newest leader or candidate seen. Earlier leaders get no promise, because either this node or a
+    /// quorum refuses their messages.
     newest: LeaderId,
     /// See [`Promise::after_restart`].
     after_restart: Duration,
 }
 
 impl Promise {
-    /// Creates the promise of a node that has just started, and must assume that it made one just before it
-    /// stopped. `saved` is the length on disk.
+    /// Creates the promise of a node that has just started. The node must assume that it had made a promise
+    /// right before it stopped. `saved` is the length of the promise that is stored on disk.
     pub(crate) fn after_start(least: Duration, vote: LeaderId, saved: Duration) -> Self {
         let after_restart = saved.max(PROMISE_MAX);
         let left = after_restart.max(least);
@@ -76,8 +77,9 @@ impl Promise {
         }
     }
 
-    /// Ends the promise to `leader`, which has itself said that it hands over. A candidate's claim of a
-    /// handover is never believed, because its request may be from an earlier handover.
+    /// Ends the promise to `leader`, after that leader itself has announced a handover. If only a candidate
+    /// claims that there is a handover, it is not believed, because its request may be left over from an
+    /// earlier handover.
     pub fn release(&mut self, leader: LeaderId) {
         if leader >= self.newest {
             self.turn_to(leader);
@@ -88,8 +90,8 @@ impl Promise {
         }
     }
 
-    /// Records that Raft has voted for `candidate`, which may be this node. Returns how long the vote must be
-    /// kept from all other nodes.
+    /// Records that Raft has voted for `candidate`, which may be this node. Returns how long this node must
+    /// wait before any other node may learn of the vote.
     pub fn hold_vote(&mut self, candidate: LeaderId) -> Duration {
         plant!(VoteWithinLease => return Duration::ZERO);
         self.observe_vote(candidate);
@@ -103,8 +105,8 @@ impl Promise {
         self.newest = self.newest.max(candidate);
     }
 
-    /// Drops the promise that was assumed at the start, because a node that knows no other member has
-    /// followed no leader before its start.
+    /// Drops the promise that a starting node assumes it has made ([`Promise::after_start`]). A node that knows
+    /// no other member cannot have followed a leader before its start.
     pub(crate) fn observe_no_peers(&mut self) {
         if self.to.is_none() {
             self.left = Duration::ZERO;
@@ -114,8 +116,9 @@ impl Promise {
     /// Drops the promise to earlier leaders in favour of `leader`, because once a leader is elected, no
     /// earlier leader has a lease.
     ///
-    /// The first message after a restart also replaces the promise that the node has forgotten. This is safe,
-    /// because a leader relies on an answer for no longer than any lease that it has stated since.
+    /// After a restart, the first message of a leader also replaces the promise that the node has assumed at
+    /// its start. This is safe even if the new promise is shorter: a leader relies on an old answer only for
+    /// the shortest lease that it has announced since.
     pub(crate) fn turn_to(&mut self, leader: LeaderId) {
         if self.to < Some(leader) {
             self.to = Some(leader);

@@ -1,9 +1,13 @@
 //! Promotes a zone whose cluster has lost its voters, and fences the nodes that a promotion has left behind.
 //!
-//! A promotion is an election among the zone's members, with a new epoch as the ballot. The member with the most advanced log, the
-//! *founder*, enters the epoch first. When a majority has followed, it appends a membership with the zone's members as voters, which Raft
-//! then commits. Nodes only tell each other their [`Standing`], and each takes the step that follows from what it hears. So a promotion goes on
-//! after any crash. `node/docs/internals/promotion.md` has the argument for safety.
+//! A promotion is an election among the zone's members. Its *ballot* is the number of the new epoch. The member
+//! with the most advanced log, the *founder*, enters the epoch first. When a majority has followed, the founder
+//! appends a membership with the zone's members as voters, which Raft then commits.
+//!
+//! Nodes only tell each other their [`Standing`], which describes their epoch, log and leader. Asking all
+//! members for it is a *survey*. Each node takes the step that follows from what it hears, so a promotion goes
+//! on after any crash. A node that cannot follow the epoch in which the cluster goes on *departs*: it is
+//! fenced, and later rejoins. `node/docs/internals/promotion.md` has the argument for safety.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +37,8 @@ pub enum FoundingRefused {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Promoter {
     input: Option<Box<Input>>,
-    /// Whether the last survey found no rival of this node's epoch.
+    /// Whether this node knows of no competing epoch: neither one that has a leader, nor a later promotion of
+    /// another zone. It is set when the node enters an epoch, and updated by each survey.
     pub is_unopposed: bool,
     /// The time until this node withdraws from its promotion. The timer runs while another epoch has a
     /// leader.
@@ -68,7 +73,7 @@ impl Machine {
         }
     }
 
-    /// Describes a promotion from this node's log, and begins it unless the request is a dry run.
+    /// Drafts a promotion that goes on from this node's log, and begins it unless the request is a dry run.
     pub fn found_epoch(
         &mut self,
         situation: &Situation,
@@ -88,8 +93,8 @@ impl Machine {
         Ok(draft)
     }
 
-    /// Has the next step act on another member's promotion, if that promotion is committed or the member
-    /// invites nodes to enter it.
+    /// Passes another member's promotion to the next step, if that promotion is committed or the member invites
+    /// nodes to enter it.
     pub fn hear_standing(&mut self, theirs: Standing) {
         let (promotion, is_committed) = match theirs {
             Standing { superseded_by: Some(promotion), .. }
@@ -100,7 +105,8 @@ impl Machine {
         self.promoter.input = Some(Box::new(Input::Heard { promotion, is_committed }));
     }
 
-    /// Has the next step act on a complete survey, if this node is still in a promotion and in `epoch`.
+    /// Passes the answers of a complete survey to the next step, if this node is still in a promotion and in
+    /// `epoch`.
     ///
     /// The caller must have asked all other members since this node entered `epoch`, and must have passed
     /// each answer to `hear_standing`.
@@ -110,8 +116,8 @@ impl Machine {
         }
     }
 
-    /// Drops the pending input after the last action has failed. The next request or survey begins the action
-    /// again.
+    /// Drops the pending input after the last action has failed. The next request or survey will cause the
+    /// action to be tried again.
     pub fn abandon_action(&mut self) {
         self.promoter.input = None;
     }
@@ -139,8 +145,8 @@ impl Machine {
         };
 
         match action {
-            // A message that was on its way to Raft may still change the log. So the input is kept, and
-            // decided again after the node has left its epoch.
+            // A message that was on its way to Raft may still change the log. So the input is kept, and the
+            // decision is made again after the node has left its epoch.
             Action::LeaveEpoch { .. } => self.promoter.input = Some(input),
             Action::EnterEpoch(_) => self.promoter.is_unopposed = true,
             _ => {}
@@ -163,8 +169,8 @@ impl Machine {
             return Err(FoundingRefused::NoEpochLeft);
         }
 
-        // A repeated promotion has no more of the old site's writes than the first had, whatever the zone has
-        // written since. So it keeps the first promotion's `complete_until_ms`.
+        // If the same zone is promoted again, it still has only those writes of the old site that it had the
+        // first time. So the first promotion's `complete_until_ms` is kept.
         let is_repeated = raft.effective.voter_sets.iter().flatten().all(|voter| voters.contains(voter));
         let earlier =
             epoch.record.promotion.as_ref().filter(|earlier| is_repeated && earlier.zone == request.zone);
@@ -195,7 +201,8 @@ impl Machine {
             return None;
         }
 
-        // This node is in that epoch already, but may learn of its commit or of its promotion.
+        // This node is in that epoch already. It may still learn that the epoch is committed, or which
+        // promotion began it.
         if theirs == own.epoch() {
             let mut record = own.record.clone();
             record.committed |= is_committed;
@@ -206,8 +213,9 @@ impl Machine {
             return Some(Action::UpdateEpoch(Box::new(record)));
         }
 
-        // This node enters the epoch if its ballot allows that, it has no reason to stay, it is meant to vote
-        // there, and its log fits.
+        // This node enters the epoch only if all of these hold: it has voted in no later epoch; it has no
+        // leader, or the epoch is committed; it is one of the new voters; and its log allows it to follow the
+        // founder.
         let outranks_ballot = theirs.number > own.epoch().number && theirs.number >= own.ballot;
         let is_willing = is_committed || !has_leader(situation);
         if outranks_ballot
@@ -264,7 +272,8 @@ impl Machine {
         }
         self.promoter.withdraws_in = None;
 
-        // Of two zones that are promoted at once, the zone that would be fenced waits.
+        // If two zones are promoted at once, the zone with the earlier epoch waits, because the later epoch
+        // would fence it.
         let is_outbid = standings
             .iter()
             .any(|(id, theirs)| theirs.epoch() > epoch && theirs.invites && !voters.contains(id));
@@ -291,7 +300,8 @@ fn find_rival<'s>(own: &EpochState, standings: &'s Standings) -> Option<&'s Stan
         .max_by_key(|theirs| (theirs.epoch(), theirs.promotion.is_some()))
 }
 
-/// Returns the next of the two actions by which this node gives up its promotion in favour of `rival`.
+/// Returns the next action by which this node gives up its promotion in favour of `rival`. That takes two
+/// actions: the node first leaves its epoch, and then departs.
 fn withdraw(situation: &Situation, rival: &Standing) -> Action {
     plant!(WithdrawalWhileAcknowledging => return depart(situation, rival.epoch(), None));
     let own = &situation.epoch;
@@ -302,7 +312,8 @@ fn withdraw(situation: &Situation, rival: &Standing) -> Action {
         return Action::LeaveEpoch { number: own.epoch().number + 1, is_committed: false };
     }
 
-    // If the rival is another promotion, this node's log may have writes that the rival lacks.
+    // If the rival's epoch comes from another promotion, the departure records that promotion, because this
+    // node's log may have writes that the rival lacks.
     let is_other_promotion = rival.epoch() > own.record.last_committed();
     let promotion = if is_other_promotion { rival.promotion.clone() } else { None };
     depart(situation, rival.epoch(), promotion)
@@ -318,7 +329,8 @@ pub(crate) fn record_commit(situation: &Situation) -> Option<Action> {
     Some(Action::UpdateEpoch(Box::new(EpochRecord { committed: true, ..epoch.record.clone() })))
 }
 
-/// Whether a quorum has lately confirmed a leader of this node, in an epoch that is settled.
+/// Whether a quorum has lately confirmed a leader of this node. This counts only in a committed epoch that the
+/// node has not left.
 fn has_leader(situation: &Situation) -> bool {
     plant!(PromotedWhileAnswering => return false);
     situation.epoch.is_settled() && situation.measured.is_leader_confirmed
@@ -332,8 +344,9 @@ fn beginning_ms(situation: &Situation, request: &FoundEpochRequest) -> u64 {
     situation.measured.now_ms.max(after_ms.saturating_add(1))
 }
 
-/// Returns the next of the two actions that enter the promotion's epoch. The node first leaves all lower
-/// epochs, so that none of them can change its log any more.
+/// Returns the next action by which this node enters the promotion's epoch. That takes two actions: the node
+/// first leaves all lower epochs, so that none of them can change its log any more, and then saves the new
+/// epoch.
 fn enter(situation: &Situation, promotion: Promotion, is_committed: bool) -> Action {
     let number = promotion.epoch().number;
     if situation.epoch.ballot < number {

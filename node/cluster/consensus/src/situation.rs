@@ -8,7 +8,8 @@ use conclave_proto::log::LogId;
 
 use crate::epoch::EpochState;
 
-/// No node has this id. A leader resigns by voting for it, which any candidate of the same term outranks.
+/// A node ID that no node has. A leader resigns by voting for this ID. Any real candidate of the same term
+/// outranks that vote.
 pub const NOBODY: u64 = 0;
 
 /// A candidate or leader. As in openraft, a term can have several, and the higher id prevails.
@@ -29,7 +30,7 @@ pub struct Vote {
 pub struct Situation {
     pub raft: RaftState,
     pub epoch: EpochState,
-    /// Whether the node has passed the check at its start that its data is not an older copy.
+    /// Whether the node has passed its startup check, which makes sure that its data is not an older copy.
     pub takes_part: bool,
     pub is_fenced: bool,
     pub measured: Measurements,
@@ -95,11 +96,11 @@ pub fn is_quorum(voter_sets: &[BTreeSet<u64>], counts: impl Fn(u64) -> bool) -> 
 /// Estimates, and the timeouts that follow from them. Wrong values cost availability, never safety.
 #[derive(Debug, Default)]
 pub struct Measurements {
-    /// No leader has been heard for too long.
+    /// Whether the leader has been silent for too long, or no leader was heard at all.
     pub is_leader_lost: bool,
-    /// A quorum has confirmed a leader within the last seconds.
+    /// Whether a quorum has confirmed a leader within the last seconds.
     pub is_leader_confirmed: bool,
-    /// The other members that answer, the fittest first.
+    /// The other members that answer. Those that would make the best leader come first.
     pub reached: Vec<u64>,
     /// The other members that reach fewer voters than this node does.
     pub outreached: BTreeSet<u64>,
@@ -117,6 +118,7 @@ pub struct Measurements {
     pub withdrawal_delay: Duration,
     /// The cluster's time, in Unix milliseconds.
     pub now_ms: u64,
-    /// This node has all writes that were acknowledged before this time.
+    /// The cluster's time before which all acknowledged writes are known to be at this node, in Unix
+    /// milliseconds.
     pub complete_until_ms: u64,
 }

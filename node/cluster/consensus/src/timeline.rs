@@ -1,8 +1,11 @@
 //! Compares logs by their timelines, which say which leader wrote which entries.
 //!
-//! Two logs that have an entry of the same tenure are equal up to that entry. Raft's own log IDs prove that
-//! only while no disk is put back in time, because a restored node may lead in the same term again. So each
-//! tenure also has a random nonce.
+//! A *tenure* is the run of entries that one leader wrote in one term. If two logs have the same entry of the
+//! same tenure, they are equal up to that entry.
+//!
+//! Raft identifies a tenure by its term and its leader. That is not enough here, because a node that was
+//! restored from an older copy may lead in the same term again. So each leader also records a random nonce in
+//! the log.
 
 use conclave_proto::peer::{Tenure, Timeline};
 
@@ -25,8 +28,8 @@ pub fn extend(timeline: &mut Timeline, tenure: Tenure) {
     tenures.drain(..tenures.len().saturating_sub(TENURES_MAX));
 }
 
-/// Returns an index up to which both logs are equal, or `None` if nothing is known. A tenure without a nonce
-/// is judged by its leader alone, as Raft judges it.
+/// Returns an index up to which both logs are equal, or `None` if nothing is known. If a tenure has no nonce,
+/// only its term and its leader are compared, as in Raft.
 pub fn shared_index(ours: &Timeline, theirs: &Timeline) -> Option<u64> {
     let shared_end = |own: &Tenure| {
         let other = theirs.tenures.iter().find(|other| is_same(own, other))?;
@@ -54,8 +57,8 @@ pub fn lacks(ours: &Timeline, theirs: &Timeline, index: u64) -> bool {
     }
 }
 
-/// Returns the latest time that is known to precede the entry at `index`, in Unix milliseconds. That is
-/// when the entry's leader began, if that leader has recorded its tenure.
+/// Returns when the newest recorded tenure up to `index` began, in Unix milliseconds. The entry at `index` is
+/// no older than that. Returns 0 if no such time is recorded.
 pub fn leader_began_ms(timeline: &Timeline, index: u64) -> u64 {
     let begun = timeline.tenures.iter().filter(|tenure| tenure.first_index <= index);
     begun.map(|tenure| tenure.began_ms).max().unwrap_or(0)
@@ -70,7 +73,8 @@ fn leader(tenure: &Tenure) -> (u64, u64) {
     (tenure.term, tenure.node_id)
 }
 
-/// Whether two logs mean the same tenure. A log that ends before its leader's record has no nonce for it.
+/// Whether two logs mean the same tenure. A nonce of 0 is unknown, and matches any other. It is unknown, for
+/// example, in a log that ends before the entry in which the leader recorded it.
 fn is_same(one: &Tenure, other: &Tenure) -> bool {
     let nonces_agree = one.nonce == other.nonce || one.nonce == 0 || other.nonce == 0;
     leader(one) == leader(other) && nonces_agree

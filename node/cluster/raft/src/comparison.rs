@@ -2,7 +2,8 @@
 //! follows from the answers.
 //!
 //! Restored nodes may disagree about each other's Raft IDs, keys and epochs. So this call finds a node by its
-//! address alone, and asks for no more than a certificate of the cluster. The caller judges the key.
+//! address alone, and accepts any certificate of the cluster. The calling node then checks whether the key in
+//! that certificate is current.
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ use crate::transport::dial::{ORIGIN, handshake};
 /// Gives this node's report to other nodes.
 #[tonic::async_trait]
 pub trait DataReporter: Send + Sync + 'static {
-    /// Nothing in `request` is proven: the caller may be a removed node, or have a replaced key.
+    /// Returns this node's report. Nothing in `request` can be trusted: the caller may be a removed node, or
+    /// have a replaced key.
     async fn report(&self, request: CompareRequest) -> Result<DataReport, Status>;
 }
 
@@ -95,7 +97,7 @@ async fn connect(
     let node_id = PeerIdentity::from_certificate(certificate)?.node_id;
     let key = KeyPin::of(certificate)?;
 
-    // The channel gets this one connection, whose certificate was examined, and can open no other.
+    // The channel must use this one connection, whose certificate was examined above. It cannot open another.
     let mut stream = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_origin: http::Uri| {
         std::future::ready(stream.take().ok_or_else(|| io::Error::other("the connection has ended")))

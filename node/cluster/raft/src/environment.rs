@@ -15,8 +15,8 @@ pub struct Environment {
     pub transport: Arc<dyn ServerTransport>,
     pub disk: Arc<dyn Disk>,
     pub clock: WallClock,
-    /// The number of log entries kept behind a snapshot. A simulation's logs are short, so it keeps few to
-    /// make a node that was away need a snapshot.
+    /// The number of log entries that are kept behind a snapshot. A simulation's logs are short, so it keeps
+    /// only a few. Otherwise a node that was away would never need a snapshot.
     pub entries_kept: u64,
     /// The speed of the clock by which this node measures leases and promises, where 1 is exact.
     pub clock_rate: f64,
@@ -24,6 +24,6 @@ pub struct Environment {
 
 /// A transport that also brings the calls of other nodes to this one.
 pub trait ServerTransport: Transport {
-    /// Has `services` answer the calls to this node until `stopped` completes.
+    /// Passes the calls for this node to `services`, until `stopped` completes.
     fn serve(&self, services: Services, stopped: BoxFuture<'static, ()>);
 }

@@ -8,9 +8,9 @@
 //!                     RaftNode starts them all and serves the cluster port
 //! ```
 //!
-//! Nothing here knows HTTP, tokens or plaintext. Nothing here believes that this node is the leader: reads are proven
-//! by a quorum (I4), callers are checked against membership at every message (I10), and a write whose fate is not
-//! known is reported as such (I5).
+//! Nothing here knows HTTP, tokens or plaintext. Nothing here relies on a belief that this node is the leader:
+//! reads are confirmed by the leader lease or by a quorum (I4). Callers are checked against the membership at
+//! every message (I10). A write whose outcome is not known is reported as unknown (I5).
 
 pub mod comparison;
 mod dependencies;
@@ -51,8 +51,8 @@ pub use transport::peers::{PeerError, Peers};
 use conclave_storage::types::TypeConfig;
 use openraft::type_config::alias::WatchReceiverOf;
 
-/// Watches Raft's state without its replication progress. The watch fires at each message of the leader, so
-/// wait on [`Roster::changes`] instead.
+/// Watches Raft's state without its replication progress. The watch fires at each message of the leader. To
+/// wait for a new leader or membership, use [`Roster::changes`] instead.
 pub(crate) type ServerMetricsWatch =
     WatchReceiverOf<TypeConfig, openraft::metrics::RaftServerMetrics<TypeConfig>>;
 

@@ -52,8 +52,8 @@ use crate::transport::network::Network;
 use crate::transport::peers::Peers;
 use crate::transport::rollback_check::{self, ROLLBACK_CHECK_WAIT, StartupGate};
 
-/// How often an idle node confirms a read index. That refreshes its clock and its age for stale reads, and
-/// shows whether it is still a member.
+/// How often an idle node confirms a read index. That updates its cluster time and its measure of how stale its
+/// state is, and shows whether it is still a member.
 const PULSE_INTERVAL: Duration = Duration::from_secs(1);
 /// Least time between two rounds of asking members about a caller that this node does not know.
 const INQUIRY_PAUSE: Duration = Duration::from_secs(1);
@@ -87,7 +87,7 @@ pub enum StartError {
     LogLost,
 }
 
-/// The parts that a member needs to take part.
+/// What a node needs to start Raft.
 pub struct RaftNodeConfig {
     /// The directory with the files of the fence, the peer book and the epoch.
     pub data_dir: PathBuf,
@@ -120,7 +120,7 @@ pub struct RaftNode {
     pub fence: Arc<Fence>,
     pub book: Arc<PeerBook>,
     pub lease: Arc<LeaderLease>,
-    /// This start of the node, as it was before it took part.
+    /// This node's incarnation as it was at the start, before the node took part in the cluster.
     own: Incarnation,
     startup_gate: StartupGate,
     tls: Arc<LiveTls>,
@@ -163,7 +163,7 @@ impl RaftNode {
         let (leadership, machine_calls) = Leadership::new(machine, clock_rate);
         let network = Network::new(node_id, dialer.clone(), fence.clone(), clock.clone(), leadership.clone());
 
-        // This start is counted, and the progress on disk is read, before Raft can change the storage.
+        // Count this start, and read the progress from the disk, before Raft can change the storage.
         let starts = book.count_start()?;
         let own = roster.incarnations.begin(LocalProgress::from_storage(&storage, starts));
         let Opened { log, state_machine, reader, inbox } = storage;
@@ -267,7 +267,7 @@ impl RaftNode {
         let broken = self.broken.clone();
         self.spawn(async move {
             if let Err(panic) = AssertUnwindSafe(driver.run(machine_calls)).catch_unwind().await {
-                // Unlike other panics, this one may be logged: the machine sees no secret.
+                // Unlike other panics, this one may be logged: the consensus machine sees no secret.
                 tracing::error!(
                     reason = panic.downcast_ref::<String>(),
                     "an invariant of consensus has failed"
@@ -306,8 +306,8 @@ impl RaftNode {
         let others = membership.membership().nodes().map(|(node_id, _)| *node_id);
         let others = others.filter(|other| *other != self.node_id).collect();
 
-        // The survey lets a site that returns after a promotion learn of the promotion before it elects a
-        // leader.
+        // Also ask the members for their epochs. If another site was promoted while this one was down, this
+        // site then learns of that before it elects a leader.
         let survey = self.promotions.survey(ROLLBACK_CHECK_WAIT);
         let asked =
             futures::future::join(rollback_check::ask(&self.peers, self.own, others, patience), survey);
@@ -433,7 +433,8 @@ impl RaftNode {
         }
     }
 
-    /// Waits until the leader this node believes in is not `known` any more, at most for `wait`.
+    /// Waits until this node believes in another leader than `known`, or in none. Returns after `wait` at the
+    /// latest.
     pub async fn leader_change(&self, known: Option<u64>, wait: Duration) {
         let _unchanged = tokio::time::timeout(wait, self.roster.leader_changed(known)).await;
     }
@@ -556,7 +557,8 @@ async fn stop_when_rejected(dependencies: Dependencies) {
     let _stopped_already = dependencies.raft.shutdown().await;
 }
 
-/// Keeps the clock, the age of the state and the fence up to date when no client reads.
+/// Confirms a read index regularly while no client reads. That keeps the cluster's time and the measured
+/// staleness of the state up to date, and lets this node notice that it was removed.
 async fn keep_read_index_fresh(read_index: ReadIndexService) {
     loop {
         if read_index.age().is_none_or(|age| age >= PULSE_INTERVAL) {

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 /// The most entries in one replication message. The log reader bounds the bytes.
 const REPLICATION_ENTRIES_MAX: u64 = 256;
-/// The fewest entries that one purge removes, unless fewer than this are kept. Each purge is a write, so
-/// purges should be few and large.
+/// The fewest entries that one purge removes. If `entries_kept` is smaller, that number is used instead. Each
+/// purge is a write, so purges should be few and large.
 const PURGE_ENTRIES_MIN: u64 = 1024;
 /// How long sending and installing one snapshot may take, in milliseconds.
 pub(crate) const SNAPSHOT_TRANSFER_MS_MAX: u64 = 30 * 60 * 1000;
@@ -20,9 +20,9 @@ pub(crate) const SNAPSHOT_TRANSFER_MS_MAX: u64 = 30 * 60 * 1000;
 const HEARTBEAT_BESIDE_SET_MS: u64 = 50;
 const SHORTEST_BESIDE_SET_MS: u64 = 150;
 const LONGEST_BESIDE_SET_MS: u64 = 300;
-/// Added to the election timeouts that openraft is given, in milliseconds. openraft times no election
-/// ([`conclave_consensus`] does). But it would refuse writes whenever a round trip takes longer than its
-/// timeouts, and a handover whenever a sync does.
+/// Added to the election timeouts that openraft is given, in milliseconds. openraft does not use them to start
+/// elections, because [`conclave_consensus`] does that. But it would refuse writes whenever a round trip takes
+/// longer than these timeouts, and refuse a handover whenever a sync takes longer.
 const OPENRAFT_SLACK_MS: u64 = 30_000;
 /// Waits between tries to reach a peer that does not answer.
 const RETRY_SERIES: &str = "20ms 50ms 100ms 200ms 500ms";
@@ -95,7 +95,7 @@ fn default_threads() -> usize {
     std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(3).min(4))
 }
 
-/// Settings that contradict each other.
+/// Raft settings that are invalid, alone or together.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the raft settings are invalid: {0}")]
 pub struct RaftOptionsError(String);
@@ -132,7 +132,8 @@ impl RaftOptions {
         Settings { lease, is_lease_fixed: self.set_timeouts, promise: self.lease_promise() }
     }
 
-    /// How long a node that answers a leader neither votes for another node nor stands itself.
+    /// Returns the shortest promise: the least time for which a node that has answered a leader holds back its
+    /// vote for other nodes, and does not stand for election itself.
     pub fn lease_promise(&self) -> Duration {
         Duration::from_millis(self.election_timeout_max_ms)
     }
@@ -140,7 +141,8 @@ impl RaftOptions {
     /// openraft's settings for a cluster of this name.
     ///
     /// # Errors
-    /// [`RaftOptionsError`] if a timeout is not longer than the time that it must outlast.
+    /// [`RaftOptionsError`] if `threads` or `snapshot_after_entries` is 0, or if openraft refuses the settings,
+    /// for example because the election timeout is not longer than the heartbeat interval.
     pub fn config(&self, cluster_name: impl Into<String>) -> Result<Arc<Config>, RaftOptionsError> {
         if self.threads == 0 {
             return Err(RaftOptionsError("at least one thread is needed".into()));
@@ -163,11 +165,13 @@ impl RaftOptions {
             replication_lag_threshold: self.snapshot_after_entries.saturating_add(self.entries_kept),
             purge_batch_size: self.entries_kept.clamp(1, PURGE_ENTRIES_MIN),
             backoff: Some(RETRY_SERIES.to_owned()),
-            // The machine says when a node stands, and when a leader gives way.
+            // `conclave_consensus` decides when a node stands for election and when a leader steps down, not
+            // openraft.
             enable_elect: false,
             removed_leader_step_down: StepDownPolicy::Never,
             enable_local_lease_read: Some(true),
-            // The state machine is not fsynced: a restarted leader must be elected before it serves.
+            // Raft's state machine is not synced to disk, so it may be older after a restart. A restarted
+            // leader must therefore be elected again before it serves.
             enable_leader_restore: Some(false),
             // A follower that has lost acknowledged entries is refused at its first contact, and rejoins. A
             // follower of an earlier release may get through, and must not stop the leader.

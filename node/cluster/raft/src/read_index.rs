@@ -1,12 +1,13 @@
 //! Confirms read indexes. A linearizable read needs a *proof*: the leader's lease or a quorum confirms the
 //! log index that a node must have applied before it answers (I4).
 //!
-//! Readers that arrive while a proof is under way wait for the next one and share it: an answer may only come from a
-//! proof that began after the question. So one proof at a time serves any number of readers. The leader proves
-//! itself by its lease, and without one by a round of heartbeats; a follower asks the leader.
-//! Then the reader waits until this node has applied that far.
-//! Far from the leader, proofs overlap, so that a reader waits for one round trip and not for two.
-//! Nothing here trusts a belief about which node leads.
+//! The leader gets a proof from its lease, or else by a round of heartbeats. A follower asks the leader. The
+//! reader then waits until this node has applied the confirmed index. Nothing here trusts a belief about which
+//! node leads.
+//!
+//! A reader may only use a proof that began after the reader arrived. So readers that arrive while a proof is
+//! under way wait for the next one, and share it. Far from the leader, several proofs run at once, so that a
+//! reader waits for one round trip and not for two.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,9 +35,9 @@ const PROOFS_PER_ROUND_TRIP: u32 = 32;
 /// The most proofs under way at a time. This covers three round trips, because a leader without a lease needs
 /// two more round trips for each proof.
 const PROOFS_MAX: usize = 3 * PROOFS_PER_ROUND_TRIP as usize;
-/// How long one proof may take before it is retried.
+/// How long one proof may take before it is retried. Long links extend this.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause before the next try when there is no leader.
+/// The pause after a failed proof, before the next try.
 const NO_LEADER_PAUSE: Duration = Duration::from_millis(10);
 
 /// A confirmed read index. A node that has applied `index` may answer, and compares expiries with `time_ms`.
@@ -67,7 +68,7 @@ pub struct ReadIndexService {
     waiting: mpsc::Sender<Reader>,
 }
 
-/// The way back to a reader that waits for a proof.
+/// The channel on which a waiting reader receives its proof.
 type Reader = oneshot::Sender<Result<Proof, ReadIndexError>>;
 
 struct Inner {
@@ -93,7 +94,8 @@ impl ReadIndexService {
 
     /// Waits until this node's state is as new as the cluster's was when this was called.
     ///
-    /// Tries again until `deadline` while the leader changes, and longer while the cluster is slow ([`crate::roster::deadlines`]).
+    /// A failed proof is retried until `deadline`, which is extended while the cluster is slow
+    /// ([`crate::roster::deadlines`]).
     ///
     /// # Errors
     /// [`ReadIndexError`]: the obstacle at the deadline, or that this node must not answer at all.
@@ -138,7 +140,7 @@ impl ReadIndexService {
         self.inner.dependencies.roster.incarnations.confirmed_ago()
     }
 
-    /// Returns a time of the cluster such that this node has all writes that were acknowledged before it.
+    /// Returns the cluster's time before which all acknowledged writes are known to be at this node.
     pub fn complete_until_ms(&self) -> u64 {
         let Dependencies { reader, clock, .. } = &self.inner.dependencies;
         let applied_ms = reader.applied_time_ms();
@@ -198,7 +200,8 @@ async fn prove_for_all(inner: Arc<Inner>, mut readers: mpsc::Receiver<Reader>) {
             continue;
         }
 
-        // Close the streams that are left from a leader that was far away.
+        // The leader is near. Close the streams that overlapping proofs have left from a leader that was far
+        // away.
         while overlapping.try_join_next().is_some() {}
 
         // Readers come in bursts, woken by the previous proof. Yielding lets those on their way share this
@@ -250,7 +253,7 @@ impl Inner {
     }
 
     /// Returns a proof at once if this node is the leader and holds its lease. The proof counts as begun when
-    /// the message was sent on which the lease rests.
+    /// the leader sent the newest message that a quorum has answered.
     fn prove_by_lease(&self) -> Option<Proof> {
         let Dependencies { lease, fence, reader, clock, .. } = &self.dependencies;
         let Permit { index, age } = lease.permit()?;

@@ -1,7 +1,7 @@
 //! The files of one identity's folder, and their formats.
 //!
-//! `whole.json` holds all of the identity. The other files hold one part each, which is all that releases
-//! before 0.6.0 read and write.
+//! `whole.json` holds all of the identity. The other files hold one part each. Releases before 0.6.0 read and
+//! write only those other files.
 
 use std::fs;
 use std::io::ErrorKind;

@@ -6,9 +6,9 @@
 //! tls/ca.pem, tls/node.pem          copies of the certificates, for clients and operators
 //! ```
 //!
-//! These are ordinary files with fixed names, so that any tool can copy them, also over an older copy. Release
-//! 0.5.0 adopts the only folder named `identity-*`, and deletes it when it replaces the key. So it never leaves
-//! an outdated `whole.json` behind.
+//! These are ordinary files with fixed names, so that any tool can copy them, also over an older copy. After a
+//! downgrade, release 0.5.0 uses the only folder named `identity-*`, and deletes that folder when it replaces
+//! the node's key. So that release never leaves an outdated `whole.json` behind.
 //!
 //! Before a cluster exists a node speaks TLS with a provisional identity, signed by an authority whose key is
 //! thrown away at once. A crash while a new identity is adopted leaves either the old or the new one. The private
@@ -40,7 +40,7 @@ use super::{ClusterCa, ClusterId, IdentityError, KeyOrigin, KeyPin, PeerIdentity
 const TLS_DIR: &str = "tls";
 const OWN_FOLDER: &str = "identity-current";
 const FOLDER_PREFIX: &str = "identity-";
-/// The link by which earlier releases name the folder of their identity.
+/// The name of the symbolic link that points to the folder of the identity in use. Earlier releases read it.
 const LINK: &str = "current";
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
@@ -176,8 +176,8 @@ impl Identity {
         self.certificate().is_ok_and(|certificate| is_for_peers(&certificate))
     }
 
-    /// Returns the credential for the cluster port. A node in strict mode has none until it is unsealed after
-    /// its start.
+    /// Returns the credential for the cluster port, if there is one. A credential that is kept only in memory
+    /// is missing after each start, until the node is unsealed.
     pub fn peer_credential(&self) -> Option<PeerCredential> {
         let Self { key, certificate_pem, ca_pem, for_peers, .. } = self.clone();
         if for_peers.is_none() && self.has_one_key() {
@@ -362,7 +362,7 @@ impl IdentityStore {
         Ok(())
     }
 
-    /// Writes the files again that were deleted or changed. Returns whether there were any.
+    /// Rewrites those of the identity's files that were deleted or changed. Returns whether there were any.
     pub fn restore(&self) -> Result<bool, IdentityError> {
         let saved = self.saved.lock();
         let Some(identity) = &*saved else { return Ok(false) };
@@ -376,15 +376,16 @@ impl IdentityStore {
         Ok(true)
     }
 
-    /// Forgets the identity: the node is no longer a member. After a crash, the caller must call
-    /// [`IdentityStore::erase`].
+    /// Forgets the identity and removes its files, because the node is no longer a member. If a crash
+    /// interrupts this, the caller must finish the removal with [`IdentityStore::erase`].
     pub fn wipe(&self) -> Result<(), IdentityError> {
         let mut saved = self.saved.lock();
         *saved = None;
         erase_files(&self.dir)
     }
 
-    /// Removes all identities from `data_dir`, also half removed ones, with which the store does not open.
+    /// Removes all identities from `data_dir`. This needs no open store, because a half removed identity keeps
+    /// the store from opening.
     pub fn erase(data_dir: &Path) -> Result<(), IdentityError> {
         erase_files(&data_dir.join(TLS_DIR))
     }
@@ -460,13 +461,15 @@ impl IdentityStore {
         sync_dir(&self.dir)
     }
 
-    /// Removes the folders and the link of earlier releases, once `identity` loads from its own file.
+    /// Removes the identity folders of earlier releases, and their link unless it is still needed. Does nothing
+    /// until the identity can be loaded from `whole.json`.
     fn remove_predecessors(&self, identity: &Identity) -> Result<(), IdentityError> {
         if folder::load_whole(&self.own_folder())?.is_none() {
             return Ok(());
         }
 
-        // Releases before 0.5.0 start only with their link. A node can go back to them until it replaces its key.
+        // Releases before 0.5.0 cannot start without the link. A node can be downgraded to them until it
+        // replaces its first key, so the link is kept until then.
         let link = self.dir.join(LINK);
         let has_first_key = KeyPin::of_pem(identity.certificate_pem())?.origin == KeyOrigin::default();
         let keeps_link = has_first_key && link.is_symlink();

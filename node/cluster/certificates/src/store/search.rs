@@ -1,8 +1,9 @@
 //! Finds the node's identity among all that `tls/` holds.
 //!
 //! Releases before 0.6.0 made a folder `identity-<random>` for each identity, and named the one in use by the
-//! link `current`. A copy may have lost that link, or turned it into a folder or a text file. A copy into a
-//! folder with older copies also has the identities of those. So the content decides which one is the newest.
+//! link `current`. Copying a data directory may lose that link, or turn it into a folder or a text file.
+//! Copying it over an older copy leaves the older identities in place. So the content of the identities decides
+//! which one is the newest.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,10 +14,11 @@ use std::time::SystemTime;
 use super::{FOLDER_PREFIX, Identity, LINK, OWN_FOLDER, folder, io_error};
 use crate::{IdentityError, KeyPin, PeerIdentity};
 
-/// Where an identity was found. Of two copies of one key, the copy from the later variant is preferred.
+/// Where an identity was found. If the same key is found in two places, the place that is listed later here is
+/// preferred.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
-    /// `current`. If a copy has made it a folder, it may mix the files of several times.
+    /// The link `current`. If copying has turned it into a folder, it may hold files of different identities.
     Link,
     /// A folder of an earlier release, which may be in use or left over.
     EarlierFolder,
@@ -53,7 +55,7 @@ pub fn newest(tls: &Path) -> Result<Option<Identity>, IdentityError> {
         match loaded {
             Ok(Some(identity)) => found.push(Found { identity, source, path }),
             Ok(None) => {}
-            // A crash of an earlier release leaves half a folder, which was never in use.
+            // A crash of an earlier release can leave an incomplete folder, which was never in use.
             Err(IdentityError::Damaged { .. }) if source == Source::EarlierFolder => {}
             Err(error @ IdentityError::Damaged { .. }) => damage = damage.or(Some(error)),
             Err(error) => return Err(error),

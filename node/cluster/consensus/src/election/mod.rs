@@ -30,8 +30,8 @@ impl Machine {
             return false;
         }
 
-        // A candidate that reaches fewer voters would have to hand over, which takes a second election. So
-        // this node stands first, if the candidate could vote for it.
+        // If a candidate that reaches fewer voters won, it would have to hand over, which takes a second
+        // election. So this node stands first, provided that its log is as advanced as the candidate's.
         let is_better_candidate = measured.outreached.contains(&candidate)
             && their_last == raft.last()
             && self.may_stand(situation);
@@ -39,12 +39,13 @@ impl Machine {
             return true;
         }
 
-        // This node may be unable to win, so its precedence lasts for only one attempt.
+        // This node may be unable to win. So it refuses the candidate only for as long as one attempt of its
+        // own takes.
         let precedence_left = self.precedence.get_or_insert(measured.turn + measured.canvass_timeout);
         precedence_left.is_zero()
     }
 
-    /// Records that `voter` has granted its pre-vote. Does nothing if the canvass is over.
+    /// Records that `voter` has granted its pre-vote. Does nothing if this node no longer asks for pre-votes.
     pub fn count_pre_vote(&mut self, voter: u64) {
         if let Role::Canvassing { supporters, .. } = &mut self.role {
             supporters.insert(voter);
@@ -55,13 +56,13 @@ impl Machine {
         matches!(self.role, Role::Canvassing { .. })
     }
 
-    /// Takes the role that follows from Raft's vote and from the time that has passed.
+    /// Updates this node's role from Raft's vote, and from the timers that have run out.
     pub(crate) fn observe(&mut self, situation: &Situation) {
         let Situation { raft, measured, .. } = situation;
         let leader = raft.vote.leader;
         assert!(leader >= self.vote.leader, "Raft's vote went back from {:?} to {leader:?}", self.vote);
 
-        // If this node is the only member, it has promised nothing before its start.
+        // A node that is the only member has followed no other leader before its start, and so owes no promise.
         let mut members = raft.effective.zones.keys().chain(raft.committed.zones.keys());
         if members.all(|member| *member == self.node_id) {
             self.promise.observe_no_peers();
@@ -77,7 +78,8 @@ impl Machine {
             self.role = Role::Following;
         }
 
-        // Only a leader renews the precedence. If failed elections did, they could block a candidate for ever.
+        // This node may take precedence again only after there has been a leader. If a failed election were
+        // enough, this node could block a candidate for ever.
         if !measured.is_leader_lost || matches!(self.role, Role::Leading(_)) {
             self.precedence = None;
         }
@@ -96,7 +98,8 @@ impl Machine {
         self.role = if raft.vote.is_committed && leader.node_id == self.node_id {
             self.promise.turn_to(leader);
             match self.role {
-                // The order to hand over may have reached Raft only in this term, and still needs its deadline.
+                // Raft may have received the order to hand over only in this new term. So the handover keeps
+                // its deadline.
                 Role::Leading(duty @ Duty::HandingOver { .. }) => Role::Leading(duty),
                 _ => Role::Leading(Duty::Serving),
             }
@@ -146,8 +149,8 @@ impl Machine {
             && self.promise.left().is_zero()
     }
 
-    /// Whether this node may be a candidate. In an epoch that is not committed yet, it may be one only while no
-    /// rival epoch is known.
+    /// Whether this node may be a candidate. In an epoch that is not committed yet, it may stand only while it
+    /// knows of no competing epoch.
     fn may_stand(&self, situation: &Situation) -> bool {
         let Situation { raft, epoch, .. } = situation;
         situation.takes_part

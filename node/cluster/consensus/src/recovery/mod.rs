@@ -1,9 +1,10 @@
 //! Decides what a node does when the members' data does not fit together, as after restores from snapshots.
 //!
-//! Nodes only tell each other their [`DataReport`], and each takes the step that follows from what it hears.
-//! A node whose history has lost *withdraws*: it stops voting, keeps its data, and later rejoins. If that
-//! leaves no majority, the node with the newest data *recovers* the cluster: it becomes the only voter of a
-//! new epoch, and the others rejoin it. `node/docs/internals/rejoining.md` explains the rules.
+//! Nodes only tell each other their [`DataReport`], and each takes the step that follows from what it hears. If
+//! the cluster goes on with another history than a node's own, that node *withdraws*: it stops voting, keeps
+//! its data, and later rejoins. If that leaves no majority, the node with the newest data *recovers* the
+//! cluster: it becomes the only voter of a new epoch, and the others rejoin it.
+//! `node/docs/internals/rejoining.md` explains the rules.
 //!
 //! No verdict destroys data. The writes that only a withdrawn node has are listed after it has rejoined.
 
@@ -19,8 +20,8 @@ use crate::timeline;
 /// What one node has heard from the others in one round.
 #[derive(Debug, Clone, Default)]
 pub struct Survey {
-    /// This node's report. It must be older than the answers, so that they cannot lack an entry merely
-    /// because it was committed meanwhile.
+    /// This node's report. It must have been made before the answers. Otherwise an answer could lack an entry
+    /// merely because that entry was committed in between.
     pub own: DataReport,
     pub answers: Vec<Answer>,
 }
@@ -41,10 +42,10 @@ pub enum Verdict<'a> {
     Rejoin(&'a DataReport),
     /// This node withdraws, because a node with newer data will recover the cluster.
     MakeWay(&'a DataReport),
-    /// This node has the newest data, and asks the others to withdraw. The report is that of a node which
-    /// serves older data meanwhile.
+    /// This node has the newest data, and asks the others to withdraw. If another node still serves older data,
+    /// this holds that node's report.
     Propose(Option<&'a DataReport>),
-    /// This node becomes the only voter, in an epoch above this one.
+    /// This node becomes the only voter, in a new epoch that is later than `after`.
     Recover { after: Epoch },
     /// The cluster cannot go on, unless the voters without usable data return or an operator gives them up.
     NeedsOperator,
@@ -64,8 +65,9 @@ impl Survey {
             return verdict;
         }
 
-        // This node makes way for the best proposer, if that one's history prevails. A node may have found a
-        // leader since it made its proposal, and then no longer counts as a proposer.
+        // Of the nodes that propose a recovery, take the one with the newest data. This node makes way for it
+        // if its history prevails over this node's. A node that has found a leader since its proposal no longer
+        // counts.
         let proposers = self.trusted_candidates().filter(|other| other.proposes_recovery && !serves(other));
         if let Some(proposer) = proposers.max_by_key(|other| rank(other))
             && self.own.data.is_some()
@@ -86,8 +88,8 @@ impl Survey {
     pub fn unknown_voters(&self) -> Vec<&str> {
         let Some(newest) = self.newest() else { return Vec::new() };
 
-        // A node that was restored to before its readmission is fenced, and describes no data. Its earlier
-        // Raft ID shows that it has nothing newer.
+        // A node may have been restored to a time before it was readmitted. It is then fenced, and reports no
+        // data. But its earlier Raft ID shows that it has nothing newer.
         let has_earlier_id = |voter: &DataReport| {
             newest.members.iter().any(|member| member.name == voter.name && member.node_id > voter.node_id)
         };
@@ -99,7 +101,7 @@ impl Survey {
         unknown.into_iter().collect()
     }
 
-    /// Returns the names of the nodes that vote by any node's data, and do not answer.
+    /// Returns the names of the nodes that do not answer, and that are voters according to at least one report.
     pub fn silent_voters(&self) -> Vec<&str> {
         let voters = self.reports().flat_map(voter_sets).flatten().map(String::as_str);
         let silent: BTreeSet<_> = voters.filter(|name| self.report_of(name).is_none()).collect();
@@ -116,8 +118,8 @@ impl Survey {
         std::iter::once(&self.own).chain(self.answers.iter().map(|answer| &answer.report))
     }
 
-    /// Decides whether this node gives way to another node that serves. Returns `None` if there is no such
-    /// node, or if this node's data is the newer one.
+    /// Decides whether this node gives way to another node that serves. Returns `None` if no other node serves,
+    /// or if this node has no reason to give way to it.
     fn verdict_on_serving_node(&self) -> Option<Verdict<'_>> {
         let own = &self.own;
         let serving =
@@ -128,8 +130,9 @@ impl Survey {
             return if has_withdrawn(own) { Some(Verdict::Rejoin(serving)) } else { None };
         }
 
-        // Even with the newer data, a node must not disturb the other history's leader by its votes. So it
-        // withdraws first, and proposes a recovery afterwards.
+        // The histories conflict, so this node gives way if the other history prevails. A leaderless node gives
+        // way even if its data is newer, because its votes would disturb the serving leader. It can propose a
+        // recovery afterwards.
         let is_leaderless = own.participation() == Participation::Leaderless;
         if is_leaderless || prevails(serving, own) { Some(Verdict::Rejoin(serving)) } else { None }
     }
@@ -152,8 +155,9 @@ impl Survey {
             return Verdict::Continue;
         }
 
-        // A majority that lacks a committed write would serve older data, so a missing voter is no reason
-        // to wait. In all other cases it is, because that voter may have the newest data.
+        // Normally a recovery waits for all voters, because a missing voter may have the newest data. It does
+        // not wait if a majority lacks a committed write, because that majority would serve older data
+        // meanwhile. Nor does it wait if an operator has ordered it.
         let is_ordered =
             own.has_recovery_order || self.trusted_candidates().any(|other| other.has_recovery_order);
         let quorum_answers = has_quorum(newest, |name| self.report_of(name).is_some());
@@ -184,16 +188,16 @@ impl Survey {
         has_quorum(newest, |name| self.report_of(name).is_some_and(is_usable))
     }
 
-    /// Whether a majority lacks this node's last committed write. Raft rules that out, so the majority was
-    /// restored.
+    /// Whether a majority lacks this node's last committed write. That cannot happen in Raft, so it shows that
+    /// those nodes were restored from older copies.
     fn quorum_lacks_last_write(&self) -> bool {
         let own = &self.own;
         let lacks_it = |voter: &DataReport| is_member(own, voter) && has_writes_beyond(own, voter);
         has_quorum(own, |name| self.report_of(name).is_some_and(lacks_it))
     }
 
-    /// Whether any other node could still get a majority without this node. Voters that do not answer
-    /// count for it, unless an operator has given them up.
+    /// Whether any other node could still be elected without this node's vote. Voters that do not answer are
+    /// assumed to vote for it, unless an operator has given them up (`are_missing_lost`).
     fn others_can_elect(&self, are_missing_lost: bool) -> bool {
         let may_vote = |name: &str| match self.report_of(name) {
             Some(voter) => voter.name != self.own.name && !has_withdrawn(voter),
@@ -216,9 +220,9 @@ impl Survey {
         latest
     }
 
-    /// Whether the cluster could go on with this node's data. Data from before a promotion is out of the
-    /// question, since an operator has given it up. So is the data of a new node that has not yet received
-    /// the entry which admits it.
+    /// Whether the cluster could go on with the data that `report` describes. Data from before a promotion does
+    /// not qualify, since an operator has given it up. Nor does the data of a new node that has not yet
+    /// received the entry which admits it.
     fn is_candidate(&self, report: &DataReport) -> bool {
         let promotions = self
             .trusted_reports()
@@ -244,7 +248,8 @@ impl Survey {
     }
 }
 
-/// Whether each node has committed an entry that the other lacks. One history never has two such nodes.
+/// Whether each of the two nodes has committed an entry that the other lacks. That proves that their histories
+/// have forked.
 pub fn have_forked(one: &DataSummary, other: &DataSummary) -> bool {
     lacks(other, one, one.committed_index) && lacks(one, other, other.committed_index)
 }
@@ -254,9 +259,11 @@ pub fn lacks_last_write(ours: &DataSummary, theirs: &DataSummary) -> bool {
     lacks(ours, theirs, theirs.last_write_index)
 }
 
-/// Orders data by how new it is. The data whose last write was made under the latest leader ranks highest, so
-/// writes after a restore outrank those that the restore has lost. Unlike the time of the write itself, that
-/// order stays the same while two clusters go on writing.
+/// Returns a key that orders data by how new it is.
+///
+/// What counts first is when the leader of the last write began to lead. So writes after a restore outrank the
+/// writes that the restore has lost. The time of the write itself is not used, because the order would then
+/// keep changing while two clusters both go on writing.
 pub fn recency(data: &DataSummary) -> (u64, u64, Epoch, Option<LogId>) {
     let began_ms = timeline::leader_began_ms(timeline_of(data), data.last_write_index);
     (began_ms, data.last_write_index, data.epoch.unwrap_or_default(), data.last)
@@ -268,8 +275,9 @@ fn rank(report: &DataReport) -> impl Ord + use<> {
     (report.data.as_ref().map(recency), votes, report.name.clone())
 }
 
-/// Whether the history of `one` goes on rather than that of `other`. A node that has writes which the other
-/// lacks wins. If both or neither have, a node that serves wins, and then the node of the higher rank.
+/// Whether the cluster should go on with the history of `one` rather than that of `other`. If only one of the
+/// two has writes that the other lacks, that node wins. Otherwise a node that serves wins, and after that the
+/// node with the higher [`rank`].
 fn prevails(one: &DataReport, other: &DataReport) -> bool {
     let claim =
         |node: &DataReport, rival: &DataReport| (has_writes_beyond(node, rival), serves(node), rank(node));
@@ -281,12 +289,13 @@ fn is_separate(own: &DataReport, serving: &DataReport) -> bool {
     let Some(ours) = &own.data else { return false };
     let Some(theirs) = &serving.data else { return false };
 
-    // An epoch before a promotion does not count here, because the promotion fences its nodes by itself.
+    // Different epochs keep the nodes apart. But if a promotion has ended the epoch of `own`, the promotion
+    // fences that node, and nothing has to be decided here.
     let is_fenced_by_promotion = theirs.is_promoted && ours.epoch < theirs.epoch;
     let is_other_epoch = ours.epoch != theirs.epoch && !is_fenced_by_promotion;
 
-    // `own` may refuse `serving` as an older copy. That does not count if `own` serves too, because the older
-    // copy then obeys the refusal.
+    // `own` cannot follow if it refuses `serving` as an older copy. This does not apply if `own` has a leader
+    // too, because `serving` then obeys the refusal and withdraws.
     let refuses_older_copy = !serves(own) && own.older_copies.contains(&serving.node_id);
 
     is_other_epoch || refuses_older_copy || have_forked(ours, theirs)

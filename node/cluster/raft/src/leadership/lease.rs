@@ -33,7 +33,8 @@ impl LeaderLease {
         Self { metrics: raft.metrics(), raft, leadership, sleep }
     }
 
-    /// Returns the age of the lease's proof, if this node holds the lease at this moment.
+    /// If this node holds the lease at this moment, returns the time since it sent the newest message that a
+    /// quorum has answered.
     pub fn proven_for(&self) -> Option<Duration> {
         self.permit().map(|permit| permit.age)
     }
@@ -49,12 +50,13 @@ impl LeaderLease {
             }
             let length = machine.lease.length(raft.membership_config.membership().get_joint_config());
 
-            // The clocks are read last: a pause before that makes the proof older, never younger.
+            // The clocks are read last. If this thread is paused before that, the quorum's answer only looks
+            // older, which is safe.
             let age = quorum_age(&raft)?;
             (leader, length, age)
         };
 
-        // The monotonic clock stands still while the host sleeps, so a proof from before a sleep does not
+        // The monotonic clock stands still while the host sleeps. So an answer from before a sleep does not
         // count.
         let awake = match &self.sleep {
             Some(sleep) => sleep.awake_for(Clocks::read()?),
@@ -64,8 +66,8 @@ impl LeaderLease {
             return None;
         }
 
-        // The metrics lag, but the local linearizer does not: Raft updates it before a commit index, a vote
-        // or a handover leaves the node.
+        // The metrics above may be out of date, but Raft's local linearizer never is. Raft updates it before
+        // another node can learn of a commit index, a vote or a handover.
         let linearizer = self.raft.get_local_read_linearizer(ReadPolicy::LeaseRead).now_or_never()?.ok()?;
         let point = linearizer.read_log_id();
         if *point.committed_leader_id() != leader {

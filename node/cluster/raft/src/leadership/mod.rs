@@ -1,5 +1,5 @@
-//! Gives access to the state machine of [`conclave_consensus`]: advances its time, and passes calls to the
-//! driver, the only task that takes its steps.
+//! Gives access to the state machine of [`conclave_consensus`], here called the *machine*. Advances the
+//! machine's time, and passes calls to the *driver*, which is the only task that steps the machine.
 
 pub mod lease;
 mod sleep_watch;
@@ -61,8 +61,8 @@ impl Leadership {
         self.step_due.notify_one();
     }
 
-    /// Has the driver run `input` between two steps. This may wait for the disk, because Raft does not show
-    /// its state while it saves a vote.
+    /// Passes `input` to the driver, which runs it between two steps, and returns its result. This may wait for
+    /// the disk, because the driver cannot read Raft's state while Raft saves a vote.
     pub(crate) async fn ask<T: Send + 'static>(
         &self,
         input: impl FnOnce(&mut Machine, &Situation) -> T + Send + 'static,
@@ -131,8 +131,8 @@ pub(crate) fn leader_id(raft: LeaderId) -> conclave_consensus::LeaderId {
     conclave_consensus::LeaderId { term: raft.term, node_id: raft.node_id }
 }
 
-/// Passes a vote request to Raft, marked as part of a handover. The mark lifts openraft's own lease, which is
-/// far longer than the promise that replaces it.
+/// Passes a vote request to Raft, marked as part of a handover. Without that mark, openraft would refuse the
+/// vote during its own leader lease. Conclave uses the follower's promise instead, which is far shorter.
 pub(crate) async fn vote(raft: &Raft, mut request: VoteRequest) -> Result<VoteResponse, RaftError> {
     request.leadership_transfer_from = Some(raft.with_raft_state(|state| *state.vote_ref()).await?);
     raft.vote(request).await

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// How long reading the clocks may take.
+/// The longest that reading the clocks may take. Readings that are further apart are discarded.
 const READING_MAX: Duration = Duration::from_millis(1);
 /// If the gap between the clocks grows by more than this, the host has slept. A smaller growth may be the
 /// time between reading one clock and the other.

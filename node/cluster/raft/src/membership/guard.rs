@@ -1,8 +1,9 @@
-//! Checks before every change of the voters or of the leader that the nodes which the cluster will depend on
-//! work now.
+//! Before the voters or the leader are changed, checks that the nodes on which the cluster will then depend are
+//! working.
 //!
-//! Past contacts prove nothing of a node that died a moment ago, and answers prove nothing of a disk. So a node counts as
-//! living only if it answers now, and syncs a log entry that is written for this purpose.
+//! A node that answered a moment ago may have died since, and a node that answers may have a hung disk. So for
+//! a change of the voters, a node counts as alive only if it answers now, and syncs a log entry that is written
+//! for this purpose.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -58,7 +59,7 @@ pub enum Unfit {
     Sealed,
 }
 
-/// The members that have failed an examination, by name.
+/// The members that the cluster cannot depend on, by name, each with the reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UnfitMembers(BTreeMap<String, Unfit>);
 
@@ -89,8 +90,9 @@ impl Membership {
         plant!(MembershipUnguarded => return Ok(()));
         let present = self.voters();
 
-        // Propose an empty transaction for the members to sync. Any later entry proves as much. The proposal
-        // is retried, because a leader takes none until a quorum has answered it.
+        // Propose an empty transaction, so that the members have a new entry to sync. Any other new entry
+        // serves as well. The proposal is retried, because a leader accepts no proposals until a quorum has
+        // answered it.
         let index = self.raft.metrics().borrow_watched().last_log_index.map_or(0, |last| last + 1);
         let proposer = self.proposer.clone();
         let deadline = Instant::now() + STORE_TIMEOUT;

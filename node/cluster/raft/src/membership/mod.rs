@@ -1,4 +1,5 @@
-//! The members of the cluster, and changing them: learner first, voter when caught up, one change at a time.
+//! Lists and changes the members of the cluster. A new node first becomes a learner, and a voter only once it
+//! has caught up. Changes are made one at a time.
 //!
 //! All changes are made by the leader and are idempotent: repeating a change completes it, even if a leader
 //! died halfway through it. A node id is never given to another node, because it stands for one log.
@@ -31,10 +32,10 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 /// are synced one after the other.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A membership change was not made, or not certainly.
+/// Why a membership change was not made, or why it is unknown whether it was.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    /// Nothing was done: only the leader changes the membership.
+    /// The change was not made, because this node is not the leader, or no longer is. Repeat it at the leader.
     #[error("this node is not the leader")]
     NotLeader,
     #[error("node {0} is not a member")]
@@ -75,7 +76,7 @@ pub enum Role {
     Learner,
 }
 
-/// A member as this node sees it; progress is known to the leader only.
+/// A member as this node sees it. Only the leader knows a member's progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
     pub node_id: u64,
@@ -192,8 +193,8 @@ impl Membership {
     /// Returns the member whose change has begun and is not complete, and the kind of change: "removal",
     /// "demotion" or "promotion".
     pub fn pending(&self) -> Option<(u64, &'static str)> {
-        // The voters are compared with the committed membership, because Raft leaves out the joint
-        // configuration where all old and new majorities overlap.
+        // The voters are compared with those of the committed membership. Looking for a joint configuration is
+        // not enough, because Raft skips it if every old majority overlaps every new one.
         let committed = self.raft.metrics().borrow_watched().committed_membership_config.clone();
         let before = committed.membership().get_joint_config().first()?;
         let after = self.voters();
@@ -247,7 +248,8 @@ impl Membership {
     /// Makes a learner a voter, if it has caught up. Does nothing unless it is meant to vote.
     ///
     /// # Errors
-    /// [`MembershipError::NotNow`], or any error that every change can have.
+    /// [`MembershipError::NotNow`] if the learner or a majority of the voters does not work, besides the errors
+    /// that all changes have.
     pub async fn promote(&self, node_id: u64) -> Result<(), MembershipError> {
         let _one_at_a_time = self.begin_change().await?;
         let member = self.member(node_id).ok_or(MembershipError::NotMember(node_id))?;
@@ -275,7 +277,8 @@ impl Membership {
     /// A leader that is to remove itself hands over and leaves the removal to its successor.
     ///
     /// # Errors
-    /// [`MembershipError::NotLeader`] also after handing over: repeat at the new leader.
+    /// After such a handover, the error is [`MembershipError::NotLeader`]. The caller repeats the removal at
+    /// the new leader.
     pub async fn remove(&self, node_id: u64) -> Result<(), MembershipError> {
         self.remove_after(node_id, std::future::ready(Ok(()))).await
     }
@@ -302,8 +305,8 @@ impl Membership {
             ChangeMembers::RemoveVoters(removed)
         };
 
-        // A leader leaves its own removal to its successor. The change must end first, or the handover would
-        // wait for it.
+        // A leader leaves its own removal to its successor. It first releases the right to change the
+        // membership, because the handover would otherwise wait for that.
         if node_id == self.node_id {
             drop(one_at_a_time);
             self.transfer_leadership().await?;
@@ -348,7 +351,8 @@ impl Membership {
     /// Hands leadership to a voter that answers, is unsealed and has the log, and waits until another node leads.
     ///
     /// # Errors
-    /// [`MembershipError::NoSuccessor`] if there is none; [`MembershipError::NotTakenOver`].
+    /// [`MembershipError::LastVoter`] if there is no other voter, [`MembershipError::NoSuccessor`] if no other
+    /// voter qualifies, [`MembershipError::NotTakenOver`] after a timeout, or [`MembershipError::NotLeader`].
     pub async fn transfer_leadership(&self) -> Result<(), MembershipError> {
         loop {
             self.check_leader()?;
@@ -361,10 +365,12 @@ impl Membership {
         }
     }
 
-    /// Hands leadership to `node_id`, and waits until this node no longer leads.
+    /// Hands leadership to `node_id`, and waits until another node leads. Does nothing if `node_id` is this
+    /// node.
     ///
     /// # Errors
-    /// As [`Membership::transfer_leadership`]; [`MembershipError::NotMember`] if it is no voter.
+    /// [`MembershipError::NotMember`] if `node_id` is no voter, [`MembershipError::NotTakenOver`] after a
+    /// timeout, or [`MembershipError::NotLeader`].
     pub async fn transfer_leadership_to(&self, node_id: u64) -> Result<(), MembershipError> {
         self.check_leader()?;
         if node_id == self.node_id {
@@ -373,7 +379,7 @@ impl Membership {
         timeout(TRANSFER_TIMEOUT, self.hand_over(node_id)).await.unwrap_or(Err(MembershipError::NotTakenOver))
     }
 
-    /// Has the machine hand over to `node_id`, and polls until the outcome is known.
+    /// Tells the consensus machine to hand over to `node_id`, and polls until the outcome is known.
     async fn hand_over(&self, node_id: u64) -> Result<(), MembershipError> {
         let begun = self.leadership.ask(move |machine, situation| {
             machine.hand_over(situation, node_id);
@@ -389,7 +395,7 @@ impl Membership {
                 Some(leader) if leader != self.node_id => return Ok(()),
                 // This node was elected again. The caller repeats its request, as after any election.
                 Some(_) if now.vote.leader_id.term > term => return Err(MembershipError::NotLeader),
-                // The machine has dropped the handover, because the successor is no voter.
+                // The consensus machine has dropped the handover, because the successor is no voter.
                 Some(_) if stays => return Err(MembershipError::NotMember(node_id)),
                 _ => {}
             }
@@ -420,7 +426,7 @@ impl Membership {
         let guard = Changing { leadership: &self.leadership, _one_at_a_time: self.changing.lock().await };
         self.check_leader()?;
 
-        // The machine refuses a change once this node has begun to hand over or to resign.
+        // The consensus machine refuses a change once this node has begun to hand over or to resign.
         let may_begin = timeout(CHANGE_TIMEOUT, self.leadership.ask(Machine::begin_change)).await;
         if !matches!(may_begin, Ok(Ok(true))) {
             return Err(MembershipError::NotLeader);
@@ -430,7 +436,8 @@ impl Membership {
             let leaving =
                 self.quorum_sets().first().map(|before| before - &self.voters()).unwrap_or_default();
             let is_demotion = leaving.iter().any(|voter| !self.is_meant_to_vote(*voter));
-            // Any change ends a joint configuration; this one has no other effect.
+            // Any change ends a joint configuration. This one adds an empty set of voters, and so has no other
+            // effect.
             self.change_and_retain(ChangeMembers::AddVoterIds(BTreeSet::new()), is_demotion).await?;
         }
         Ok(guard)
@@ -452,7 +459,8 @@ impl Membership {
 
         match timeout_at(deadline, self.raft.change_membership(change, retain)).await {
             Ok(Ok(written)) => {
-                // Raft may answer before its metrics show the change, and the next step is decided by them.
+                // Raft may answer before its metrics show the change. Wait for the metrics, because the next
+                // change is decided from them.
                 let wait = self.raft.wait(Some(CHANGE_TIMEOUT));
                 let shown = wait.metrics(
                     |now| *now.committed_membership_config.log_id() >= Some(written.log_id),

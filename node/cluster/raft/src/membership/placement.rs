@@ -1,7 +1,8 @@
 //! Which members are meant to vote, and where the leader should be.
 //!
-//! One entry changes the suffrages of any number of members. Raft's voters then follow one at a time, promotions first. So any
-//! later leader can complete what was begun.
+//! One log entry records the new suffrages of any number of members. Raft's voters are then changed to match,
+//! one at a time: first learners become voters, then voters become learners. So any later leader can complete
+//! the change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +15,13 @@ impl Membership {
     /// member gains or loses a vote yet.
     ///
     /// # Errors
-    /// [`MembershipError::LastVoter`], [`MembershipError::NoSuccessor`], or any error that every change can
-    /// have.
+    /// [`MembershipError::LastVoter`] if no voter would be left. [`MembershipError::NotNow`] or
+    /// [`MembershipError::NoMajorityLeft`] if needed voters do not work. [`MembershipError::NoSuccessor`] if
+    /// this node would lose its vote and no other can lead. Also the errors that all changes have.
     pub async fn set_suffrages(&self, suffrages: &BTreeMap<u64, Suffrage>) -> Result<(), MembershipError> {
         let _one_at_a_time = self.begin_change().await?;
 
-        // `goal` becomes the set of voters once Raft has followed all suffrages.
+        // Compute `goal`, the set of voters that Raft will have once it matches all suffrages.
         let mut goal = &self.voters() & &self.meant_voters();
         let mut changed = BTreeMap::new();
         for (&node_id, &suffrage) in suffrages {
@@ -52,8 +54,8 @@ impl Membership {
     /// Makes a voter a learner. Does nothing if it is meant to vote.
     ///
     /// # Errors
-    /// [`MembershipError::NotLeader`] also if `node_id` is this node, which has then handed over: repeat at
-    /// the new leader.
+    /// If `node_id` is this node, it hands over and returns [`MembershipError::NotLeader`]. The caller repeats
+    /// the demotion at the new leader.
     pub async fn demote(&self, node_id: u64) -> Result<(), MembershipError> {
         let one_at_a_time = self.begin_change().await?;
         let mut goal = self.voters();
@@ -67,8 +69,8 @@ impl Membership {
         }
         self.check_voters_alive(&goal).await?;
 
-        // A leader leaves its own demotion to its successor. The change must end first, or the handover would
-        // wait for it.
+        // A leader leaves its own demotion to its successor. It first releases the right to change the
+        // membership, because the handover would otherwise wait for that.
         if node_id == self.node_id {
             drop(one_at_a_time);
             self.transfer_leadership().await?;
@@ -91,8 +93,8 @@ impl Membership {
 
         let mut due = self.members();
         due.retain(Member::awaits_demotion);
-        // Silent voters are demoted first, since the majority may need the others until then. The leader
-        // comes last, so that one handover is enough.
+        // Voters that do not answer are demoted first, because until then a majority may need all those that
+        // do. The leader comes last, so that one handover is enough.
         due.sort_by_key(|member| {
             (member.node_id == self.node_id, member.last_contact.map(std::cmp::Reverse))
         });
@@ -128,8 +130,9 @@ impl Membership {
 /// Chooses the spare that should replace the voter `dead`: a spare of the same zone, or else of the zone with
 /// the fewest voters.
 ///
-/// Nothing undoes the exchange when the voter returns. So a vote never moves to a zone that the cluster could
-/// then not do without. Nor does it move to a second site, which is a zone with non-voters and no voter.
+/// The exchange is not undone when the dead voter returns. So the vote moves to another zone only if that zone
+/// then still has less than half of the votes. And it never moves to a second site, which is a zone with
+/// non-voters and no voter.
 pub fn spare_for(members: &[Member], dead: u64, healthy: &BTreeSet<u64>) -> Option<u64> {
     let all = |suffrage: Suffrage| members.iter().filter(move |member| member.node.suffrage == suffrage);
     let dead = all(Suffrage::Voter).find(|voter| voter.node_id == dead)?;

@@ -1,5 +1,8 @@
-//! Exchanges standings, which describe a node's epoch and log, between the members. [`conclave_consensus`]
-//! decides what follows from them.
+//! Exchanges *standings*, which describe a node's epoch and log, between the members. An exchange with all
+//! members is a *survey*. [`conclave_consensus`] decides what follows from the standings.
+//!
+//! A node *departs* when it learns that the cluster goes on in an epoch that it cannot enter. It is then
+//! fenced, sets its data aside, and rejoins.
 
 mod request;
 
@@ -66,15 +69,17 @@ impl Promotions {
         self.announced.cancel();
     }
 
-    /// Surveys the members while this node's epoch is not settled, and whenever another epoch is met.
+    /// Surveys the members whenever a node of another epoch is met, and continuously while this node is in a
+    /// promotion.
     async fn survey_when_needed(&self, startup_gate: StartupGate) {
         let Dependencies { fence, leadership, .. } = &self.dependencies;
         startup_gate.wait_until_open().await;
 
         let mut inquiry_pause = Duration::ZERO;
         while !fence.is_fenced() {
-            // A settled node waits for news, unless it has yet to learn which promotion began its epoch. It
-            // asks ever less often, because a recovery may have begun the epoch instead.
+            // A node in a committed epoch waits until it meets another epoch. But if it does not know which
+            // promotion began its own epoch, it keeps asking. It asks less and less often, because there is no
+            // such promotion if a recovery began the epoch.
             let state = self.epochs().state();
             let knows_origin = state.epoch().number == 0 || state.record.promotion.is_some();
             if state.is_settled() && knows_origin {
@@ -84,8 +89,8 @@ impl Promotions {
                 inquiry_pause = (inquiry_pause * 2).clamp(PAUSE, INQUIRY_PAUSE_MAX);
             }
 
-            // The epoch is read between two steps of the machine, because a survey that began in the middle
-            // of its actions would be of no use.
+            // The epoch is read between two steps of the consensus machine, because a survey that began in the
+            // middle of the machine's actions would be of no use.
             let Ok(epoch) = leadership.ask(|_, situation| situation.epoch.epoch()).await else { return };
             let standings = self.survey(SURVEY_TIMEOUT).await;
             let _logged = leadership
@@ -95,7 +100,8 @@ impl Promotions {
         }
     }
 
-    /// Whether this node has departed and has told the members. Its data can be set aside then.
+    /// Whether this node was fenced because the cluster goes on in another epoch, and has tried to tell the
+    /// members. Its data can be set aside then.
     pub fn has_departed(&self) -> bool {
         self.announced.is_cancelled()
     }
@@ -130,7 +136,7 @@ impl Promotions {
         Ok(standing)
     }
 
-    /// Passes another member's standing to the machine, and waits for the actions that follow.
+    /// Passes another member's standing to the consensus machine, and waits for the actions that follow.
     pub(crate) async fn hear(&self, theirs: Standing) {
         let _logged =
             self.dependencies.leadership.carry_out(|machine, _| machine.hear_standing(theirs)).await;

@@ -1,5 +1,7 @@
-//! Handles an operator's request for a promotion: checks that it is allowed, chooses the node that founds the
-//! epoch, and waits for the epoch's leader.
+//! Handles an operator's request for a promotion: checks that it is allowed, chooses the *founder*, from whose
+//! log the new epoch goes on, and waits for the epoch's leader.
+//!
+//! A *ballot* is one attempt at the promotion. Each ballot uses a higher epoch number than the last.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,8 +20,8 @@ use crate::roster::is_quorum;
 
 /// How long a request takes at most.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
-/// How long a request waits for an obstacle to pass, such as members that still report a leader that has just
-/// died.
+/// How long a request waits for an obstacle to go away. For example, members may still report a leader that has
+/// just died.
 const OBSTACLE_PATIENCE: Duration = Duration::from_secs(7);
 /// How long a promotion that is under way may take before a higher ballot replaces it.
 const BALLOT_PATIENCE: Duration = Duration::from_secs(9);
@@ -121,7 +123,8 @@ impl Promotions {
 
             let is_patient = began.elapsed() < OBSTACLE_PATIENCE;
             let standings = self.unfenced_standings().await?;
-            // No refusal is certain while the promotion of an earlier request can complete.
+            // The promotion of an earlier request may still complete. So a failure of this request must be
+            // reported as unfinished, and not as a refusal.
             *has_begun |= !dry_run && standings.values().any(|theirs| is_promoting(theirs, zone));
 
             let membership = roster.effective();
@@ -166,7 +169,8 @@ impl Promotions {
                 Err(obstacle) => obstacle,
             };
 
-            // A voter outside the zone that has answered the survey is a certain obstacle. Other obstacles may pass.
+            // If a voter outside the zone has answered, the request is refused at once. Other obstacles may go
+            // away, so they are waited for.
             let is_certain = standings.iter().any(|(id, theirs)| theirs.votes && !electorate.contains(id));
             if is_certain || !is_patient {
                 // Another request may have completed the promotion during the survey.
@@ -186,7 +190,7 @@ impl Promotions {
         Ok(standings)
     }
 
-    /// Has `founder`, which may be this node, found the epoch.
+    /// Asks `founder`, which may be this node, to begin the new epoch.
     async fn found_epoch_at(&self, founder: u64, request: FoundEpochRequest) -> Result<Promotion, String> {
         let Dependencies { node_id, peers, .. } = &self.dependencies;
         if founder == *node_id {
@@ -259,7 +263,8 @@ fn choose(
     });
     plant!(PromotedFromBehind => present.reverse());
 
-    // An uncommitted promotion can go on if its founder answers, or a node that has its entry.
+    // An uncommitted promotion can still complete if its founder answers, or if a node answers that has the
+    // epoch's first entry.
     let can_go_on = |(id, theirs): (&u64, &Standing)| {
         let has_entry = theirs.last_log_id.is_some_and(|last| number_of(last.term) == theirs.ballot);
         !theirs.committed && (theirs.epoch().founder == *id || has_entry)
@@ -271,7 +276,7 @@ fn choose(
     })
 }
 
-/// Refuses at any sign that the cluster can do without a promotion.
+/// Refuses the promotion if there is any sign that the cluster can work without it.
 fn check_needed(
     membership: &StoredMembership,
     electorate: &[u64],
@@ -298,7 +303,8 @@ fn check_needed(
     Ok(())
 }
 
-/// Refuses another ballot if the last ballot has failed because members answer but do not follow it.
+/// Fails unless a majority of the zone has followed the last ballot. Members that answer and did not follow it
+/// would not follow another ballot either.
 fn check_followed(
     membership: &StoredMembership,
     electorate: &[u64],

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_proto::log::Txn;
 
-/// The number of batches that are remembered for each proposer. A batch that this many later batches have
-/// overtaken counts as a duplicate, and its outcome stays unknown.
+/// The number of batches that are remembered for each proposer. A batch that arrives after this many later ones
+/// counts as a duplicate. It is not appended, and its proposer may never learn an outcome.
 const BATCHES_KEPT: usize = 4096;
 
 #[derive(Default)]

@@ -7,8 +7,9 @@
 //! ```
 //!
 //! A transaction's outcome comes from this node's own state machine ([`PendingProposals`]), so the outcome is
-//! not lost with a leader. It is unknown (I5) only to a caller that does not wait for the next leader. To
-//! make that work, a transaction names its leader, and only that node appends it, in that term.
+//! not lost with a leader. For this to work, each transaction names a leader and a term, and only that leader
+//! appends it, in that term. The outcome stays unknown (I5) if the caller stops waiting, or if this node gets a
+//! snapshot instead of the entry.
 
 mod duplicates;
 
@@ -46,24 +47,25 @@ const BATCH_TXNS_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// Largest transaction, in bytes: its entry must fit into a replication message.
 pub const TXN_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// The most entries under way at a time: one is being applied, one made durable, and one is on its way. More would only make
-/// entries smaller, and the cost of an entry is for the most part the same for one transaction and for a hundred.
+/// The most entries under way at a time: one is being applied, one is being synced, and one is being sent.
+/// Allowing more would only make the entries smaller, and an entry costs nearly the same with one transaction
+/// as with a hundred.
 const ENTRIES_IN_FLIGHT_MAX: usize = 3;
-/// The longest that an entry counts against `ENTRIES_IN_FLIGHT_MAX`. Without this limit, a write on slow
-/// disks or long links would first wait for the commits of other writes.
+/// The longest that an entry which this node appends counts against `ENTRIES_IN_FLIGHT_MAX`. Without this
+/// limit, a write on slow disks or long links would first wait for the commits of other writes.
 const IN_FLIGHT_TIME_MAX: Duration = Duration::from_millis(250);
 /// Over a long link, an entry counts as in flight for the round trip divided by this number. That is then the
 /// longest that a write waits for other writes.
 const PARTS_OF_A_ROUND_TRIP: u32 = 10;
 /// How often the batcher yields to other tasks before it forms a batch of this node's proposals. Clients that
-/// were answered together send their next writes together.
+/// were answered together send their next writes together, and yielding lets those writes join one batch.
 const GATHERING_YIELDS: usize = 4;
 /// How long the leader may take to take in another node's proposals.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause before a batch is sent again.
 const RESEND_PAUSE: Duration = Duration::from_millis(100);
-/// The longest that a batch which the leader has accepted holds up the next batch, if the leader is far away
-/// or this node lags.
+/// After the leader has accepted a forwarded batch, the batch counts as in flight until this node has applied
+/// it, but at most for this long. The limit matters if the leader is far away or this node lags.
 const UNDER_WAY_MAX: Duration = Duration::from_millis(10);
 
 /// A transaction was not applied, or it is not known whether it was.
@@ -98,7 +100,8 @@ pub struct Proposer {
     /// This node's own proposals, which it sends to another node that leads.
     forward: mpsc::Sender<Pending>,
     clock: Arc<ClusterClock>,
-    /// A leader that no quorum has answered for this long appends nothing, so its clients get a refusal and no unknown outcome.
+    /// If no quorum has answered the leader for this long, it accepts no proposals. Its clients then get a
+    /// clear refusal instead of an unknown outcome.
     lease_promise: Duration,
     deadlines: Deadlines,
 }
@@ -149,10 +152,10 @@ impl Proposer {
         }
     }
 
-    /// Has a transaction committed by the present leader, and waits until this node has applied it, or knows
-    /// that it never will.
+    /// Sends a transaction to the present leader to be committed. Waits until this node has applied it, or
+    /// knows that it never will, or `deadline` has passed.
     ///
-    /// Dropping the future withdraws the transaction only if it has not been proposed yet.
+    /// Dropping the future withdraws the transaction only if it still waits in the queue.
     pub async fn propose(&self, mut txn: Txn, deadline: Instant) -> Result<Outcome, ProposeError> {
         let leader = self.leader().ok_or(ProposeError::NotTaken)?;
         let mut handle =
@@ -207,8 +210,8 @@ impl Proposer {
             return Ok(());
         }
 
-        // A transaction must not be committed at an earlier time than it was planned at, or a deletion would
-        // take effect late.
+        // Advance this node's cluster time to the proposer's. Otherwise a transaction could be committed at an
+        // earlier time than it was planned at, and a deletion would take effect late.
         if request.time_ms > 0 {
             self.clock.observe(request.time_ms);
         }
@@ -229,7 +232,7 @@ impl Proposer {
             return Some(leader);
         }
 
-        // The grace takes locks, so it is looked up only if the promise alone is too short.
+        // `call_grace` takes locks, so it is called only if the quorum's answer is older than `lease_promise`.
         let roster = &self.deadlines.roster;
         let age = quorum_age(&raft)?;
         let is_followed = age < self.lease_promise || age < self.lease_promise + roster.health.call_grace();
@@ -310,8 +313,10 @@ impl Batcher {
 }
 
 impl Gathered {
-    /// Returns the batch's leader, the transactions whose callers still wait, and the permit, or `None` if no
-    /// caller waits. Without a quorum, transactions pile up, and those whose callers gave up must not be
+    /// Marks the transactions whose callers still wait as sent, and returns them with the batch's leader and
+    /// permit. Returns `None` if no caller waits.
+    ///
+    /// Without a quorum, transactions pile up in the queue. Those whose callers have given up must not be
     /// proposed any more.
     fn claim(self, pending: &PendingProposals) -> Option<(LeaderId, Vec<Txn>, OwnedSemaphorePermit)> {
         let leader = self.batch[0].leader;
@@ -368,8 +373,8 @@ impl Appender {
             far_in_flight_time(self.roster.health.quorum_distance(), &reader).unwrap_or(IN_FLIGHT_TIME_MAX);
         tokio::spawn(async move {
             let applied = run_with_permit(permit, in_flight_time, applied).await;
-            // Only a refusal is certain here. Any other outcome shows in the applied entries, even those of
-            // another leader.
+            // Only a refusal by Raft is reported from here, because it is certain. Any other outcome is learnt
+            // from the entries that this node applies, which may be those of a later leader.
             if let Ok(Err(ClientWriteError::ForwardToLeader(_))) = applied {
                 refuse_all(reader.pending_proposals(), &ids);
             }
@@ -438,7 +443,8 @@ fn far_in_flight_time(distance: Duration, reader: &StateReader) -> Option<Durati
         return None;
     }
 
-    // The time is at least that of a sync, because more entries than a disk can sync would only queue there.
+    // The batch counts for at least the time of one sync. If entries were sent faster than a disk can sync
+    // them, they would only queue there.
     let time = (distance / PARTS_OF_A_ROUND_TRIP).max(reader.disk_latency().sustained());
     Some(time.clamp(UNDER_WAY_MAX, IN_FLIGHT_TIME_MAX))
 }

@@ -1,7 +1,8 @@
-//! Deadlines are meant for quick disks and short links. While a majority works, but slowly, they get a grace period.
+//! Extends deadlines by a *grace period* while a majority works, but slowly. The deadlines themselves assume
+//! quick disks and short links.
 //!
-//! The grace period is looked up only when a deadline has passed, so a request also outlasts a slowness that
-//! began after the request did.
+//! The grace period is looked up only when a deadline has passed, so a request also gets it if the cluster
+//! became slow after the request began.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -17,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::roster::{Roster, is_quorum, quorum_time};
 use crate::timing::peer_health::{SYNC_HUNG, reported_sync};
 
-/// A former leader whose sync takes longer is not waited for.
+/// A former leader counts as stuck on its disk if its syncs take this long.
 const STUCK: Duration = Duration::from_secs(1);
 /// The number of consecutive syncs that an election and a write take together.
 const SYNCS: u32 = 10;
@@ -90,8 +91,8 @@ impl Deadlines {
         syncs
     }
 
-    /// Returns the current grace period. It is zero if no majority answers or this node's disk hangs, because
-    /// waiting longer would not help then.
+    /// Returns the current grace period. It is zero if the operator has set how long requests wait. It is also
+    /// zero if no majority answers or this node's disk hangs, because waiting longer would not help then.
     fn grace(&self) -> Duration {
         plant!(DeadlinesFixed => return Duration::ZERO);
         let syncs = self.syncs();

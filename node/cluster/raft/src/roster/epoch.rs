@@ -16,7 +16,8 @@ use tokio::sync::{Notify, watch};
 use tonic::Status;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-/// The caller's epoch, as `TIME-NUMBER-FOUNDER`. Calls of the first epoch have no such header, like those of earlier releases.
+/// The header with the caller's epoch, as `TIME-NUMBER-FOUNDER`. Calls in a cluster's first epoch have no such
+/// header, and so look like the calls of earlier releases.
 const EPOCH_KEY: &str = "conclave-epoch";
 /// Marks the refusal of a call from another epoch.
 const MISMATCH_KEY: &str = "conclave-other-epoch";
@@ -43,7 +44,8 @@ impl Epochs {
         self.state.send_replace(EpochState { record, ballot });
         self.is_blank.store(is_blank, Ordering::Release);
 
-        // The first epoch needs no file. But a copy of this directory must overwrite the file of an older copy.
+        // A node in the first epoch could do without the file. It is written anyway, so that copying this
+        // directory over another copy replaces that copy's file.
         let has_file = data_dir.join(EPOCH_FILE).metadata().is_ok_and(|file| file.len() > 0);
         if !has_file && let Err(error) = self.check_disk() {
             tracing::warn!(%error, "the file {EPOCH_FILE} could not be written");
@@ -69,7 +71,8 @@ impl Epochs {
         self.state.borrow().record.clone()
     }
 
-    /// Why this node must set its data aside.
+    /// Returns the record that the cluster has gone on in another epoch without this node, if there is one. The
+    /// node must then set its data aside.
     pub fn departure(&self) -> Option<Departure> {
         self.state.borrow().record.departure.clone()
     }
@@ -83,7 +86,8 @@ impl Epochs {
         self.state.borrow().takes_writes()
     }
 
-    /// Waits until this node has recorded a departure, and returns it.
+    /// Waits until this node has recorded that the cluster goes on in another epoch without it, and returns
+    /// that record.
     pub(crate) async fn wait_for_departure(&self) -> Departure {
         drop(self.state.subscribe().wait_for(|state| state.record.departure.is_some()).await);
         self.departure().expect("a departure is final")
@@ -127,8 +131,8 @@ impl Epochs {
         Ok(())
     }
 
-    /// Adopts the caller's epoch if this node is blank. A node that was just admitted belongs to the epoch
-    /// from which Raft first calls it.
+    /// Adopts the caller's epoch if this node has no log and no vote yet. A node that was just admitted belongs
+    /// to the epoch of the first Raft message that it gets.
     pub(crate) fn adopt_if_blank(&self, call: &MetadataMap) -> io::Result<()> {
         let is_blank = || self.is_blank.load(Ordering::Acquire);
         let Some(epoch) = caller_epoch(call) else { return Ok(()) };
@@ -152,7 +156,7 @@ impl Epochs {
         self.state.borrow().is_own_term(term)
     }
 
-    /// Labels an outgoing call.
+    /// Adds this node's epoch to the headers of an outgoing call.
     pub(crate) fn label(&self, headers: &mut http::HeaderMap) {
         let label = match self.active() {
             Some(Epoch { number: 0, .. }) => return,
@@ -174,7 +178,8 @@ impl Epochs {
         Err(refusal)
     }
 
-    /// Triggers a survey if a call of this node was refused because of its epoch.
+    /// If a call of this node was refused because of its epoch, wakes the task that asks the members for their
+    /// epochs.
     pub(crate) fn observe_refusal(&self, status: &Status) {
         if status.metadata().contains_key(MISMATCH_KEY) {
             self.news.notify_one();
@@ -232,8 +237,8 @@ pub fn departure_at(directory: &Path) -> io::Result<Option<Departure>> {
     Ok(record_at(directory)?.departure)
 }
 
-/// Gives a recovered node an epoch of its own, if it had stopped between two epochs. `forced` is the
-/// membership entry that the recovery has appended.
+/// Gives a recovered node an epoch of its own, if the node was stopped after it had left one epoch and before
+/// it had entered the next. `forced` is the membership entry that the recovery has appended.
 pub fn settle_recovery(data_dir: &Path, forced: LogId) -> io::Result<()> {
     let before = record_at(data_dir)?.epoch.unwrap_or_default();
     let epoch = Epoch {

@@ -1,10 +1,10 @@
 //! Fences this node once it was removed from its cluster: it must not serve any requests, not even stale
 //! reads.
 //!
-//! The node learns of its removal in one of two ways. Either it applies a committed membership without
-//! itself, or members refuse it and name a membership newer than any that it knows. The second way is needed
-//! because the entry that removes the node may never reach it. The leader's refusal is enough; without a
-//! leader, a quorum of the voters that the node last knew must refuse it.
+//! The node learns of its removal in one of two ways. Either it applies a committed membership without itself,
+//! or members refuse it and name a membership newer than any that it knows. The second way is needed because
+//! the entry that removes the node may never reach it. It is enough that the leader refuses the node, or that a
+//! quorum of the voters that the node last knew do so.
 //!
 //! A fenced node stays fenced across restarts, until it leaves and joins anew ([`Fence::lift`]).
 
@@ -44,7 +44,8 @@ struct Record {
 
 struct State {
     record: Record,
-    /// Voters that refused this node, by a membership newer than this node knows.
+    /// The voters that have refused this node as a non-member, each judging by a newer membership than this
+    /// node knows.
     refused_by: BTreeSet<u64>,
 }
 
@@ -99,9 +100,9 @@ impl Fence {
     /// Records when this node becomes a member, and fences it once it is removed.
     ///
     /// `committed` is the newest membership that this node knows to be committed, and `applied` is the log
-    /// index up to which it has stored the state. The node counts as a member only once that is stored: a
-    /// membership that came with a snapshot is known before the snapshot is stored, and unknown again after a
-    /// crash.
+    /// index up to which it has stored the state. The node counts as a member only once its state includes that
+    /// membership. The reason is that a membership from a snapshot is known before the snapshot is stored, and
+    /// a crash in between would lose it again.
     pub fn observe_membership(&self, committed: &StoredMembership, applied: u64) {
         let Some(index) = log_index(committed) else { return };
         let present = committed.membership().get_node(&self.node_id).is_some();
@@ -114,7 +115,7 @@ impl Fence {
                 state.record.member_since = Some(index);
                 self.save(&state.record);
             }
-            // Refusals by an older membership than this one no longer count.
+            // This node is still a member, so the refusals that were collected so far are dropped.
             (true, Some(_)) => state.refused_by.clear(),
             (false, Some(since)) if index > since => {
                 self.fence_durably(&mut state, "it applied a membership that does not include it")
@@ -140,9 +141,9 @@ impl Fence {
         let Some(member_since) = state.record.member_since else { return };
         let Some(known_index) = log_index(known) else { return };
 
-        // A refusal counts only if its membership is newer than the known one, or if this node already knows
-        // of its removal. The answer to a call that was admitted just before the removal can bring that
-        // membership.
+        // A refusal counts only if it rests on a newer membership than the known one, or if the known
+        // membership already lacks this node. The node can have learnt that membership from the answer to a
+        // call that was admitted just before its removal.
         let knows_removal = known_index > member_since && !contains(known, self.node_id);
         if membership_index <= known_index && !knows_removal {
             return;
@@ -200,8 +201,8 @@ impl Fence {
     }
 }
 
-/// Whether the nodes that refused could elect a leader without this node. In a cluster of two, the other
-/// node's refusal is enough.
+/// Whether a majority of each set of voters has refused this node. If the other voters are too few for a
+/// majority, as in a cluster of two, it is enough that all of them have refused.
 fn quorum_refused(node_id: u64, known: &StoredMembership, refused_by: &BTreeSet<u64>) -> bool {
     let configs = known.membership().get_joint_config();
     let has_refused = |voters: &BTreeSet<u64>| {

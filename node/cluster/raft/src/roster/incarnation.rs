@@ -1,13 +1,14 @@
 //! Tells the processes apart that speak under one node id: each start of a node is an *incarnation* (I12).
 //!
-//! A recent copy of a data directory has the node's current key, so its certificate proves nothing. Every call and every answer therefore names its
-//! incarnation, and what that had on its disk when it started. A member admits a new incarnation only if
+//! A recent copy of a data directory has the node's current key, so its certificate proves nothing. Every call
+//! and every answer therefore names the sender's incarnation, and the progress that the sender had on its disk
+//! when it started. A member admits a new incarnation only if
 //!
 //! - the one before it is no longer connected: else the new one is a duplicate;
-//! - it has all that the earlier ones have reported ([`crate::roster::progress`]): else it is an older copy.
+//! - it has all the progress that the earlier ones have reported ([`crate::roster::progress`]): else it is an older copy.
 //!
-//! Until then none of its votes, acknowledgements or addresses count, and nothing that it says is saved. Earlier releases name no
-//! incarnation, and are checked only when they start.
+//! Until an incarnation is admitted, none of its votes, acknowledgements or addresses count, and nothing that
+//! it says is saved. Earlier releases name no incarnation, and are checked only when they start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -30,22 +31,24 @@ use crate::roster::progress::LocalProgress;
 use crate::roster::raft_metrics::{MetricsWatch, quorum_age, with_acknowledged};
 
 const INCARNATION_KEY: &str = "conclave-incarnation";
-/// The header with the secret from which the start's ID is derived. Only calls carry it, never answers, so a
-/// copy of the node cannot ask for it.
+/// The header with the secret from which the incarnation's start ID is derived. Only calls carry it, never
+/// answers, so a copy of the node cannot get the secret by calling the original.
 const PROOF_KEY: &str = "conclave-incarnation-proof";
 const REJECTION_KEY: &str = "conclave-rejection";
-/// Marks a rejection by a node that a leader has just confirmed.
+/// The header that marks a rejection as coming from a *serving* node, which is one whose state a leader has
+/// just confirmed.
 const SERVING_KEY: &str = "conclave-rejected-by-serving";
-/// A node counts as serving for this long after a leader has confirmed it. An idle node asks every one to two
-/// seconds.
+/// A node counts as serving for this long after a leader has confirmed its state. Even an idle node asks for
+/// that confirmation every one to two seconds.
 const SERVING_FOR: Duration = Duration::from_secs(3);
 const OLDER_COPY: &str = "older-copy";
 const REPLACED_KEY: &str = "replaced-key";
 const DUPLICATE: &str = "duplicate";
 /// The error message for a new incarnation while the earlier incarnation's connection is still open.
 pub(crate) const CONTESTED: &str = "another process with this node's identity is still connected";
-/// Two incarnations are certain to run at once if the earlier one calls in this many intervals after the new
-/// one has. A single call proves nothing, because the last calls of a dead process arrive together.
+/// Two incarnations certainly run at once if, after the new one has first called, the earlier one goes on
+/// calling in this many separate intervals. A single call proves nothing, because the last calls of a dead
+/// process may still be arriving.
 const OVERLAPS: u32 = 3;
 const OVERLAP_INTERVAL: Duration = Duration::from_millis(300);
 /// The most rivals that are remembered.
@@ -62,7 +65,7 @@ pub enum Rejection {
     Duplicate,
     #[error("this node's data has diverged from its cluster's: {0}")]
     Diverged(String),
-    /// The node's log is the cluster's, but its state is not what that log makes.
+    /// The node has the cluster's log, but its state differs from the state that applying this log should give.
     #[error("this node's state differs from that of a majority")]
     Corrupt,
     #[error("this node's key was replaced: its data is an older copy, or a copy has taken its place")]
@@ -133,7 +136,7 @@ impl Incarnation {
 #[derive(Clone)]
 pub struct Origin {
     pub address: IpAddr,
-    /// Can be upgraded for as long as the connection is open.
+    /// A weak reference that can be upgraded for as long as the connection is open.
     pub connection: Weak<()>,
 }
 
@@ -195,7 +198,7 @@ pub struct Incarnations {
     older_copies: Mutex<BTreeSet<u64>>,
     /// The start of the newest proof by which a leader has confirmed this node's state.
     confirmed: Mutex<Option<Instant>>,
-    /// Notified when the book has changes that are not on disk yet.
+    /// Notified when the [`PeerBook`] has changes that are not on disk yet.
     unsaved: Notify,
     rejection: watch::Sender<Option<Rejection>>,
 }
@@ -220,8 +223,8 @@ impl Incarnations {
         *self.own.write() = Some(own.label());
     }
 
-    /// Judges peers by `book` from now on. The returned future saves admitted incarnations in the background,
-    /// so that no call waits for the disk.
+    /// From now on, checks the peers' incarnations against what `book` remembers of them. The returned future
+    /// saves admitted incarnations in the background, so that no call waits for the disk.
     pub(crate) fn judge_by(self: Arc<Self>, book: Arc<PeerBook>) -> impl Future<Output = ()> {
         self.book.get_or_init(|| book.clone());
         async move {
@@ -270,7 +273,8 @@ impl Incarnations {
         self.mark_if_serving(replaced_key())
     }
 
-    /// Marks a refusal if this node serves, so that the refused node obeys it in any case.
+    /// Marks a refusal if a leader has just confirmed this node's state. A refused node always obeys a marked
+    /// refusal.
     fn mark_if_serving(&self, mut refusal: Status) -> Status {
         if self.confirmed_ago().is_some_and(|age| age < SERVING_FOR) {
             refusal.metadata_mut().insert(SERVING_KEY, MetadataValue::from_static("1"));
@@ -278,8 +282,11 @@ impl Incarnations {
         refusal
     }
 
-    /// Obeys the rejection in a member's answer, unless a leader has confirmed this node and has not confirmed
-    /// that member. Then a majority was restored and has gone on, and it is the member that must give way.
+    /// Obeys the rejection in a member's answer, if there is one.
+    ///
+    /// The rejection is ignored if a leader has confirmed this node's state since its start, but has not lately
+    /// confirmed that member's. In that case a majority was restored and has gone on, so the member must give
+    /// way. A rejection as a duplicate is always obeyed.
     pub(crate) fn hear_rejection(&self, answer: &HeaderMap) {
         let Some(rejection) = Rejection::in_answer(answer) else { return };
         let is_outvoted = self.confirmed_ago().is_some() && !answer.contains_key(SERVING_KEY);
@@ -288,7 +295,8 @@ impl Incarnations {
         }
     }
 
-    /// Records that a leader has confirmed this node's state, by a proof that began at `begun`.
+    /// Records that a leader has confirmed this node's state. `begun` is when the confirmation of that read
+    /// index began.
     pub(crate) fn confirm(&self, begun: Instant) {
         let mut confirmed = self.confirmed.lock();
         *confirmed = (*confirmed).max(Some(begun));
@@ -303,8 +311,9 @@ impl Incarnations {
         self.older_copies.lock().iter().copied().collect()
     }
 
-    /// Remembers that `node_id` leads in `term`. If it is restored to an earlier term, it could lead in this
-    /// term again, and its new entries would pass for those that this node has.
+    /// Remembers that `node_id` leads in `term`, so that an older copy of that node is recognised. A copy from
+    /// before this term could lead in the same term again, and its new entries would be mistaken for those that
+    /// this node has.
     pub(crate) fn hear_leader(&self, node_id: u64, term: u64) {
         if let Some(book) = self.book.get()
             && book.heard(node_id).term < term
@@ -326,7 +335,7 @@ impl Incarnations {
         origin: Option<Origin>,
         is_stranger: impl FnOnce() -> bool,
     ) -> Result<(), Status> {
-        // Earlier releases name no incarnation, and a node without a book has nothing to judge by.
+        // Earlier releases name no incarnation, and without a `PeerBook` this node has nothing to compare with.
         let Some(label) = headers.get(INCARNATION_KEY) else { return Ok(()) };
         let Some(book) = self.book.get() else { return Ok(()) };
 
@@ -369,7 +378,8 @@ impl Incarnations {
         let heard = book.heard(node_id);
         let record = self.known_progress(node_id, heard);
         if let Some(reason) = new.contradicted_by(heard, &record) {
-            // The next call of the member's real incarnation is checked anew, and so removes the mark.
+            // Forget the admitted incarnation. If that one is still running, its next call is then checked
+            // anew, which takes the member off `older_copies` again.
             admitted.remove(&node_id);
             self.older_copies.lock().insert(node_id);
             return Err(self.mark_if_serving(refusal(OLDER_COPY, &reason)));
@@ -391,8 +401,8 @@ impl Incarnations {
 
     /// Returns the progress that `node_id` is known to have made, given what was `heard` from it.
     ///
-    /// What the member has acknowledged to this node counts only while a quorum follows this node, because a
-    /// later leader may have had the member truncate those entries.
+    /// The entries that the member has acknowledged to this node count only while a quorum follows this node.
+    /// Otherwise a later leader may have made the member truncate them.
     fn known_progress(&self, node_id: u64, heard: Heard) -> RecallResponse {
         let Some(metrics) = self.metrics.get() else { return heard.into() };
         let is_followed = quorum_age(&metrics.borrow_watched()).is_some_and(|age| age < LEASE_MAX);

@@ -1,5 +1,5 @@
-//! Makes a node known to a member that was away when the node joined, even if no running node is known to
-//! both.
+//! Introduces a new node to a member that was away when the node joined. This works even if that member can
+//! reach no other node that it knows.
 //!
 //! When that member refuses the node because of an older membership, the node's next call carries an
 //! *introduction*: the committed membership, signed with the key of the cluster's CA. Checking an
@@ -27,7 +27,7 @@ const SIGNATURE_KEY: &str = "conclave-membership-signature-bin";
 #[derive(Default)]
 pub struct Introductions {
     tls: OnceLock<Arc<LiveTls>>,
-    /// Members that have refused this node by an older membership.
+    /// The members that have refused this node because they know only an older membership.
     outdated: Mutex<BTreeSet<u64>>,
     needed: Notify,
     /// The headers of the introduction for the next call to each outdated member.
@@ -40,7 +40,7 @@ impl Roster {
         self.introductions.tls.get_or_init(|| tls);
     }
 
-    /// Waits until [`Roster::introduce`] has something to do.
+    /// Waits until a member needs an introduction, so that [`Roster::introduce`] should be called.
     pub async fn introduction_needed(&self) {
         self.introductions.needed.notified().await;
     }
@@ -57,8 +57,8 @@ impl Roster {
         let headers = introduction(ca, epoch, &committed)?;
 
         let outdated = std::mem::take(&mut *self.introductions.outdated.lock());
-        // Only members get an introduction. A removed node of an earlier release fences itself only when it
-        // is refused by a membership that it does not know.
+        // Only members get an introduction. A removed node of an earlier release must not learn the membership
+        // this way, because it fences itself only when a refusal names a membership that it does not know yet.
         let members = outdated.into_iter().filter(|node_id| contains(&committed, *node_id));
         *self.introductions.unsent.lock() = members.map(|node_id| (node_id, headers.clone())).collect();
         Ok(())
@@ -71,7 +71,8 @@ impl Roster {
         }
     }
 
-    /// Notes whether the answer of `node_id` calls for an introduction.
+    /// Remembers that `node_id` needs an introduction, if its answer refuses this node because of an older
+    /// membership.
     pub(crate) fn observe_answer(&self, node_id: u64, answer: &HeaderMap) {
         let refused_by =
             Status::from_header_map(answer).and_then(|status| refusal::membership_index(&status));
@@ -109,8 +110,9 @@ impl Roster {
     /// Whether `membership` can be a later membership of this node's own history.
     ///
     /// Nodes that `operator recover` has left out have the same CA and epoch, but another history. Two checks
-    /// keep their memberships out. At first the recovered node is the only voter, so nothing can be committed
-    /// without it. Later it pins a key that those nodes never hear of, so their pin is older.
+    /// keep their memberships out. While the recovered node is the only voter, it accepts no introduction,
+    /// since nothing can have been committed without it. Later it pins a new key, which those nodes never hear
+    /// of. Their memberships are then refused for having an older pin.
     fn may_have_missed(&self, membership: &StoredMembership, this_node: u64) -> bool {
         let known = self.committed();
         let generation = |node: &Node| KeyPin::parse(&node.key_pin).map(|pin| pin.origin.generation);

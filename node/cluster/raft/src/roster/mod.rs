@@ -1,9 +1,9 @@
 //! The members of the cluster, as far as this node knows: which callers it answers (I10) and where it finds others.
 //!
-//! A caller is admitted if it is in the effective membership, which Raft works with, or in the last
-//! membership known to be committed. Either alone would lock a node out for good. The effective membership
-//! may be an entry of a deposed leader that is about to be replaced by the very node that it leaves out. The
-//! committed membership lacks a node that was added just now.
+//! A caller is admitted if it is in the effective membership, which Raft works with, or in the last membership
+//! known to be committed. Using only one of the two could lock a node out for good. The effective membership
+//! may come from a deposed leader, and may lack the very node that is the new leader and must overwrite that
+//! entry. The committed membership lacks a node that was added just now.
 //!
 //! A node that has just joined reads the log from its beginning, including memberships from before its time,
 //! which may have no member in common with today's. These old memberships decide nothing: until the node has
@@ -49,7 +49,8 @@ use self::whereabouts::ReportedAddresses;
 use crate::ServerMetricsWatch;
 use crate::timing::peer_health::PeerHealth;
 
-/// The metadata key for the membership that the sender knows to be committed, for a node that was away.
+/// The metadata key under which a sender passes on its committed membership, so that a node that was away
+/// learns of it.
 pub const MEMBERSHIP_KEY: &str = "conclave-membership-bin";
 /// The most address hints that are kept. This is far more than a cluster has members, because each node that
 /// is replaced leaves a hint behind.
@@ -73,7 +74,7 @@ pub struct Roster {
     raft: OnceLock<Followed>,
     /// A committed membership that another member has reported, and that was newer than Raft's at the time.
     vouched: RwLock<Option<StoredMembership>>,
-    /// Addresses that Raft named before this node's own membership did.
+    /// Addresses of nodes that no known membership has, such as those that Raft supplies with a node to call.
     hints: RwLock<BTreeMap<u64, Node>>,
     whereabouts: ReportedAddresses,
     introductions: Introductions,
@@ -91,7 +92,7 @@ struct Followed {
     /// The memberships in storage when the node started. Raft's metrics are empty until it first reports, and
     /// an empty membership would admit any caller.
     at_start: Memberships,
-    /// This node's id, if it has never been a member as far as it remembers.
+    /// This node's id if, as far as it remembers, it has never been a member. Otherwise `None`.
     newcomer: Option<u64>,
     /// Whether this node has appeared in a membership, and so is no newcomer any more.
     arrived: AtomicBool,
@@ -198,8 +199,8 @@ impl Roster {
             .admit(node_id, headers, origin, || matches!(self.access(node_id), Access::Refused { .. }))
     }
 
-    /// Whether this node is a newcomer that has not yet appeared in a membership, including these two. Once
-    /// it has appeared, it stays bound by the memberships that it knows.
+    /// Whether this node has just joined, and has not yet seen a membership that includes it. `known` and
+    /// `effective` are looked at too. Once the node has seen one, this stays `false`.
     fn awaits_own_membership(&self, known: &StoredMembership, effective: &StoredMembership) -> bool {
         let Some(Followed { newcomer: Some(this), arrived, .. }) = self.raft.get() else { return false };
         if !arrived.load(Ordering::Acquire) && (contains(known, *this) || contains(effective, *this)) {
@@ -248,7 +249,8 @@ impl Roster {
 
     /// Forgets what was heard of nodes that are no longer members: their ids never come back.
     pub(crate) fn retain(&self, is_member: impl Fn(u64) -> bool) {
-        // The caller may not know the members of a newer membership that another member has vouched for.
+        // `is_member` may not cover a newer membership that another member has reported. The members of that
+        // one stay too.
         let committed = self.committed();
         let stays = |node_id| is_member(node_id) || contains(&committed, node_id);
         self.whereabouts.retain(stays);
@@ -295,7 +297,8 @@ impl Roster {
         self.raft.get().map_or(0, |raft| raft.metrics.borrow_watched().vote.leader_id.term)
     }
 
-    /// Returns Raft's own effective and committed memberships, without what other members have vouched for.
+    /// Returns Raft's own effective and committed memberships. A newer membership that another member has
+    /// reported is ignored.
     pub(crate) fn memberships(&self) -> Memberships {
         let Some(raft) = self.raft.get() else { return Memberships::default() };
         let metrics = raft.metrics.borrow_watched();
@@ -326,8 +329,8 @@ pub fn is_quorum(membership: &StoredMembership, counts: impl Fn(u64) -> bool) ->
     conclave_consensus::is_quorum(membership.membership().get_joint_config(), counts)
 }
 
-/// Returns the time within which the quickest majority of the voters is done, or `None` if `time_of` knows
-/// too few voters.
+/// Returns the time that the quickest majority of the voters needs, given each voter's time by `time_of`.
+/// Returns `None` if the time is known for too few voters.
 pub(crate) fn quorum_time(
     membership: &StoredMembership,
     time_of: impl Fn(u64) -> Option<Duration>,

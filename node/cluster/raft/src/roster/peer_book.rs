@@ -1,8 +1,9 @@
-//! What a node remembers outside its storage: how often it has started, the members' addresses, and the
-//! progress that each of them has reported.
+//! The *peer book*: what a node remembers outside its storage. It holds how often the node has started, the
+//! members' addresses, and the progress that each member has reported.
 //!
-//! A node whose storage is damaged uses it to find its cluster, and a node whose data is an older copy learns
-//! that from the books of others ([`crate::transport::rollback_check`]). Nothing here decides which nodes are members.
+//! A node whose storage is damaged uses its book to find its cluster. A node whose data is an older copy learns
+//! that from the books of the other nodes ([`crate::transport::rollback_check`]). Nothing here decides which
+//! nodes are members.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 pub const PEER_BOOK_FILE: &str = "peers.json";
 
-/// The greatest of each number that a node has reported of itself.
+/// The progress that another node has reported of itself. Each counter is the highest value that was heard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Heard {
     pub starts: u64,
@@ -47,21 +48,22 @@ struct Record {
     promise_ms: u64,
 }
 
-/// The book of one node, kept on disk.
+/// What this node remembers outside its storage: its starts, its promise, and the members' addresses and
+/// progress. It is kept in one file.
 pub struct PeerBook {
     path: PathBuf,
     state: Mutex<State>,
     /// Held while the file is written.
     saving: Mutex<()>,
     names: Names,
-    /// A lower bound on the promise that a restart would keep. It is atomic because each message of a leader
-    /// reads it.
+    /// How long the node would at least hold back its vote after a restart, in milliseconds. It is atomic,
+    /// because it is read for each message of a leader.
     promise_ms: AtomicU64,
 }
 
 struct State {
     record: Record,
-    /// Some records of other nodes are not on disk yet.
+    /// Whether some records of other nodes are not on disk yet.
     unsaved: bool,
 }
 
@@ -71,8 +73,9 @@ impl PeerBook {
     pub fn open(data_dir: &Path, node_id: u64) -> io::Result<Self> {
         let mut record = read(data_dir)?;
         if record.node_id != node_id {
-            // The progress of other nodes is forgotten too, because this node may have joined a node that was
-            // recovered from older data than the book has heard of.
+            // The book was kept under another Raft ID, so its starts do not count. The progress of other nodes
+            // is forgotten too: the cluster that this node has joined may have been recovered from older data
+            // than the book remembers.
             record = Record { node_id, starts: 0, heard: BTreeMap::new(), ..record };
         }
 
@@ -179,8 +182,8 @@ impl PeerBook {
         self.state.lock().record.heard.get(&peer).copied().unwrap_or_default()
     }
 
-    /// Remembers the start with which `peer` takes part. The change reaches the disk with the next
-    /// [`PeerBook::flush`].
+    /// Remembers the number of starts and the start ID of the incarnation with which `peer` takes part. The
+    /// change reaches the disk with the next [`PeerBook::flush`].
     pub fn hear_start(&self, peer: u64, starts: u64, start_id: u64) {
         let mut state = self.state.lock();
         let heard = state.record.heard.entry(peer).or_default();

@@ -1,4 +1,4 @@
-//! What a node had on its disk when it started, and the signs that it once had more.
+//! The progress that a node had on its disk when it started, and the check whether other members remember more.
 
 use conclave_proto::peer::RecallResponse;
 use conclave_storage::Opened;
@@ -47,8 +47,8 @@ impl LocalProgress {
             return Some(format!("its last vote is of term {vote_term}, but it was in term {}", theirs.term));
         }
 
-        // Acknowledged entries count only if this node has voted in no later term. A later leader may have
-        // had it replace them.
+        // Acknowledged entries count only if this node has voted in no later term. A later leader may have made
+        // this node replace them.
         if theirs.leader_term >= vote_term && theirs.acknowledged_index > last_index {
             return Some(format!(
                 "its log ends with entry {last_index}, but entry {} was acknowledged to the leader",

@@ -1,7 +1,7 @@
 //! The refusal of a node that is not a member, in a form that the other side can tell from any other refusal.
 //!
-//! The refusal carries the log index of the membership it was decided on: only a membership newer than the
-//! caller's own proves anything to the caller.
+//! The refusal carries the log index of the membership that lacks the caller. The caller needs that index,
+//! because only a newer membership than its own can prove that it was removed.
 
 use tonic::{Code, Status};
 

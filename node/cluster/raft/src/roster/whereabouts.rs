@@ -1,9 +1,10 @@
 //! Tracks the addresses of members that have moved, until the membership has their new addresses.
 //!
-//! The membership holds the addresses, and cannot be changed without a leader: after a move of all nodes they
-//! would never meet. So a node that moved reports its address to the others, and each passes on what it has
-//! received. Only members are heard, and only about members (I10). No report is trusted: the node at an
-//! address must show its own certificate, so a wrong address costs an attempt and redirects nothing.
+//! The membership holds the addresses, but it cannot be changed without a leader. If all nodes have moved, they
+//! would never find each other to elect one. So a node that moved reports its address to the others, and each
+//! passes on what it has received. Reports are accepted only from members, and only about members (I10). No
+//! report is trusted: the node at an address must show its own certificate, so a wrong address costs an attempt
+//! and redirects nothing.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ pub struct ReportedAddresses(RwLock<BTreeMap<u64, KnownAddress>>);
 
 impl ReportedAddresses {
     /// Records an address that the node `from` has reported. A node's report of its own address always wins.
-    /// Among the reports of other nodes, the address from the node's latest start wins.
+    /// Otherwise the address with the highest `starts` wins, which counts the starts of the node at that
+    /// address.
     fn note(&self, address: KnownAddress, from: Option<u64>) {
         let mut reported = self.0.write();
         let known = reported.get(&address.node_id);

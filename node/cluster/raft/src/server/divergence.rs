@@ -1,14 +1,16 @@
 //! Notices that the leader's log contradicts what this node has applied.
 //!
-//! Raft rules that out, unless a voter has started from an older copy of its data, and no member could tell. openraft takes every entry
-//! up to its commit index as matching, so the node would follow, and serve other secrets than its cluster for good.
+//! This can happen only if a voter has started from an older copy of its data, and no member has noticed.
+//! openraft assumes that all entries up to its commit index match the leader's. Without this check, the node
+//! would follow the leader, and permanently serve other secrets than the rest of its cluster.
 
 use std::cmp::Ordering;
 
 use conclave_storage::types::{AppendEntriesRequest, LogId};
 
-/// Returns why the sender's log cannot contain `applied`, if the message shows that. This alone is no
-/// divergence, because a deposed leader's log need not contain `applied`.
+/// Returns why the sender's log cannot contain the entry `applied`, if the message shows that. The caller must
+/// still check that the sender is the current leader, because a deposed leader's log need not contain
+/// `applied`.
 pub fn find(request: &AppendEntriesRequest, applied: LogId) -> Option<String> {
     let entries = request.entries.iter().map(|entry| &entry.log_id);
     let mut named = request.prev_log_id.iter().chain(entries).chain(&request.leader_commit);

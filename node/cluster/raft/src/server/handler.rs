@@ -1,4 +1,5 @@
-//! This node's answers to other nodes besides Raft itself: implemented by the node, called by the cluster port.
+//! The trait for the calls between nodes that are not Raft's own. The node implements it, and the cluster port
+//! calls it.
 
 use std::net::SocketAddr;
 
@@ -30,8 +31,8 @@ pub trait ClusterHandler: DataReporter {
     /// cannot be found out.
     async fn has_forked_from(&self, peer: u64) -> bool;
 
-    /// Returns the read index for a follower. [`crate::ReadIndexService::answer_read_index`] is the whole
-    /// answer.
+    /// Returns the read index for a follower. An implementation only has to call
+    /// [`crate::ReadIndexService::answer_read_index`].
     async fn read_index(&self) -> Result<ReadIndexResponse, Status>;
 
     async fn forward(&self, peer: u64, request: ForwardRequest) -> Result<ForwardResponse, Status>;
@@ -54,8 +55,8 @@ pub trait ClusterHandler: DataReporter {
         request: UpdateAddressRequest,
     ) -> Result<UpdateAddressResponse, Status>;
 
-    /// Has this node ask the leader whether it is still a member. Only the leader's refusal fences the node:
-    /// the caller's word is not believed.
+    /// Makes this node ask the leader whether it is still a member. The caller's word is not enough to fence
+    /// this node: the leader must refuse it.
     async fn check_membership(
         &self,
         peer: u64,

@@ -27,7 +27,7 @@ struct Waiting {
     pushed_out: CancellationToken,
 }
 
-/// One unfinished handshake, until this is dropped.
+/// Counts as one unfinished handshake until it is dropped.
 pub struct Handshake {
     all: Handshakes,
     pushed_out: CancellationToken,

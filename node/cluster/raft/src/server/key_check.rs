@@ -16,7 +16,8 @@ pub struct KeyCheck {
     certificate: CertificateDer<'static>,
     key: KeyPin,
     roster: Arc<Roster>,
-    /// The start ID that the connection's first call has proven, and whether that call was admitted.
+    /// The start ID of the incarnation that made the connection's first call, as proven by that call's secret,
+    /// and whether the call was admitted.
     first_call: OnceLock<(Option<u64>, bool)>,
 }
 
@@ -34,8 +35,8 @@ impl KeyCheck {
         self.roster.key_pin(self.caller.node_id).is_some_and(|pin| pin.supersedes(&self.key))
     }
 
-    /// Refuses a call unless the caller's key was current at the connection's first call, and the call names
-    /// the start that the first call has proven.
+    /// Refuses a call unless the caller's key was current at the connection's first call. If that first call
+    /// has proven an incarnation, each later call must also name the same incarnation.
     pub fn admit(&self, call: &HeaderMap) -> Result<(), Status> {
         let &(start_id, is_admitted) = self.first_call.get_or_init(|| {
             // The handshake has checked the certificate's CA, so it is trusted here.
@@ -54,7 +55,8 @@ impl KeyCheck {
         ))
     }
 
-    /// Returns when another process has replaced the key, so that open streams end too.
+    /// Returns when the caller may no longer use this connection, so that its open streams can be ended too.
+    /// That is when another process has replaced the key, or when the certificate's CA is no longer trusted.
     pub async fn wait_until_revoked(&self, tls: &LiveTls) {
         let is_trusted = || tls.verify_peer(&self.certificate).is_ok();
         let mut changes = self.roster.changes();
@@ -69,11 +71,11 @@ impl KeyCheck {
         }
     }
 
-    /// Whether the caller may still use this connection's key. The start that pinned the node's key always
-    /// may. Another start may if the key is not superseded and `is_trusted` says that the certificate's CA is
-    /// still trusted.
+    /// Whether the caller may still use this connection's key. The incarnation that generated the pinned key
+    /// always may. Any other incarnation may if the key is not superseded, and if `is_trusted` says that the
+    /// certificate's CA is still trusted.
     fn is_current(&self, start_id: Option<u64>, is_trusted: impl FnOnce() -> bool) -> bool {
-        // Earlier releases prove no start, and have no pin.
+        // A member without a pin passes. Earlier releases pin no key, and prove no incarnation.
         let Some(pin) = self.roster.key_pin(self.caller.node_id) else { return true };
         start_id.is_some_and(|start_id| {
             start_id == pin.origin.start_id || (!pin.supersedes(&self.key) && is_trusted())

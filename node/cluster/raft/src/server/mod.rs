@@ -1,9 +1,9 @@
 //! The cluster port: accepts connections of this cluster's nodes and no others.
 //!
-//! Mutual TLS 1.3 comes before anything is read; the number of connections, the number and the time of handshakes and
-//! the size of a message are bounded. A connection for Raft is served on Raft's runtime, one for other calls on the API's, as
-//! its caller agreed in the handshake. A failing `accept` (out of file descriptors, say) slows the port down and
-//! never ends it.
+//! No request is read before a mutual TLS 1.3 handshake. Connections, unfinished handshakes, the duration of a
+//! handshake and the size of a message are all bounded. The caller says in the handshake what a connection is
+//! for: Raft's connections are served on Raft's runtime, and all others on the API's. A failing `accept` (out
+//! of file descriptors, say) slows the port down and never ends it.
 
 pub(crate) mod divergence;
 pub mod handler;
@@ -66,7 +66,8 @@ const RESET_STREAMS_MAX: usize = 1024;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Serves the cluster port until `stop`. Call it on Raft's runtime; `calls` serves all that is not Raft.
+/// Serves the cluster port until `stop` is cancelled. Call this on Raft's runtime. Connections that are not for
+/// Raft are served on the runtime `calls`.
 pub async fn serve(
     listener: TcpListener,
     tls: Arc<LiveTls>,
@@ -124,7 +125,7 @@ struct Port {
 }
 
 impl Port {
-    /// Authenticates a new connection, and has it served on the runtime that its caller has asked for.
+    /// Authenticates a new connection, and serves it on the runtime for the purpose that its caller has named.
     async fn take_connection(self, stream: TcpStream, address: SocketAddr, handshake: Handshake) {
         let Self { tls, services, raft, calls, slots, expired_slots, stop } = self;
         let Some((stream, caller, link)) = admit(&tls, stream, address, handshake).await else { return };
@@ -132,7 +133,8 @@ impl Port {
         let Some(certificate) = session.peer_certificates().and_then(<[_]>::first).cloned() else { return };
         let Ok(key) = KeyCheck::new(caller, certificate, services.roster.clone()) else { return };
 
-        // The membership matters here only if the certificate has expired: a member's is accepted past its end.
+        // The membership matters here only if the certificate has expired, because a member's certificate is
+        // still accepted then.
         let access_if_expired =
             if peer_has_expired(session) { Some(services.roster.access(caller.node_id)) } else { None };
         let slots = match access_if_expired {
@@ -140,7 +142,8 @@ impl Port {
             None | Some(Access::Member) => slots,
             Some(Access::Refused { .. }) => expired_slots,
             Some(Access::NothingKnown) if services.of_member.is_none() => expired_slots,
-            // A new node cannot tell a member that was off from one that was removed long ago.
+            // This node is new and knows no membership. So it cannot tell whether the caller is a member that
+            // was switched off, or a node that was removed long ago.
             Some(Access::NothingKnown) => {
                 tracing::info!(%address, "refused a node whose certificate has expired by this node's clock");
                 return;
@@ -221,7 +224,7 @@ async fn handshake(
     let certificate =
         session.peer_certificates().and_then(|chain| chain.first()).ok_or("it shows no certificate")?;
     let peer = PeerIdentity::from_certificate(certificate).map_err(|error| error.to_string())?;
-    // Only the cluster's own CA is trusted, so this check is redundant on purpose.
+    // Only the cluster's own CA is trusted, so this check should never fail. It is a second line of defence.
     if peer.cluster_id != own.cluster_id {
         return Err("it belongs to another cluster".into());
     }
@@ -247,8 +250,8 @@ async fn serve_connection(stream: TlsStream<Socket>, caller: Caller, key: &KeyCh
         .serve_connection(
             TokioIo::new(stream),
             hyper::service::service_fn(move |request: Request<Incoming>| {
-                // A comparison is answered whatever the caller's key, because restored nodes may disagree
-                // about each other's keys.
+                // A request to compare data is answered even if the caller's key was replaced, because restored
+                // nodes may disagree about each other's keys.
                 let admitted = if is_comparison(&request) { Ok(()) } else { key.admit(request.headers()) };
                 match admitted {
                     Ok(()) => services.clone().dispatch(request, caller, Some(origin.clone())).left_future(),
@@ -276,7 +279,8 @@ fn is_comparison<B>(request: &Request<B>) -> bool {
 #[derive(Clone)]
 pub struct Services {
     comparison: ComparisonServer<ComparisonService>,
-    /// The services that only a member has. `None` at a node that has withdrawn.
+    /// The services that only a member has. `None` at a node that has withdrawn from Raft to wait for a rejoin
+    /// or a recovery.
     of_member: Option<(RaftServer<PeerService>, ClusterServer<PeerService>)>,
     roster: Arc<Roster>,
 }

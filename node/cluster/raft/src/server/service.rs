@@ -1,4 +1,5 @@
-//! The gRPC services of the cluster port: every call is authorised by the membership of its moment (I10).
+//! The gRPC services of the cluster port. Calls are authorised by the membership that is current at that moment
+//! (I10).
 //!
 //! The caller's node id comes from its certificate and from nowhere else; a Raft message that claims to be from
 //! another node is refused. Streams are checked at each message, so that a node that is removed is cut off in the
@@ -82,8 +83,8 @@ impl PeerService {
         self.check_takes_part()?;
 
         let epochs = &self.roster.epochs;
-        // Only a node that knows no membership adopts an epoch, because the node that founds a cluster has
-        // started blank too.
+        // Only a node that knows no membership adopts the caller's epoch. Having started without a log is not
+        // enough, because the node that founds a cluster has started that way too.
         if self.roster.access(node_id) == Access::NothingKnown {
             epochs
                 .adopt_if_blank(request.metadata())
@@ -106,7 +107,8 @@ impl PeerService {
         Ok(message)
     }
 
-    /// Refuses a call until this node has passed the check of its data at its start.
+    /// Refuses a call until this node has passed its startup check, which makes sure that its data is not an
+    /// older copy.
     fn check_takes_part(&self) -> Result<(), Status> {
         if self.startup_gate.is_open() {
             return Ok(());
@@ -114,7 +116,8 @@ impl PeerService {
         Err(Status::unavailable("this node has just started and is checking its state with other members"))
     }
 
-    /// Checks a leader's message, and makes the promise that it asks for.
+    /// Checks and decodes a leader's message. Unless that leader is deposed, also promises to hold back this
+    /// node's vote for the length of the lease that the message states.
     fn accept_append(&self, caller: u64, message: AppendRequest) -> Result<AppendEntriesRequest, Status> {
         check_vote(&self.roster, message.vote.as_ref(), caller)?;
         admit_raft_sender(&self.roster, caller)?;
@@ -139,8 +142,8 @@ impl PeerService {
             machine.promise.after_restart()
         });
 
-        // Only a leader of an earlier release makes the promise wait for the disk. That wait must not count as
-        // the leader's silence.
+        // The promise has to be saved only if a leader of an earlier release asks for a longer one than is on
+        // disk. The wait for the disk must not count as the leader's silence.
         let _saving = if self.book.covers_promise(promised) { None } else { Some(self.silence.owe_answer()) };
         self.book.note_promise(promised).map_err(|error| {
             Status::unavailable(format!("this node cannot save its promise to the leader: {error}"))
@@ -154,8 +157,8 @@ impl PeerService {
             return Ok(());
         };
 
-        // A deposed leader may lack the entry. The vote is read after `applied`, so that it is at least the
-        // vote under which that entry was committed.
+        // A deposed leader may rightly lack the entry, so only a message of the current leader counts. The vote
+        // is read after `applied`, so that it is no older than the vote under which that entry was committed.
         let vote = self.reader.latest_vote();
         let leader = request.vote.leader_id;
         if !vote.is_for(leader) && leader.term <= vote.term() {
@@ -187,8 +190,10 @@ impl PeerService {
         Ok(node_id)
     }
 
-    /// Returns the caller's node id, if it is a member, whatever its epoch. A non-member of another epoch is
-    /// refused for its epoch, because a membership's index would refer to another log than the caller's.
+    /// Returns the caller's node id if it is a member, whatever its epoch.
+    ///
+    /// A non-member from another epoch is told that its epoch differs, and not that it is no member. The latter
+    /// refusal carries a log index, which would mean nothing in the caller's log.
     fn member_caller_of_any_epoch<T>(&self, request: &Request<T>) -> Result<u64, Status> {
         let node_id = caller(request)?;
         if let Err(refusal) = self.check_member(node_id) {
@@ -259,7 +264,8 @@ impl RaftRpc for PeerService {
     ) -> Result<Response<Self::AppendStream>, Status> {
         let caller = self.raft_caller(&request)?;
 
-        // Why the input ended. It is sent to the caller after the answers to earlier messages.
+        // Holds the error that has ended the incoming stream, if any. The caller gets it after the answers to
+        // its earlier messages.
         let failure = Arc::new(Mutex::new(None));
         // Set while a heartbeat waits for its answer, so that the wait does not count as the leader's
         // silence.
@@ -350,8 +356,8 @@ impl RaftRpc for PeerService {
     ) -> Result<Response<SnapshotResponse>, Status> {
         let caller = self.raft_caller(&request)?;
 
-        // A snapshot replaces the state, and shows no contradiction as entries do. So the histories are
-        // compared first.
+        // Conflicting entries would reveal a forked history, but a snapshot would simply overwrite it. So the
+        // histories are compared first.
         if self.handler.has_forked_from(caller).await {
             return Err(self.reject_as_diverged("the leader lacks entries that it has applied".to_owned()));
         }
@@ -495,7 +501,7 @@ impl Cluster for PeerService {
         let caller = self.member_caller_of_any_epoch(&request)?;
         let known = rollback_check::answer(&self.book, &self.raft.metrics(), caller, *request.get_ref());
 
-        // A node of an earlier release names its start only in this call.
+        // A node of an earlier release reports how often it has started only in this call.
         let RecallRequest { starts, start_id } = *request.get_ref();
         if !incarnation::is_named(request.metadata()) && starts > known.starts {
             self.book.hear_start(caller, starts, start_id);
@@ -519,7 +525,8 @@ impl Cluster for PeerService {
         let caller = caller(&request)?;
         self.check_takes_part()?;
 
-        // The caller may be from an earlier epoch, but a later one shows that this node is out of date.
+        // The caller may be in an earlier epoch than this node. If it is in a later one, this node is out of
+        // date.
         let own = self.roster.epochs.active();
         let theirs = epoch::caller_epoch(request.metadata());
         if own.is_none() || own < theirs {
@@ -528,8 +535,9 @@ impl Cluster for PeerService {
         Ok(Response::new(self.handler.rejoin(caller, request.into_inner()).await?))
     }
 
-    /// Exchanges standings, but believes only those of members. The call is answered even before this node
-    /// takes part, and also to former members, which must learn that they are left behind.
+    /// Exchanges standings, which describe a node's epoch and log. This node acts only on the standings of
+    /// members. But it also answers former members, which must learn that a promotion has left them behind. It
+    /// answers even before it takes part.
     async fn exchange_standings(&self, request: Request<Standing>) -> Result<Response<Standing>, Status> {
         if self.roster.access(caller(&request)?) == Access::Member {
             self.promotions.hear(request.into_inner()).await;

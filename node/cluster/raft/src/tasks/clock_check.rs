@@ -1,4 +1,5 @@
-//! Compares the members' wall clocks, and warns when this node's, or the cluster's time, is off.
+//! Compares the members' wall clocks. Warns when this node's wall clock or the cluster's time differs from the
+//! time that most of them agree on.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -23,8 +23,8 @@ use crate::transport::dial::Dialer;
 use crate::transport::network::Network;
 use crate::transport::rollback_check::StartupGate;
 
-/// Pause before a voter that has refused its pre-vote is asked again. It is also the pause between steps
-/// while there is no leader, the epoch is not committed, or an action fails.
+/// The pause before a voter that has not granted its pre-vote is asked again. It is also the pause between two
+/// steps of the machine while there is no leader, while the epoch is not committed, and after a failed action.
 const REPEAT: Duration = Duration::from_millis(25);
 /// Least time between two log lines about failed actions, which are repeated.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
@@ -137,7 +137,7 @@ impl Driver {
         members.filter(|id| **id != node_id && raft.effective.votes(**id)).map(ask).collect()
     }
 
-    /// Has Raft vote for `NOBODY` in `term`, which makes it refuse all earlier leaders. Returns the vote that
+    /// Makes Raft vote for `NOBODY` in `term`, so that it refuses all earlier leaders. Returns the vote that
     /// Raft has afterwards.
     pub async fn vote_for_nobody(&self, term: u64) -> Result<Vote, Status> {
         // Raft grants a vote only to a log that is at least as advanced as its own.
@@ -147,7 +147,8 @@ impl Driver {
     }
 }
 
-/// Has the machine take steps for as long as this node has no leader.
+/// Watches the leader's silence. While the leader counts as lost, wakes the driver again and again to step the
+/// machine.
 pub async fn watch_leader(dependencies: Dependencies, dialer: Dialer) {
     let Dependencies { node_id, roster, fence, silence, leadership, .. } = dependencies;
     while !fence.is_fenced() {
@@ -161,10 +162,13 @@ pub async fn watch_leader(dependencies: Dependencies, dialer: Dialer) {
 
 /// Asks `voter` for its pre-vote until it supports `request`, and returns the voter's id.
 ///
-/// Earlier releases also refuse a pre-vote because its term is too low. Such a refusal counts as support: an
-/// election in that term cannot disturb the voter, and is the way to learn its term. But it counts only once
-/// it is repeated, because the voter may have just begun an election. Its request for votes could then raise
-/// this node's term at the last moment, and this node's election would undo the voter's.
+/// A voter of an earlier release also refuses a pre-vote merely because the candidate's term is too low. That
+/// counts as support: an election in the low term cannot disturb the voter, and this node learns the voter's
+/// term from it.
+///
+/// It counts only the second time in a row, because the voter may have just begun an election of its own. The
+/// voter's request for votes could then raise this node's term at the last moment, so that this node's election
+/// would undo the voter's.
 async fn await_support(network: Network, voter: u64, request: VoteRequest) -> u64 {
     let mut was_term_too_low = false;
     loop {

@@ -1,4 +1,4 @@
-//! The machine's actions that change the epoch.
+//! Carries out those actions of the consensus state machine that change the epoch.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use tonic::Status;
 
 use crate::tasks::driver::{Driver, action_error};
 
-/// How long fencing waits for the departure to be saved. Clients are told the reason for the fence from that
-/// record.
+/// How long a node that is left behind by another epoch waits for the reason to be saved, before it fences
+/// itself. Clients are told the reason from that saved record.
 const DEPARTURE_PATIENCE: Duration = Duration::from_millis(200);
 /// Pause after the epoch's record could not be saved.
 const DISK_PAUSE: Duration = Duration::from_secs(1);
@@ -34,7 +34,8 @@ impl Driver {
         epochs.set_ballot(number);
         epochs.news.notify_one();
 
-        // Raft may have a higher vote already, so the ballot is set again from the vote that it ends up with.
+        // Raft may have a higher vote already. So the epoch number is set again, from the vote that Raft ends
+        // up with.
         let vote = self.vote_for_nobody(first_term(number)).await?;
         let ballot = number_of(vote.leader_id.term);
         epochs.set_ballot(ballot);
@@ -101,8 +102,8 @@ impl Driver {
         let membership =
             Membership::new(vec![voters.iter().copied().collect()], nodes).map_err(action_error)?;
 
-        // The entry bears the founder's name and the epoch's first term. The message that carries it needs a
-        // committed vote above Raft's own, or Raft would refuse it.
+        // The entry's log ID names the node that began the epoch, and the epoch's first term. The message that
+        // carries the entry needs a committed vote above Raft's own, or Raft would refuse it.
         let epoch = situation.epoch.epoch();
         let term = situation.raft.vote.leader.term;
         let last = situation.raft.last();
@@ -117,12 +118,13 @@ impl Driver {
         raft.append_entries(request).await.map_err(action_error)?.map_err(action_error)?;
         hit(Point::EpochAppended);
 
-        // Without another vote, the node would believe in the pretended leader until the election.
+        // Vote once more, because the node would otherwise take the made-up sender for its leader until the
+        // election.
         self.vote_for_nobody(term + 2).await.map(drop)
     }
 
-    /// Saves the departure and fences this node. The node is fenced even if the departure cannot be saved
-    /// yet, because a full or hung disk must not keep an old site serving.
+    /// Saves why the cluster goes on without this node, and fences the node. The node is fenced even if the
+    /// reason cannot be saved yet, because a full or hung disk must not keep an old site serving.
     pub async fn depart(&self, departure: Departure) {
         let epochs = self.dependencies.roster.epochs.clone();
         let saved = tokio::spawn(async move {

@@ -14,8 +14,8 @@ use crate::roster::is_quorum;
 use crate::tasks::successor::{Reason, Survey};
 
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The most time that one late check counts for, so that a single pause of the leader's own process is no
-/// evidence.
+/// The most that the time between two checks counts towards a handover. Without this cap, a single pause of the
+/// leader's own process would look like lasting evidence.
 const INTERVAL_MAX: Duration = Duration::from_millis(400);
 /// The least time that a leader goes on without a quorum, in addition to the time for calls and syncs.
 const QUORUM_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -37,7 +37,7 @@ pub(crate) fn quorum_timeout(dependencies: &Dependencies, options: &RaftOptions)
     QUORUM_TIMEOUT.max(2 * options.lease_promise()) + roster.health.call_grace() + 2 * deadlines.quorum_sync()
 }
 
-/// Runs both checks whenever this node leads.
+/// Whenever this node leads, watches for the loss of its quorum, and for a better leader.
 pub async fn run(dependencies: Dependencies, membership: Membership, options: RaftOptions) {
     let Dependencies { node_id, roster, .. } = &dependencies;
     let mut next_handover = Instant::now();
@@ -106,7 +106,8 @@ async fn hand_over_to_better(
         let grace = roster.health.call_grace();
         let is_evident = |(_, reason): &(u64, Reason)| match reason {
             Reason::Zone => misplaced_for >= ZONE_EVIDENCE + grace,
-            // Only a part of the grace is added, because the grace grows with the very delay that is judged.
+            // Only a third of `grace` is added, because `grace` itself grows with the delay that is being
+            // judged.
             Reason::Delay => unfit_for >= EVIDENCE + grace / 3,
             Reason::Disk | Reason::Links => unfit_for >= EVIDENCE + grace,
         };

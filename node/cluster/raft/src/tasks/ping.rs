@@ -1,6 +1,7 @@
 //! Every member pings every other, on Raft's threads and over the connection of heartbeats and votes.
 //!
-//! So a follower knows its link to the other followers, and has it open, before it needs it for an election.
+//! So a follower's connections to the other followers are already open and measured when an election needs
+//! them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::roster::quorum_time;
 use crate::timing::peer_health::PING_INTERVAL;
 use crate::transport::dial::Purpose;
 
-/// How often the connections that pings do not use are checked, on long links.
+/// How often [`keep_connected`] makes sure that its connections to far members are open.
 const CONNECT_INTERVAL: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -73,8 +74,9 @@ fn follow_voters(dependencies: &Dependencies) {
         health.set_delay(delay);
     }
 
-    // The first release ignores the lease that a leader states. So the lease grows only if every voter is
-    // known to run a later release, and no learner is known not to.
+    // Followers that run the first release, which sends no reports, ignore the lease length that a leader
+    // announces. So the lease grows only if every voter is known to run a later release, and no learner is
+    // known to run the first.
     let all_promise =
         members.voter_ids().all(|voter| voter == *node_id || health.sends_reports(voter) == Some(true))
             && members.non_write_voter_ids().all(|learner| health.sends_reports(learner) != Some(false));
@@ -82,8 +84,8 @@ fn follow_voters(dependencies: &Dependencies) {
     leadership.with(|machine| machine.lease.follow(distance));
 }
 
-/// Keeps open the connections that a change of leader will need over long links, where each would take two
-/// round trips to open.
+/// Keeps open the connections to far members that will be needed after a change of leader. Opening one only
+/// then would take two round trips.
 pub async fn keep_connected(dependencies: Dependencies) {
     let Dependencies { node_id, roster, peers, fence, .. } = &dependencies;
     while !fence.is_fenced() {

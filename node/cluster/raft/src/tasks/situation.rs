@@ -14,8 +14,8 @@ use crate::tasks::driver::Driver;
 use crate::tasks::leader_check::quorum_timeout;
 use crate::tasks::successor::is_much_slower;
 
-/// How long even the first candidate waits. Within this time the other voters have noticed the leader's
-/// silence too, unless they have heard more from it.
+/// How long even the first candidate waits after it has lost the leader. This gives the other voters time to
+/// notice the leader's silence too.
 const AGREEMENT: Duration = Duration::from_millis(10);
 /// The time between the turns of two candidates, in addition to two round trips.
 const TURN: Duration = Duration::from_millis(50);
@@ -24,15 +24,16 @@ const SLOW_DISK_DELAY: Duration = Duration::from_secs(1);
 /// How long a node asks for pre-votes, in addition to the time for calls.
 const CANVASS_TIMEOUT: Duration = Duration::from_secs(1);
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(150);
-/// A node has a leader if a quorum has confirmed one within this time. An idle node asks every one to two seconds.
+/// A node counts as having a leader if a quorum has confirmed one within this time. Even an idle node asks for
+/// that confirmation every one to two seconds.
 const LEADER_MEMORY: Duration = Duration::from_secs(3);
 const WITHDRAWAL_DELAY: Duration = Duration::from_secs(10);
 
 impl Driver {
     /// Gathers the current situation. The state comes from Raft itself, because Raft's metrics lag.
     ///
-    /// Raft does not answer while it saves a vote, so on slow disks an election has all the time that its
-    /// syncs take.
+    /// This waits while Raft saves a vote. So the machine cannot give up an election in the middle of a slow
+    /// sync.
     pub(crate) async fn situation(&self) -> Result<Situation, Fatal> {
         let Dependencies { raft, reader, roster, fence, .. } = &self.dependencies;
         let applied_membership_term = reader.membership().log_id().map_or(0, |id| id.leader_id.term);
@@ -70,7 +71,8 @@ impl Driver {
         let Dependencies { node_id, roster, silence, clock, reader, .. } = &self.dependencies;
         let grace = roster.health.call_grace();
 
-        // The fittest member is unsealed and has the quickest disk. Members without a report sort first.
+        // Sort the best successors first: unsealed members before sealed ones, and then by the speed of their
+        // disks. Members that send no report come before all others.
         let mut reached = Vec::from_iter(roster.health.reached());
         reached.sort_by_key(|(_, report)| report.as_ref().map(|report| (report.sealed, report.sync_ms)));
 
@@ -105,8 +107,8 @@ impl Driver {
             return rand::random_range(timeouts);
         }
 
-        // Voters stand in the order of their ids. The lost leader gets no turn. Nor do voters that have
-        // missed a ping, because the leader's whole site may be gone.
+        // Voters stand in the order of their ids, so count those that come before this node. The lost leader is
+        // not counted. Nor are voters that have missed a ping, because the leader's whole site may be gone.
         let lost = silence.leader().map(|leader| leader.node_id);
         let may_stand = |id: u64| raft.may_lead(id) && Some(id) != lost && !roster.health.is_overdue(id);
         let before = raft.effective.zones.range(..node_id).filter(|(id, _)| may_stand(**id)).count() as u32;

@@ -12,8 +12,8 @@ use crate::timing::peer_health::{SYNC_HUNG, reported_sync};
 /// Disks or links that differ by less than this factor count as equally good, so that leadership does not
 /// move back and forth between them.
 const SLOWER_TIMES: u32 = 4;
-/// The delay that is tolerated in the zone that should lead, which may be far from all others. Distance does
-/// not explain a longer delay.
+/// The delay that is tolerated of a leader in the zone that should lead. It is generous, because that zone may
+/// be far from all others. A longer delay must have another cause than distance.
 const PREFERRED_DELAY_MAX: Duration = Duration::from_millis(450);
 
 /// Why a leader hands over.
@@ -24,7 +24,7 @@ pub enum Reason {
     /// A majority answers the leader much later than they answer each other: the leader's link is narrow or
     /// long, or it lacks processor time.
     Delay,
-    /// The successor is connected to all voters that the leader is, and to more.
+    /// The successor is connected to every voter that the leader is connected to, and to further ones.
     Links,
     /// The successor is in the zone that should lead, and as fit as the leader.
     Zone,
@@ -81,7 +81,8 @@ impl Survey {
 
     fn has_quicker_disk(&self, report: &PingResponse) -> bool {
         plant!(SlowLeaderStays => return false);
-        // If the majority needs the leader's disk anyway, an election would only add to the wait.
+        // A quicker successor is not enough: a majority must be much quicker than the leader. Otherwise commits
+        // would still wait for a slow disk, and an election would only add to the wait.
         self.is_slow(self.leaders_sync) && is_much_slower(self.leaders_sync, reported_sync(report))
     }
 

@@ -1,7 +1,7 @@
 //! The time that the wall clocks of most members agree on.
 
-/// How far apart clocks may be that agree, in milliseconds: more than those of machines that follow a time server, and less
-/// than people notice when they compare dates.
+/// Clocks agree if they are at most this far apart, in milliseconds. Machines that follow a time server differ
+/// by less, and people who compare dates do not notice such a difference.
 const TOLERANCE_MS: u64 = 5_000;
 
 /// The time that clocks agree on, and how many do.

@@ -1,6 +1,8 @@
 //! What this node has measured of the links to the other members, and what they report of themselves (`ping.rs`).
 //!
-//! Timeouts and the choice of a leader follow from these measurements. Safety never depends on them.
+//! A member's *distance* is the quickest of its last round trips. A node's *delay* is the current round trip
+//! within which a majority answers it. Timeouts and the choice of a leader follow from these measurements.
+//! Safety never depends on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,8 +34,9 @@ const MEMORY: Duration = Duration::from_secs(3);
 /// How long a slow ping lengthens deadlines. This covers the wait of a request that met the same congestion,
 /// and the time that TCP needs to recover.
 const SLOW_PING_MEMORY: Duration = Duration::from_secs(8);
-/// How long a leader that has handed over because of its delay goes on reporting that delay. The delay may
-/// end with the leader's load, and appear at its successor.
+/// How long a leader that has handed over because of its delay goes on reporting that delay. The delay may have
+/// come from the load of leading. It would then vanish here and appear at the successor, which must not hand
+/// back.
 const HANDOVER_DELAY_MEMORY: Duration = Duration::from_secs(60);
 /// A disk whose sync takes longer than this counts as hung rather than slow, and is not waited for.
 pub const SYNC_HUNG: Duration = Duration::from_secs(5);
@@ -165,7 +168,7 @@ impl PeerHealth {
         self.peers.lock().get(&node_id).filter(|peer| peer.is_recent()).map(Peer::distance)
     }
 
-    /// The distance within which a majority answered last.
+    /// Returns the last measured round trip within which a majority can answer, not counting queues on the way.
     pub fn quorum_distance(&self) -> Duration {
         *self.quorum_distance.lock()
     }
@@ -174,7 +177,7 @@ impl PeerHealth {
         *self.quorum_distance.lock() = distance;
     }
 
-    /// The round trip within which a majority answers now, with all queues on the way.
+    /// Returns the round trip within which a majority answers now, including the time in queues on the way.
     pub fn delay(&self) -> Duration {
         *self.delay.lock()
     }
@@ -270,14 +273,16 @@ impl PeerHealth {
         reached.map(|(id, peer)| (*id, peer.report.clone())).collect()
     }
 
-    /// Returns the members that report reaching fewer voters than this node, `own`, reaches. Each node counts
-    /// as reaching itself.
+    /// Returns the members that, by their own reports, reach fewer voters than this node does. `own` is this
+    /// node's id. Each node counts as reaching itself.
     pub fn outreached(&self, own: u64, is_voter: impl Fn(u64) -> bool) -> BTreeSet<u64> {
         let reach = |node_id: u64, others: &[u64]| {
             others.iter().chain([&node_id]).filter(|member| is_voter(**member)).count()
         };
 
-        // A dead voter is overdue here before any report drops it, so its death gives no node an advantage.
+        // Overdue members do not count for this node. A voter that has died becomes overdue here before the
+        // others drop it from their reports. So its death never makes this node look better connected than they
+        // are.
         let reports = self.reached();
         let punctual: Vec<u64> = reports.keys().copied().filter(|member| !self.is_overdue(*member)).collect();
         let own_reach = reach(own, &punctual);

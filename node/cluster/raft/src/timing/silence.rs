@@ -1,8 +1,8 @@
 //! Decides when the leader counts as lost. This is about availability only: safety rests on [`conclave_consensus::Promise`].
 //!
-//! The leader may be silent for a multiple of the longest pause between its past messages. That pause
-//! includes the heartbeat interval, the link, and the wait for a processor at both ends. Only evidence
-//! shortens the wait: the leader's host says that no process listens.
+//! The leader may be silent for a multiple of the longest pause between its past messages. That pause includes
+//! the heartbeat interval, the link, and the wait for a processor at both ends. The wait ends early if the
+//! leader's host refuses connections, which shows that its process has ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,13 +27,13 @@ const ROUND_TRIPS: u32 = 2;
 const MEMORY: Duration = Duration::from_secs(120);
 /// After this much silence, check whether the leader's port still accepts connections.
 const DOUBT: Duration = Duration::from_millis(120);
-/// A timer that is later than this shows that this node itself was starved: queued messages are handled
-/// first.
+/// If a timer fires later than this, this node itself was short of processor time. It then handles its queued
+/// messages before it decides that the leader is lost.
 const LATE: Duration = Duration::from_millis(20);
 /// How long handling the queued messages may take.
 const CATCHING_UP: Duration = Duration::from_millis(50);
 
-/// The messages that this node has heard of its leader.
+/// Tracks when this node last heard from its leader, and how long the leader's pauses have been.
 pub struct Silence {
     /// How long the leader may be silent, if the operator has set that.
     fixed: Option<Duration>,
@@ -70,7 +70,8 @@ impl Heard {
     }
 }
 
-/// A heartbeat whose answer may wait for this node's disk. The leader sends no other meanwhile, so its silence begins when this is dropped.
+/// A guard for a heartbeat whose answer may wait for this node's disk. The leader sends no other heartbeat
+/// meanwhile, so the leader's silence is counted only from when the guard is dropped.
 pub struct Unanswered(Arc<Silence>);
 
 impl Drop for Unanswered {
@@ -128,8 +129,8 @@ impl Silence {
         let Some(last) = heard.last.filter(|last| !last.gone) else { return Instant::now() };
         let since = if heard.unanswered > 0 { Instant::now() } else { last.at };
         let allowed_silence = match self.fixed {
-            // A leader that hands over is given up quickly. Its successor still has the time until another
-            // node's turn.
+            // Even with a fixed timeout, a leader that hands over soon counts as lost. Its successor is not
+            // disturbed by that, because every other node still waits for its turn before it stands.
             Some(_) if heard.handing_over == Some(last.leader) => CATCHING_UP,
             Some(fixed) => fixed,
             None => self.patience(&heard, last.leader),

@@ -1,7 +1,8 @@
-//! A leader keeps a snapshot, and the log after it, for each member that catches up by it.
+//! While a member catches up from a snapshot, the leader keeps that snapshot and the log after it.
 //!
-//! Sending a large state can take longer than a busy cluster needs to purge its log. The member would then get one snapshot after the
-//! other. The leader's disk pays for what it keeps, so that is bounded in time and bytes.
+//! Sending a large state can take longer than a busy cluster needs to purge its log. The member would then get
+//! one snapshot after the other. What the leader keeps takes up its disk, and so is bounded in time and in
+//! bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -90,8 +91,8 @@ impl CatchUps {
                 continue;
             }
 
-            // The limit is doubled, because the log may already have kept the full amount for the member when
-            // the snapshot was made.
+            // The limit is twice what a leader normally keeps for members that are behind, because the log may
+            // already have had that normal amount when the snapshot was made.
             let is_too_long = reader.log_size().bytes() > 2 * kept_for_members(reader.state_files_bytes());
             let ended = self.take_ended(&raft, is_too_long);
             let is_stalled = ended.iter().any(|(progress, _)| progress.is_stalled());
@@ -108,7 +109,8 @@ impl CatchUps {
                 );
             }
             if is_too_long || is_stalled {
-                // Make a new snapshot at once, before the next attempt to send holds the old snapshot again.
+                // Make a new snapshot at once. Otherwise the next attempt to send would hold the old snapshot
+                // again.
                 let _stopping = raft.trigger().snapshot().await;
             }
         }

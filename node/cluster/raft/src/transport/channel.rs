@@ -1,4 +1,4 @@
-//! One channel to another node: over TLS, or over whatever a simulation gives.
+//! One channel to another node: over TLS, or over a simulation's transport.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -104,8 +104,8 @@ impl Service<Request<Body>> for PeerChannel {
             let response = call.await?;
             roster.observe_answer(node_id, response.headers());
 
-            // The refusal becomes a plain error, because a status would tell the caller that the peer has
-            // done nothing.
+            // If this node refuses the incarnation that has answered, the caller gets a plain error. A gRPC
+            // status would wrongly tell the caller that the peer has done nothing.
             let admitted = roster.admit_incarnation(node_id, response.headers(), None);
             admitted.map_err(|refusal| {
                 format!("the node is a copy, or was recovered from older data: {}", refusal.message())

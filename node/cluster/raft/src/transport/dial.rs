@@ -1,4 +1,5 @@
-//! Connections to other nodes: mutual TLS to exactly the node that is meant, at its address of the moment.
+//! Connections to other nodes. Each uses mutual TLS, goes to the node's current address, and accepts only that
+//! node.
 //!
 //! A channel connects when it is first used, and again whenever its connection broke; it looks the address up each
 //! time, so that a node that moved is found. Channels are kept by node and purpose: heartbeats, replication and
@@ -30,10 +31,10 @@ use crate::transport::channel::{Carrier, PeerChannel, Transport};
 
 /// How long each address of a node has for a TCP connection and its handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a system may take to answer that no process listens.
+/// How long to wait for a host to refuse a connection, when testing whether a node's process has ended.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(50);
-/// How often an idle or silent connection is probed, and how long the answer may take: a peer that hangs, or whose
-/// packets are dropped, is noticed after both.
+/// How often an idle or silent connection is probed, and how long the answer may take. A peer that hangs, or
+/// whose packets are dropped, is noticed after the sum of the two.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longer keepalive timeout of snapshot connections. On a narrow link, the probe waits behind a whole
@@ -197,7 +198,8 @@ impl Dialer {
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
 
-        // The channel's tasks run where its callers do, whichever of them asks for it first.
+        // The runtime is chosen by the purpose, so that the channel's tasks run where its users do. It must not
+        // depend on which task happens to ask for the channel first.
         let runtime = match purpose {
             Purpose::Calls | Purpose::ReadIndex => &tls.calls,
             Purpose::Replication | Purpose::Heartbeat | Purpose::Snapshot | Purpose::Proposals => &tls.raft,

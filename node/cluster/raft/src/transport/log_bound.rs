@@ -1,5 +1,6 @@
-//! Keeps the log short by its bytes. openraft counts entries only, and an entry holds one small write or hundreds: the
-//! limits on entries ([`crate::options`]) alone let a busy cluster's log grow to many times its state.
+//! Limits the size of the log in bytes. openraft only counts entries, and an entry may hold one small write or
+//! hundreds. With only the limits on entries ([`crate::options`]), a busy cluster's log would grow to many
+//! times the size of its state.
 //!
 //! Purged entries are in the state on disk: openraft purges no entry after its last snapshot. How much of the
 //! log is kept depends on the state's size, because a member that needs more of the log must be sent the
@@ -15,8 +16,8 @@ use openraft::async_runtime::WatchReceiver as _;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The log keeps the state's size divided by this number, if that is more than the configured minimum.
 const PART_OF_STATE: u64 = 4;
-/// The bytes of log that a leader keeps for members that are behind, unless the state is larger: then it
-/// keeps the state's size. Members that are further behind get a snapshot.
+/// A leader keeps at most this many bytes of log for members that are behind, or the size of the state if that
+/// is larger. Members that are further behind get a snapshot.
 const KEPT_FOR_MEMBERS_BYTES: u64 = 256 * 1024 * 1024;
 
 /// Purges the log down to its newest entries whenever it has twice as many bytes as are to be kept. At least
@@ -39,8 +40,9 @@ pub async fn run(raft: Raft, reader: StateReader, kept_bytes_min: u64) {
         let Some(upto) = purgeable(reader.log_size(), &metrics, kept_bytes, state_bytes) else { continue };
         let on_disk = index(metrics.snapshot);
 
-        // Purge what the last snapshot covers, and ask for a new snapshot in the same round. Under a load
-        // that writes more than is kept between two checks, no snapshot ever reaches `upto`.
+        // Purge what the last snapshot covers, and ask for a new snapshot in the same round. Waiting for a
+        // snapshot that reaches `upto` would not work: under a heavy load, `upto` has moved on by the next
+        // check.
         if let Some(covered) = on_disk.min(Some(upto))
             && index(metrics.purged) < Some(covered)
             && raft.trigger().purge_log(covered).await.is_err()

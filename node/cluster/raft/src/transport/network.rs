@@ -45,14 +45,15 @@ const APPEND_SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a peer may leave a message unanswered. This is longer than the syncs that the peer may wait for.
 /// A dead connection is noticed sooner.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
-/// Pauses after a snapshot that the peer could not store.
+/// The first and the longest pause after an attempt to send a snapshot has failed.
 const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_millis(100);
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(15);
-/// The most unanswered appends on one stream. openraft accepts 64 for each sync, so a slow disk keeps up only
-/// if further entries wait at the leader, where they are joined into fewer messages.
+/// The most unanswered appends on one stream. A follower's openraft takes in only 64 appends during one sync.
+/// So a slow disk keeps up only if further entries wait at the leader, where they are joined into fewer
+/// messages.
 const UNANSWERED_MAX: u32 = 60;
-/// For each unanswered append beyond this number, the next append waits one `PACE` longer. So the window
-/// lasts through two slow syncs, and the slow follower goes on hearing of commits.
+/// For each unanswered append beyond this number, the next append waits one `PACE` longer. This spreads the
+/// appends up to `UNANSWERED_MAX` over two slow syncs, so that a slow follower goes on hearing of commits.
 const UNPACED_MAX: u32 = 16;
 const PACE: Duration = Duration::from_millis(5);
 
@@ -263,7 +264,8 @@ impl NetBackoff<TypeConfig> for PeerClient {
 
 impl NetVote<TypeConfig> for PeerClient {
     async fn vote(&mut self, request: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
-        // This node has voted for itself, which must not count while the last leader may read.
+        // This node has voted for itself. It must not ask for votes while the last leader may still rely on
+        // this node's promise.
         self.network.leadership.hold_vote(request.vote.leader_id).await;
 
         let mut client = self.urgent_client();
@@ -306,8 +308,9 @@ impl NetSnapshot<TypeConfig> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError> {
-        // Raft treats the answer to a snapshot like the answer to a heartbeat, but the peer promises nothing
-        // with it. So the answer is held back until it is too old to prove a lease.
+        // Raft counts the answer to a snapshot towards the leader lease, like the answer to a heartbeat. But
+        // the peer makes no promise with this answer. So it is held back until it is too old to count for the
+        // lease.
         let leadership = &self.network.leadership;
         let lease = leadership.with(|machine| machine.lease.stated());
         let lease_over = tokio::time::sleep(leadership.timer_for(lease));

@@ -38,7 +38,8 @@ pub enum PeerError {
     /// No connection: the peer has seen nothing. Safe to repeat, there or elsewhere.
     #[error("the node cannot be reached: {0}")]
     NotSent(String),
-    /// The peer, or its view of the membership, said no before it did anything. Safe to repeat elsewhere.
+    /// The peer refused the request before it did anything, for example because it does not know this node as a
+    /// member. Safe to repeat elsewhere.
     #[error("the node refused: {0}")]
     Refused(String),
     /// The request went out and no certain answer came back: it may have been done.
@@ -71,7 +72,7 @@ impl Peers {
         Ok(self.check_answer(node_id, answered)?.into_inner())
     }
 
-    /// Takes transactions to the leader that they are for.
+    /// Sends transactions to the leader that they were planned for.
     pub async fn propose(
         &self,
         node_id: u64,
@@ -220,8 +221,8 @@ impl Peers {
         deadline: Instant,
     ) -> Result<Standing, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
-        // The deadline gets no grace period, because a survey always waits in full for the nodes that are
-        // gone.
+        // The deadline is not extended for long links. Standings are exchanged with all members at once, and
+        // each such round waits until the deadline for the nodes that are gone.
         let answered = tokio::time::timeout_at(deadline, client.exchange_standings(own)).await;
         Ok(self.check_answer(node_id, answered)?.into_inner())
     }
@@ -242,7 +243,7 @@ impl Peers {
             .max_encoding_message_size(CALL_MESSAGE_BYTES_MAX)
     }
 
-    /// Awaits `call` until `deadline`, plus the grace for long links, and classifies a failure.
+    /// Awaits `call` until `deadline`, which is extended on long links, and classifies a failure.
     async fn await_answer<T>(
         &self,
         node_id: u64,

@@ -2,11 +2,13 @@
 //! nodes what they remember of it (I12).
 //!
 //! A data directory that was replaced by an older copy of itself is intact, so the node cannot notice that
-//! alone. Each node counts its starts and tells them to the others, which keep the count on disk, beside what
-//! they heard of its progress; the leader knows what the node acknowledged. If another node remembers more
-//! than the starting node has, that node has lost votes and entries, and must not use its ID again. Members
-//! that it does not reach now check it at their first contact ([`crate::roster::incarnation`]). The limits of this
-//! check stand in `node/docs/internals/rejoining.md`.
+//! alone. So each node counts its starts, and tells the count to the others. They keep it on disk, together
+//! with the progress that the node has reported. The leader also knows which entries the node has acknowledged.
+//!
+//! If another node remembers more than the starting node has, the starting node may have lost votes and
+//! entries, and must not use its ID again. Members that it cannot reach now make the same check at their first
+//! contact ([`crate::roster::incarnation`]). The limits of this check are described in
+//! `node/docs/internals/rejoining.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,7 +35,7 @@ const ROLLBACK_CHECK_PAUSE: Duration = Duration::from_millis(25);
 /// `patience` is how long the first answer may take. The remaining members have [`ROLLBACK_CHECK_WAIT`] from
 /// then on.
 pub async fn ask(peers: &Peers, own: Incarnation, others: Vec<u64>, patience: Duration) -> Option<Rejection> {
-    // All members share one deadline, which their answers move.
+    // All requests share one deadline. The first answer brings it forward.
     let deadline = Mutex::new(Instant::now() + patience);
     let deadline = &deadline;
     let request = RecallRequest { starts: own.progress.starts, start_id: own.start_id };
@@ -73,7 +75,8 @@ pub(crate) fn answer(
     request: RecallRequest,
 ) -> RecallResponse {
     let mut heard = book.heard(peer);
-    // The peer asks again because the first answer was lost. Its present start must not count against it.
+    // The peer's present start may be recorded already, as when it asks again after a lost answer. That start
+    // must not count against it.
     if heard.start_id == request.start_id {
         heard.starts = heard.starts.saturating_sub(1);
     }

@@ -169,8 +169,8 @@ pub async fn receive(
     fed?;
     let snapshot = written?.ok_or_else(|| Status::cancelled("the snapshot ended early"))?;
 
-    // Check the sender once more. Verifying the data of earlier attempts can take minutes, and no part need
-    // follow it.
+    // Check the sender once more. Verifying the data of earlier attempts can take minutes, and there may have
+    // been no further part, and so no check, since then.
     check_sender(None)?;
     raft.install_full_snapshot(vote, snapshot.into_snapshot())
         .await

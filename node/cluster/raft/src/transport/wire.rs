@@ -72,8 +72,8 @@ pub fn vote_request_to_proto(request: &VoteRequest) -> peer::VoteRequest {
     }
 }
 
-/// Decodes a vote request, and drops its claim of a handover, which may be from an earlier handover. See
-/// `promise.rs` in `conclave-consensus`.
+/// Decodes a vote request. If the request claims to be part of a handover, that claim is dropped, because it
+/// may be left over from an earlier handover. See `promise.rs` in `conclave-consensus`.
 pub fn vote_request_from_proto(request: &peer::VoteRequest) -> Result<VoteRequest, ConvertError> {
     let vote = required_vote(request.vote.as_ref(), "vote_request.vote")?;
     Ok(VoteRequest::new(vote, request.last_log_id.as_ref().map(log_id_from_proto)))

@@ -5,14 +5,14 @@
 //! leader's time, whatever its own wall clock says. Time never runs backwards here.
 //!
 //! The right time is the time that the wall clocks of most members agree on ([`Agreement`]). If the cluster's
-//! time is behind it, it is set forward. If it is ahead, it runs slower until it is right. Until a node knows
-//! of an agreement, it goes by the earliest clock that it has heard of: a time that is too early corrects
-//! itself, while a time that is too late expires records too early. Timestamps of other systems, such as
-//! those in the tokens of an identity provider, are judged by the agreed time itself
-//! ([`ClusterClock::agreed_ms`]).
+//! time is behind, it is set forward. If it is ahead, it runs slower until it is right. Until a node knows of
+//! an agreement, it goes by the earliest clock that it has heard of: a time that is too early corrects itself,
+//! while a time that is too late expires records too early. Timestamps of other systems, such as those in the
+//! tokens of an identity provider, are judged by the agreed time itself ([`ClusterClock::agreed_ms`]).
 //!
-//! All clocks may be wrong together. So a jump of hours is ignored for some minutes, and one beyond the [`JumpLimit`] is followed
-//! only by [`ClusterClock::accept_jump`].
+//! All clocks may be wrong together. So if there is a [`JumpLimit`], a sudden jump of more than half an hour is
+//! ignored for some minutes. A jump beyond the limit takes effect only when [`ClusterClock::accept_jump`] is
+//! called.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,8 +42,8 @@ const STEADY_TOGETHER: Duration = Duration::from_secs(10);
 /// How long a single clock must have been steady before the time is set forward to it. A clock that is not
 /// compared with others may have been set by mistake.
 const STEADY_ALONE: Duration = Duration::from_secs(300);
-/// If running clocks jump ahead by more than this, the jump is ignored for [`STEADY_ALONE`], however many
-/// clocks agree.
+/// If the clocks of running nodes jump ahead by more than this, the jump is ignored for [`STEADY_ALONE`],
+/// however many clocks agree. This applies only if there is a [`JumpLimit`].
 const SUDDEN_MS: u64 = 30 * 60 * 1_000;
 /// For how long a member's clock counts after it was heard.
 const HEARD_AGE_MAX: Duration = Duration::from_secs(60);
@@ -92,7 +92,8 @@ struct State {
     anchor: Anchor,
     agreed: Option<Agreed>,
     limit: Option<JumpLimit>,
-    /// When the clocks were last no more than [`SUDDEN_MS`] ahead.
+    /// The steady clock's reading when the wall clocks were last at most [`SUDDEN_MS`] ahead of the cluster's
+    /// time.
     near_at: Option<Duration>,
     /// The time that the clocks agree on, while their sudden jump is ignored.
     ignored: Option<Moment>,
@@ -104,7 +105,8 @@ struct State {
 #[derive(Clone, Copy, Default)]
 struct Anchor {
     from: Moment,
-    /// Whether the time came from a leader of this run, and not from this node's wall clock or disk.
+    /// Whether a leader has given or decided the time since this node started. If not, the time rests only on
+    /// wall clocks and on this node's disk.
     led: bool,
     /// Whether the time runs slower, because it was ahead of the agreed time.
     slowed: bool,
@@ -158,7 +160,8 @@ impl ClusterClock {
         }
         state.anchor.led = true;
 
-        // If the leader's time has come near the ignored clocks, their jump is no longer ignored.
+        // If the leader's time is now close to the wall clocks whose jump was being ignored, accept those
+        // clocks as the agreed time.
         if let Some(from) = state.ignored.take_if(|clocks| clocks.time_at(now) <= time_ms + SUDDEN_MS) {
             state.agreed = Some(Agreed { from, since: now });
         }
@@ -167,8 +170,8 @@ impl ClusterClock {
     /// Records another member's wall clock from an answer that has just arrived. 0 means that the member
     /// reported no clock.
     ///
-    /// Nothing is added for the answer's way back. The request may have taken nearly all of a slow round
-    /// trip, and only a time that is too early corrects itself.
+    /// Nothing is added for the time that the answer was under way, because that time is unknown. A guess could
+    /// be too long, and only a time that is too early corrects itself.
     pub fn hear(&self, node_id: u64, wall_ms: u64) {
         if wall_ms > 0 {
             self.state.lock().heard.insert(node_id, Moment { time_ms: wall_ms, at: (self.steady)() });
@@ -213,8 +216,8 @@ impl ClusterClock {
     /// Returns the time that most members' wall clocks agree on, in Unix milliseconds, for checking
     /// timestamps that other systems have set.
     ///
-    /// If no agreement is known, returns the cluster's time `cluster_ms`, or the earliest known clock if even
-    /// that is ahead by more than the jump limit.
+    /// If no agreement is known, returns the cluster's time `cluster_ms`. But if even the earliest known wall
+    /// clock is ahead of `cluster_ms` by more than the jump limit, returns that clock's time.
     pub fn agreed_ms(&self, cluster_ms: u64) -> u64 {
         let state = self.state.lock();
         let now = (self.steady)();
@@ -300,8 +303,8 @@ impl ClusterClock {
 }
 
 impl State {
-    /// Returns the cluster's time at the steady time `now`. Slowed time does not lose more than its lead over
-    /// the agreed time.
+    /// Returns the cluster's time at the steady time `now`. While the time runs slower, it is never slowed to
+    /// below the agreed time.
     fn time_ms(&self, now: Duration) -> u64 {
         let Anchor { from, slowed, .. } = self.anchor;
         let at_speed = from.time_at(now);
@@ -333,8 +336,8 @@ impl State {
     fn agree(&mut self, agreed_ms: u64, together: bool, now: Duration) {
         let time_ms = self.time_ms(now);
 
-        // If there is a jump limit, a sudden jump is ignored until `STEADY_ALONE` after the clocks were last
-        // near.
+        // If there is a jump limit, a sudden jump is ignored for `STEADY_ALONE`. That time counts from when the
+        // wall clocks were last close to the cluster's time.
         let was_ignored = self.ignored.take().is_some();
         let ignored_since = if was_ignored { self.near_at } else { None };
         let was_near_lately = self.near_at.is_some_and(|at| now.saturating_sub(at) < STEADY_ALONE);
@@ -345,7 +348,7 @@ impl State {
             return;
         }
 
-        // An agreement keeps its age for as long as the clocks run on steadily.
+        // `since` stays the same for as long as the agreed time runs on without a jump.
         let since = match &self.agreed {
             Some(agreed) if agreed.from.time_at(now).abs_diff(agreed_ms) <= SLACK_MS => agreed.since,
             _ => ignored_since.unwrap_or(now),
