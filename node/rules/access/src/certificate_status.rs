@@ -33,12 +33,12 @@ pub const SERIAL_BYTES: usize = 20;
 const RANDOM_BYTES: usize = 9;
 const ENTITY_TAG_BYTES: usize = 6;
 
-/// The certificate of an authority, in DER.
+/// A certificate authority, given by its certificate in DER.
 #[derive(Serialize, Deserialize)]
 pub struct Authority {
     #[serde(with = "hex")]
     pub certificate: Vec<u8>,
-    /// If this certificate renews an earlier one: the certificate of the parent that has signed both.
+    /// If this certificate renews an earlier one: the certificate of the parent CA, which has signed both.
     /// Otherwise empty.
     #[serde(with = "hex")]
     pub renewed_by: Vec<u8>,
@@ -95,8 +95,8 @@ fn put(
     if is_kept(ctx) { stored::put(ctx, txn, &key, segments[0], value, expires_at_ms) } else { Ok(()) }
 }
 
-/// Returns whether a record exists, and makes `guard` require that it is unchanged, because a login may be
-/// planned on a state that lags.
+/// Returns whether a record exists. Also makes `guard` require that the record is unchanged, because a login
+/// may be planned on an outdated view.
 fn exists(ctx: &Context<'_>, guard: &mut Txn, key: &[u8]) -> Result<bool, Error> {
     let stamp = ctx.view.stamp(key)?;
     guard.require(key.to_vec(), stamp.map_or(0, |stamp| stamp.revision));
@@ -150,8 +150,8 @@ pub fn put_withdrawn(
     put(ctx, txn, &[WITHDRAWN, name, fingerprint], authority, expires_at_ms)
 }
 
-/// Returns the withdrawn authorities with this [`name`]. Other authorities may have the same name, so only a
-/// signature says which one is meant.
+/// Returns the withdrawn authorities with this [`name`]. An authority that is not withdrawn may have the same
+/// name, so the caller must check which one has signed a certificate.
 pub fn withdrawn(ctx: &Context<'_>, guard: &mut Txn, name: &str) -> Result<Vec<Authority>, Error> {
     let key = key(ctx, &[WITHDRAWN, name]);
     if exists(ctx, guard, &key)? {
@@ -177,7 +177,7 @@ pub fn issuers(ctx: &Context<'_>, scope: &str) -> Result<Vec<Authority>, Error> 
     load_below(ctx.view, ctx.barrier, &key(ctx, &[ISSUERS, scope]), ctx.now_ms)
 }
 
-/// Masks or unmasks the tags, so that nobody else can tell which certificates one person got.
+/// Masks or unmasks the tags in a serial number, so that only the cluster can tell which certificates one person got.
 fn toggle_mask(barrier: &Barrier, serial: &mut [u8; SERIAL_BYTES]) {
     let (random, tags) = serial.split_at_mut(RANDOM_BYTES);
     // The zero byte keeps this hash apart from those of tokens, none of which begins with it.
@@ -187,8 +187,12 @@ fn toggle_mask(barrier: &Barrier, serial: &mut [u8; SERIAL_BYTES]) {
     }
 }
 
-/// Writes the tags into a random serial number. Each tag is the beginning of the key that a [`Revocation`] of
-/// the entity or the credential would have. If `is_held`, the certificate ends with the maker's entity.
+/// Writes two tags into a random serial number: one for the maker's entity, and one for the maker's credential.
+/// Each tag is the beginning of the keyed hash under which a [`Revocation`] of that entity or credential would
+/// be stored.
+///
+/// `is_held` says that the entity is also the certificate's holder, so that its offboarding ends the
+/// certificate.
 pub fn tag_serial(ctx: &Context<'_>, serial: &mut [u8; SERIAL_BYTES], maker: &Maker, is_held: bool) {
     // The lowest bit of the random part carries `is_held`.
     serial[RANDOM_BYTES - 1] = (serial[RANDOM_BYTES - 1] & !1) | u8::from(is_held);

@@ -20,7 +20,7 @@ const MS_PER_S: u64 = 1_000;
 /// What a method has verified about a caller.
 pub struct Accepted<'a> {
     pub origin: LoginOrigin,
-    /// The caller's name, which follows the mount's in the token's display name; may be empty.
+    /// The caller's name, which may be empty. The token's display name is the mount's name followed by this.
     pub display_name: &'a str,
     pub meta: BTreeMap<String, String>,
     /// The metadata that is kept with the entity's alias.
@@ -49,21 +49,21 @@ pub struct TokenTerms {
     pub entry: TokenEntry,
     /// The token's entity, as it will be when this login has been committed.
     pub who: ResolvedEntity,
-    /// The login creates the entity.
+    /// Whether the login creates the entity.
     pub is_new: bool,
-    /// The login updates the entity's external groups.
+    /// Whether the login updates the entity's external groups.
     pub reports_groups: bool,
     /// Warnings about the token, for its holder.
     pub warnings: Vec<String>,
-    /// Marks the codes and states of the login as used. These writes are committed even if the
-    /// login is refused because a second factor is missing or wrong.
+    /// The writes that mark the login's single-use proofs as used, such as an OIDC `state`. They are committed
+    /// even if the login is refused because a second factor is missing or wrong.
     pub spent: Txn,
     /// The index in the transaction's preconditions at which the login method's own preconditions begin.
     pub own_from: usize,
 }
 
-/// Accepts a login. `Method::login` has its token created by `issue`, once MFA is satisfied. The
-/// method adds its own writes to the transaction, so that all of them are committed together.
+/// Accepts a login. The token is not created yet: `issue` does that once MFA is satisfied. The method adds its
+/// own writes to the transaction, so that all of them are committed together.
 ///
 /// # Errors
 /// [`Error::Denied`]: the client's address is not allowed. [`Error::Invalid`]: the policies include
@@ -135,8 +135,8 @@ pub fn plan_login(
 pub(crate) fn issue(ctx: &mut Context<'_>, mut plan: Plan, terms: TokenTerms) -> Result<PlanOutcome, Error> {
     let TokenTerms { mut entry, who, is_new, reports_groups, warnings, .. } = terms;
     match check_rules(ctx, &entry.policies, &who.policies) {
-        // The login has proven the groups, so they are committed although it is refused: what they deny must
-        // hold for the person's other logins and tokens.
+        // The login is refused, but the groups that it has reported are committed anyway. The denials in these
+        // groups' policies must also apply to the person's other logins and tokens.
         Err(refusal @ Error::Invalid(_)) if reports_groups && !is_new => {
             return Ok(PlanOutcome::Denied(plan.txn, refusal));
         }

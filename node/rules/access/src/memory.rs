@@ -11,7 +11,8 @@ use quick_cache::{Equivalent, Weighter};
 const TEXT_OVERHEAD_BYTES: usize = 40;
 /// The memory that an entry of a cache takes beyond its contents.
 const ENTRY_OVERHEAD_BYTES: usize = 200;
-/// A cache is split into shards of at least 32 times this size. An entry must fit into one shard.
+/// The size of an entry that the cache library is told to expect. The library splits a cache into shards of at
+/// least 32 expected entries, and an entry must fit into one shard.
 const LARGE_ENTRY_BYTES: usize = 64 * 1024;
 
 /// Returns the memory that these texts take together.

@@ -213,8 +213,8 @@ impl LoginMethods {
         Ok(([unchanged].into_iter().chain(checked).collect(), Some(params)))
     }
 
-    /// Whether the user or role of a token's login is known to give other policies by now, or to admit the
-    /// login no longer.
+    /// Whether the user or role that a token logged in with now gives other policies, or would refuse the
+    /// login. Returns false if that cannot be determined.
     pub fn is_outdated(self, ctx: &Context<'_>, entry: &TokenEntry) -> bool {
         let Some(origin) = &entry.login else { return false };
         // Where policies depend on another system's groups, only a new login could tell.
@@ -232,8 +232,8 @@ impl LoginMethods {
     }
 }
 
-/// The settings for renewing the token of a login: those of its user or role, which must still be
-/// the one that the token was created by.
+/// The settings for renewing the token of a login: the current settings of the user or role that the token was
+/// issued for.
 pub struct RenewalTerms {
     pub unchanged: Precondition,
     /// The current token settings.

@@ -32,7 +32,8 @@ pub struct OldCidrs {
     bound_cidrs: Deferred<Vec<String>>,
 }
 
-/// All but `policies`, which every method has. A value is checked only if the method has its name, and the current one is absent.
+/// All deprecated fields except `policies`, which every login method has. A field's value is checked only if
+/// the login method accepts that name, and the field with the current name is absent.
 #[derive(Request)]
 pub struct AllOldFields {
     #[api(flatten)]

@@ -47,10 +47,10 @@ pub struct TokenRequest {
     /// Policies of the tokens.
     #[api(drop_blanks)]
     token_policies: Option<Vec<String>>,
-    /// Lifetime of a token at first. Default: the mount's.
+    /// The initial lifetime of a token. Default: the mount's.
     #[api(duration)]
     token_ttl: Option<i64>,
-    /// Limit of a token's lifetime, with renewals. Default: the mount's.
+    /// The maximum lifetime of a token, including renewals. Default: the mount's.
     #[api(duration)]
     token_max_ttl: Option<i64>,
     /// A maximum lifetime that is fixed at the login. It applies to periodic tokens too.
@@ -67,7 +67,7 @@ pub struct TokenRequest {
     token_no_default_policy: Option<bool>,
     /// Networks from which clients may log in and use their tokens.
     token_bound_cidrs: Option<Vec<String>>,
-    /// A token works only from the address that has logged in.
+    /// Whether a token works only from the address that has logged in.
     token_strictly_bind_ip: Option<bool>,
     /// Older name of `token_policies`.
     #[api(drop_blanks)]
@@ -128,7 +128,7 @@ pub enum ConfiguredTokenKind {
 }
 
 impl ConfiguredTokenKind {
-    /// Parses `token_type`. The default may also be written as a mount's default is.
+    /// Parses `token_type`. `default-service`, which is how mounts spell their default, is accepted for `default`.
     fn parse(given: &OneOf<Self>) -> Option<Self> {
         if given.as_str() == TokenKindSetting::DefaultService.name() {
             return Some(Self::Default);
@@ -252,7 +252,7 @@ pub fn policies_of(given: &[String]) -> Result<Vec<String>, Error> {
 /// Parses networks and single addresses.
 ///
 /// # Errors
-/// [`Error::Invalid`]: there are too many, or one is neither.
+/// [`Error::Invalid`]: there are too many entries, or an entry is neither a network nor an address.
 pub fn nets(given: &[String], field: &str) -> Result<Vec<IpNet>, Error> {
     if given.len() > CIDRS_MAX {
         return Err(Error::invalid(format!("{field} has at most {CIDRS_MAX} entries")));

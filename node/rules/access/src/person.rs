@@ -36,7 +36,7 @@ fn user_params(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<To
 }
 
 /// Returns everybody whom `typed` may mean. It can be the ID or name of an entity, a login name, or
-/// `MOUNT/NAME`. Each match is keyed by a text that means only that person.
+/// `MOUNT/NAME`. The key of each match is an unambiguous name for that person.
 pub fn matches<'a>(
     ctx: &Context<'_>,
     mounts: &'a MountTable,

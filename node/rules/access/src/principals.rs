@@ -178,7 +178,8 @@ fn put_generations<'n>(
     for (name, holder) in taken {
         let mut generations = changed.remove(&name.key()).map_or_else(|| name.generations(ctx), Ok)?;
         if generations.since == generations.releases {
-            // On a state that lags, the name may have been taken and released unseen.
+            // Nothing has to be written. But the view may be outdated, and the name may have been taken and
+            // released since, so require the record.
             require(ctx, txn, &name.key())?;
             continue;
         }
@@ -231,7 +232,7 @@ fn held_names(ctx: &Context<'_>, writes: &[Write]) -> Result<HeldNames, Error> {
         } else if Kind::TokenRole.matches(&write.key) {
             held.extend(path()?.map(|name| (Name::TokenRole(name), String::new())));
         } else if Kind::MappedUser.matches(&write.key) {
-            // The user lives in another system, and keeps their name without this record.
+            // An LDAP or GitHub user exists in another system, so deleting this record does not release their name.
         } else if Method::ALL.into_iter().any(|method| subject_kind(method).matches(&write.key)) {
             held.extend(path()?.map(|name| (Name::Subject(name), String::new())));
         }
@@ -261,7 +262,8 @@ fn regions(ctx: &Context<'_>) -> Result<(String, BTreeMap<String, String>), Erro
 /// A statement of a caller's policy, and one thing that it matches.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Match {
-    /// The first field, so that denials are sorted first and named first in warnings.
+    /// Whether the statement allows. This is the first field, so that denials are sorted first and named first
+    /// in warnings.
     allows: bool,
     policy: String,
     statement: usize,
@@ -331,9 +333,9 @@ fn split_login<'a>(settings: &'a CloudApis, kind: &str, name: &'a str) -> Option
     }
 }
 
-/// Binds the names in a resource policy that replaces the text `earlier`, which may be empty. A name that is
-/// in both policies stays bound to its former holder until somebody else has taken it, so that editing a
-/// policy does not open it to a future holder of the name.
+/// Binds the names in a resource policy that replaces the text `earlier`, which may be empty. A released name
+/// that is in both policies keeps its old binding as long as nobody else has taken the name. So editing a
+/// policy does not open it to a future holder of that name.
 pub fn bind(
     ctx: &Context<'_>,
     earlier: &str,
@@ -466,7 +468,7 @@ fn references(
     let mut found = Vec::new();
     for statement in &document.statements {
         let reaches = match secret {
-            // A secret's own denial holds under any ARN.
+            // A denial in a secret's resource policy applies whatever the secret's ARN is.
             Some((mount, _)) => statement.effect == Effect::Deny || statement.reaches(&settings, mount),
             None => {
                 !statement.is_about_secrets()

@@ -27,13 +27,14 @@ pub struct PathProperties {
     pub root_protected: bool,
     /// See [`Access::canonical_path`].
     pub canonical_path: Option<String>,
-    /// A write needs `create` if nothing is stored there yet.
+    /// Whether a write needs `create` if nothing is stored at the path yet.
     pub distinguishes_create: bool,
-    /// The path needs no token, so policies do not apply.
+    /// Whether the path needs no token, so that policies do not apply.
     pub is_open: bool,
 }
 
-/// Returns the scope of an access for a caller, as Vault's request or as the named action of AWS.
+/// Returns the scope of a caller's access. The access is treated as the AWS action if one is given, and
+/// otherwise as a request to Vault's API.
 pub type ScopeResolver<'a> =
     &'a dyn Fn(&Caller, &ResolvedPath<'_>, &Access<'_>, Option<Action>) -> Result<Scope, Error>;
 
@@ -205,7 +206,8 @@ pub fn explain(
             return Ok(open_path());
         }
         let explain = |access: Access<'_>| {
-            // Statements judge the members of AWS's request, and rules the parameters of Vault's.
+            // Statements test the fields of the AWS request. Path rules test the parameters of the equivalent
+            // Vault request.
             let scope = (paths.scope)(caller, &resolved, &access, action)?;
             let parameters = equivalent.as_ref().map_or(access.parameters, |request| request.parameters);
             Ok::<_, Error>(caller.explain(&Access { parameters, ..access }, &scope))

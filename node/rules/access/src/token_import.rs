@@ -113,7 +113,8 @@ impl TokenImport<'_> {
         let was_here = item.is_known
             || imported::accessor(view, barrier, &hash)?.is_some_and(|known| known == given.accessor);
         let indexed = imported::hash(view, barrier, &given.accessor)?;
-        // The token's count of uses here has expired with its record, so it may have been used up.
+        // The token had limited uses, and the count of its uses here was lost when its record expired. So it
+        // may have been used up.
         let may_be_used_up = item.is_known && given.num_uses > 0;
         if (was_here && indexed.is_none()) || may_be_used_up || given.expires_ms <= now_ms {
             return Ok(Outcome::Ended);
@@ -147,7 +148,8 @@ impl TokenImport<'_> {
         Ok(Outcome::Brought(mark))
     }
 
-    /// Checks that the caller has rights with which they could get such a token by other routes too.
+    /// Checks that the import gives the caller nothing new: their rights must let them get such a token by
+    /// other routes too.
     fn check_rights(self, entry: &TokenEntry, is_login: bool) -> Result<(), Error> {
         if self.caller.entry.kind == TokenKind::Batch || self.caller.entry.uses_left > 0 {
             return Err(Error::refused("batch tokens and tokens with limited uses cannot import tokens"));
@@ -262,7 +264,8 @@ impl ForeignToken {
                 lease_name: lease_name.to_owned(),
                 envelope_key: self.envelope_key.clone(),
             })),
-            // A future date is capped, because revocations spare credentials that are dated after them.
+            // A creation time in the future is capped at now. Otherwise the token would escape revocations,
+            // which cover only credentials that were created before them.
             ..TokenEntry::new(self.accessor.clone(), policies, path, self.created_ms.min(now_ms))
         };
 
@@ -328,8 +331,8 @@ fn update(
     let mut entry = (*here.entry).clone();
     let mut expires_ms = here.expires_at_ms;
 
-    // The policies can change between imports: in a namespace, a policy's name is qualified while there is no
-    // such policy.
+    // The names of the policies can change between imports: for a token from a namespace, a name depends on
+    // whether the policy exists.
     entry.policies = policies;
 
     // The later renewal wins.

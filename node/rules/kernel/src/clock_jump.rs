@@ -1,8 +1,8 @@
 //! A clock jump: the nodes' wall clocks are days ahead of the cluster's time. Either the clocks are wrong, or
 //! all nodes were off for that long.
 //!
-//! Until it is settled which, nothing is deleted because of the clocks, but a credential that has expired by
-//! the clocks is refused.
+//! The jump is *pending* until it is settled which of the two has happened. Meanwhile a credential that has
+//! expired by the wall clocks is refused, but nothing is deleted because of them.
 
 /// A pending clock jump. The default means that there is none.
 #[derive(Debug, Clone, Copy, Default)]

@@ -51,7 +51,8 @@ impl fmt::Display for CloudOperation {
     }
 }
 
-/// Paths of mounts end in a slash, as `Mount::path` has them. No two regions have the same mount, so a secret has one ARN.
+/// The settings of the clouds' APIs. Paths of mounts end in a slash, as `Mount::path` has them. No two regions
+/// have the same mount, so a secret has one ARN.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Request, Response)]
 #[serde(default)]
 #[api(settings)]

@@ -21,7 +21,8 @@ pub enum Effect {
     Request(ExternalRequest),
     /// Hashes a password, which takes too long for the threads that answer requests.
     PasswordHash(PasswordWork),
-    /// Generates an RSA key, which takes up to seconds. As an effect, it is done once however often the request is decided.
+    /// Generates an RSA key, which takes up to seconds. Being an effect, this is done only once, even if the
+    /// request is decided several times.
     RsaKey { bits: usize },
     /// Changes another system. Only the leader runs this effect.
     Change(Box<ExternalChange>),

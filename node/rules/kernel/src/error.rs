@@ -3,7 +3,8 @@
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The caller's input is wrong; the message says how to correct it, and never repeats a value.
+    /// The request is wrong, or cannot be carried out in the present state. The message says what to correct,
+    /// and never repeats a value.
     #[error("{0}")]
     Invalid(String),
     /// The caller is not known or not allowed.
@@ -25,7 +26,7 @@ pub enum Error {
     /// The path exists but does not support this operation.
     #[error("unsupported operation")]
     Unsupported,
-    /// The request as a whole is too large.
+    /// The request, a record that it would write, or its response exceeds a size limit.
     #[error("{0}")]
     TooLarge(String),
     /// A server outside the cluster failed to do something that the response depends on.
@@ -34,7 +35,8 @@ pub enum Error {
     /// A lease-count quota is reached. Only the caller may see the path.
     #[error("lease count quota exceeded")]
     LeaseQuota { quota: String, path: String },
-    /// A sealed record cannot be opened: it is damaged, or stored under the wrong key.
+    /// Stored data cannot be used. For example, a record is damaged, needs a key that this node lacks, was
+    /// written by a later release, or contradicts another record.
     #[error("a stored record failed authentication: {0}")]
     Corrupt(String),
     #[error(transparent)]
@@ -57,8 +59,9 @@ impl From<conclave_schema::Invalid> for Error {
     }
 }
 
-/// The state could not be read: the disk failed or a checksum did not match. The message never contains a
-/// record's content.
+/// The view could not serve a read. For example, the disk failed, a checksum did not match, or the decision
+/// takes too long for its thread and must be repeated on another. The message never contains a record's
+/// content.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the stored state cannot be read: {0}")]
 pub struct ViewError(pub String);

@@ -77,8 +77,8 @@ impl Work {
         }
     }
 
-    /// Returns the name of the list for this kind of work. In keys, the name takes the place of a lease
-    /// owner.
+    /// Returns the name of the list for this kind of work. The lists are stored as `Kind::LeaseOwner`, with
+    /// this name as the owner.
     fn list_name(self) -> &'static str {
         match self {
             Self::Revocation => "irrevocable",
@@ -118,10 +118,10 @@ pub fn list(
 ) -> Result<(), Error> {
     let is_old = ctx.now_ms.saturating_sub(failure.since_ms) >= SHOWN_AFTER_MS;
     let (needs_write, expires_ms) = match work {
-        // This entry never expires, so it is written only once.
+        // The entry of a revocation that has failed this often never expires, so it is written only once.
         Work::Revocation if failure.times >= FAILURES_SHOWN => (failure.times == FAILURES_SHOWN, 0),
-        // All other entries expire. That includes a revocation that is listed only for its age, because an
-        // earlier release would not take it off the list.
+        // All other entries expire. That includes a revocation that is listed only because it has been failing
+        // for long: an earlier release would not remove its entry when the revocation succeeds.
         _ => (is_old || failure.times >= work.failures_shown(), ctx.now_ms.saturating_add(FORGOTTEN_MS)),
     };
     if !needs_write {

@@ -6,7 +6,7 @@ use crate::time::time_text;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Finding {
-    /// A stable identifier, by which scripts can ignore this kind of finding.
+    /// A stable identifier, by which scripts can filter out this kind of finding.
     pub code: String,
     pub problem: String,
     /// The affected nodes. Empty if the finding is about the whole cluster.
@@ -18,7 +18,7 @@ pub struct Finding {
     /// finding.
     #[serde(skip)]
     pub objects: Vec<String>,
-    /// When the problem takes effect, if that is known. A message names the earliest findings first.
+    /// When the problem takes effect, if that is known. Messages to receivers list the findings in this order.
     #[serde(skip)]
     pub due_ms: Option<u64>,
 }

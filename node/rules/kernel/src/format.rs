@@ -15,7 +15,7 @@ pub const GRANTS: u32 = 9;
 pub const OUTBOX: u32 = 9;
 /// Introduced `rotator=random`.
 pub const RANDOM_ROTATION: u32 = 9;
-/// Introduced people who are held back, several aliases at one mount, `jwks_pairs`, and public OIDC clients.
+/// Introduced the policy `held back`, several aliases at one mount, `jwks_pairs`, and public OIDC clients.
 pub const IMPORTED_LOGINS: u32 = 9;
 /// Introduced former names of projects and environments, and previews.
 pub const PROJECT_INDEX: u32 = 9;
@@ -23,7 +23,8 @@ pub const PROJECT_INDEX: u32 = 9;
 pub const KEYS: u32 = 9;
 /// Introduced the identities of shares, the authors of copied values, and narrower rights in previews.
 pub const IDENTITIES: u32 = 10;
-/// Introduced invitations to teams. An earlier release would take one without projects for an administrator's.
+/// Introduced invitations to teams. An earlier release would mistake an invitation that names no project for an
+/// invitation of an administrator.
 pub const TEAM_INVITATIONS: u32 = 10;
 /// Introduced the topic `changes` of receivers.
 pub const CHANGE_MESSAGES: u32 = 10;

@@ -17,8 +17,9 @@ pub struct Item<'a> {
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The item is now in this cluster. The text is a mark by which a later run tells whether the item was
-    /// changed here. The mark may be empty.
+    /// The item is now in this cluster. The text is a *mark*, which the journal stores and passes to the next
+    /// run. By it, that run can tell what has changed since, here or at the other server. The mark may be
+    /// empty.
     Brought(String),
     /// The item has expired, or was revoked or deleted in this cluster, and is not revived.
     Ended,

@@ -10,11 +10,12 @@ const CHAIN_MAX: usize = 12;
 /// earlier releases. The serialized field names are short because logins store a maker.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Maker {
-    /// Entity of the token that made the credential, or if that token has none, the entity of the token's own
-    /// maker. Empty if there is none.
+    /// The entity of the token that made the credential. If that token has no entity, this is the entity of the
+    /// token's own maker. Empty if neither has one.
     #[serde(rename = "e", default, skip_serializing_if = "String::is_empty")]
     pub entity_id: String,
-    /// Other entities that made the services' credentials in the chain, and so could have used them.
+    /// The other entities that made credentials in the chain, such as a service's secret ID, and so could have
+    /// used them.
     #[serde(rename = "b", default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_entity_ids: Vec<String>,
     /// A human-readable name of the maker.

@@ -70,7 +70,7 @@ pub struct Object {
     pub requires: Vec<String>,
     /// The object's own version number, or 0 if the history numbers its versions.
     pub version: u64,
-    /// The built-in object that applied before anybody wrote this one. It becomes version 0 of the history.
+    /// The built-in default that applied before this object was first written. It becomes version 0 of the history.
     pub built_in: Option<Box<Self>>,
 }
 

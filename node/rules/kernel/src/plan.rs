@@ -131,8 +131,8 @@ impl<T> From<Plan<T>> for PlanOutcome<T> {
     }
 }
 
-/// What a handler can return: a [`Reply`], a [`Plan`] or a [`PlanOutcome`]. A row of a table takes its
-/// description of the response from this type.
+/// What a handler can return: a [`Reply`], a [`Plan`] or a [`PlanOutcome`]. An endpoint's row takes the
+/// description of its response from this type.
 pub trait Planned {
     /// The description of the reply's `data`.
     const RESPONSE: Option<&'static Schema>;
@@ -219,7 +219,7 @@ pub struct Reply<T = Undeclared> {
     /// The names of each renamed secret that this reply was read from, for the rules of caches.
     pub renamed_paths: Vec<PathNames>,
     /// Whether this plan does only a part of the request. Once the part is committed, the request is decided
-    /// again if time remains. Otherwise this reply is sent.
+    /// again. If no time remains for that, this reply is sent.
     pub has_more_steps: bool,
     /// Makes the reply contravariant in `T`, so that a reply that was made from borrowed data can be returned
     /// as a reply of the `'static` type.

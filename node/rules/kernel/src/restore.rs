@@ -1,7 +1,8 @@
 //! How records merge when a backup is restored into a cluster that has gone on since.
 //!
-//! The *restored* state begins as the backup. Before it is served, each record in which it differs from the *present* state is
-//! merged by the rule of its type. `node/docs/internals/record-classes.md` has the reasons.
+//! The *restored* state begins as the backup. Each record in which it differs from the *present* state is
+//! merged by the rule of its type. Then comes the *switch*, from which on the restored state is served.
+//! `node/docs/internals/record-classes.md` has the reasons.
 
 use conclave_proto::log::Txn;
 use serde::Serialize;
@@ -15,8 +16,8 @@ use crate::stored::{self, Stored};
 use crate::time::time_text;
 use crate::view::{Record, View};
 
-/// Maximum time for which settings are kept in order to revoke leases that a restore has ended. The limit is
-/// needed because their mount may be gone.
+/// Maximum time for which a restore keeps the settings that are needed to revoke the leases that it has ended.
+/// These settings must expire, because the mount that would delete them may be gone.
 pub const CARRIED_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
 
 /// What a restore does with the records of a type. Only [`Merge::With`] decrypts them.
@@ -67,8 +68,8 @@ pub struct Difference<'a> {
     /// although they had not ended.
     pub present_view: &'a dyn View,
     /// Whether the present record, or its absence, is known to be newer than the restored record. If not, the
-    /// backup is newer or the order is unknown: then the backup's passwords win, and an absent record proves
-    /// nothing. Keys and revocations are kept either way.
+    /// backup is newer or the order is unknown. Then the backup's passwords win, and the absence of a present
+    /// record does not prove that it was deleted. Keys and revocations are kept either way.
     pub is_present_newer: bool,
     /// Counts for the report: an outcome, a name in the plural, and a number.
     pub counts: Vec<(Outcome, &'static str, u64)>,
@@ -102,8 +103,8 @@ impl Difference<'_> {
         }
     }
 
-    /// Returns a new name for the older of two keys that have had the same name in the mount's `area`, and
-    /// adds a warning about that. Every restore chooses the same name.
+    /// For two different keys with the same name in the mount's `area`: returns a new name for the older key,
+    /// and adds a warning about the renaming. Every restore chooses the same name.
     pub fn name_aside(&mut self, ctx: &Context<'_>, area: &str, name: &str, fingerprint: &[u8]) -> String {
         let aside = format!("{name:.200}-restored-{:.8}", ctx.barrier.token_hash(fingerprint));
         let mount = self.mount.map_or("", Mount::path);
@@ -146,8 +147,8 @@ impl Difference<'_> {
     }
 }
 
-/// The decrypted record of one secret, as a superseded site has it and as the present state has it. At least
-/// one of them has the record.
+/// The decrypted record of one secret in two states: the present state, and that of the old site which a
+/// promotion has replaced. At least one of them has the record.
 pub struct SecretPair<'a> {
     pub kind: Kind,
     pub sealed_path: &'a str,

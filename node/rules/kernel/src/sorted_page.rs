@@ -16,7 +16,7 @@ pub const ROWS_MAX: usize = 50_000;
 pub struct PageRequest {
     /// For the next page: the value of `next` in the previous answer.
     after: String,
-    /// The rows of a page, at most 50000. Default: 1000.
+    /// The number of rows in a page, at most 50000. Default: 1000.
     limit: Option<i64>,
 }
 

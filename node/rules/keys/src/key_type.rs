@@ -137,7 +137,7 @@ impl KeyType {
         matches!(self.family(), Family::Aead | Family::Ed25519)
     }
 
-    /// Whether everyone who may read the key gets its public half.
+    /// Whether the key has a public half. Everyone who may read the key gets that half.
     pub fn is_asymmetric(self) -> bool {
         self.signs()
     }

@@ -9,9 +9,10 @@
 //! | P-521 | prehashed input of more than 64 bytes |
 //! | symmetric | XChaCha20, HMAC with SHA-3, OpenPGP's key wrap (which may be AES-192) |
 //!
-//! **An exception to core's purity.** AWS-LC accepts no random source: ECDSA's nonces, and RSA's primes, salts and padding, come
-//! from the system, not from `Context::rng`. So a seeded run does not repeat them. No decision depends on their bytes, and
-//! replicas never make them, so all that is applied stays a function of the log.
+//! **An exception to the purity of the rules.** AWS-LC accepts no random source: ECDSA's nonces, and RSA's
+//! primes, salts and padding, come from the system, not from `Context::rng`. So a seeded run does not repeat
+//! them. No decision depends on their bytes, and replicas never make them, so all that is applied stays a
+//! function of the log.
 
 use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
 use conclave_kernel::Error;

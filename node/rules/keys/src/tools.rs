@@ -17,7 +17,7 @@ const NO_SEAL_ENTROPY: &str = "no seal/entropy augmentation available, using pla
 #[derive(Request)]
 #[api(ignored = "source drbg urlbytes")]
 pub struct RandomRequest {
-    /// How many, unless the path says it; less than 131072. Default: 32.
+    /// The number of bytes, below 131072, unless the path gives it. Default: 32.
     bytes: Deferred<Option<i64>>,
     /// Encoding of the result. Default: `base64`.
     format: OneOf<Format>,

@@ -1,5 +1,4 @@
-//! X.509 certificates (RFC 5280): their signatures, and a CA of the operator's that issues client
-//! certificates.
+//! Signs X.509 certificates (RFC 5280), and issues client certificates with a CA that an operator has supplied.
 
 use conclave_kernel::{Context, Error};
 use jiff::Timestamp;
@@ -101,7 +100,7 @@ pub struct ClientCertificateParams<'a> {
     pub common_name: &'a str,
     /// The client's public key, as `SubjectPublicKeyInfo`.
     pub public_key: &'a [u8],
-    /// Unix milliseconds, by other systems' clocks.
+    /// When the certificate becomes valid, in Unix milliseconds of wall-clock time, not of the cluster's time.
     pub not_before_ms: i64,
     pub not_after_ms: i64,
     /// Overrides the default hash for the CA's key.

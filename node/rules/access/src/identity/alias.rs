@@ -21,8 +21,8 @@ use super::{entity, name, store};
 /// Maximum number of aliases of an entity.
 pub const ALIASES_MAX: usize = 128;
 
-/// Fields of Vault that are accepted and have no effect. They are apart from the request, because a response with
-/// data warns of them.
+/// Fields of Vault that are accepted and have no effect. They are not in the request's own type, so that a
+/// response with data can list them in its warning about ignored fields.
 pub struct IgnoredAliasFields;
 
 impl FieldGroup for IgnoredAliasFields {
@@ -156,7 +156,7 @@ fn change(
         return Err(Error::invalid("another alias has this name at this mount"));
     }
 
-    // Take the alias from its owner, and give the changed one to the same entity or to another.
+    // Remove the alias from its entity. Then add the changed alias to the same entity, or to its new one.
     let mut before = owner.value.clone();
     before.aliases.retain(|own| own.id != alias.id);
     let target = match moves_to {

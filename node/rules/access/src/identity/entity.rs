@@ -49,8 +49,8 @@ pub struct BatchDeleteRequest {
     entity_ids: Vec<String>,
 }
 
-/// Fields of Vault that are accepted and have no effect. They are apart from the request, because a response with
-/// data warns of them.
+/// Fields of Vault that are accepted and have no effect. They are not in the request's own type, so that a
+/// response with data can list them in its warning about ignored fields.
 pub struct IgnoredEntityFields;
 
 impl FieldGroup for IgnoredEntityFields {
@@ -250,7 +250,7 @@ pub(super) fn list_reply<T: Response>(
     Ok(Reply::of(&KeysWithInfo { keys: sort_keys(keys)?, key_info }))
 }
 
-/// Sorts the keys of a list. As in Vault, an empty list is not found.
+/// Sorts the keys of a list. As in Vault, an empty list gives the error "not found".
 pub(super) fn sort_keys(mut keys: Vec<String>) -> Result<Vec<String>, Error> {
     if keys.is_empty() {
         return Err(Error::NotFound);
@@ -259,6 +259,6 @@ pub(super) fn sort_keys(mut keys: Vec<String>) -> Result<Vec<String>, Error> {
     Ok(keys)
 }
 
-/// Deletes what other modules store about the entity with this ID, which is its MFA secrets, in the
-/// transaction that deletes the entity.
+/// Deletes what other modules store about the entity with this ID, such as its MFA secrets. The deletions are
+/// added to the transaction that deletes the entity.
 pub type OnDelete = fn(&Context<'_>, &mut Txn, &str) -> Result<(), Error>;

@@ -19,7 +19,7 @@ const KEPT_MS: u64 = 366 * DAY_MS;
 /// Maximum number of entities that one search finds.
 const FOUND_MAX: usize = 10_000;
 
-/// Records an entity that is deleted or merged. Of its metadata only the roles of its aliases are kept.
+/// Records an entity that is deleted or merged. All metadata is dropped, except for the entry `role` of each alias.
 pub(super) fn put(ctx: &mut Context<'_>, txn: &mut Txn, entity: &Entity) -> Result<(), Error> {
     if ctx.view.format() < format::HISTORY {
         return Ok(());
@@ -49,8 +49,8 @@ pub fn is_offboarded(view: &dyn View, barrier: &Barrier, id: &str) -> Result<boo
     Ok(revocation::load(view, barrier, id)?.is_some())
 }
 
-/// Returns the former entities that `is_meant` accepts. Entities that a restore has removed as newer than its
-/// backup are included, because undoing the restore would bring them back.
+/// Returns the former entities that `is_meant` accepts. The search includes the entities that a restore has
+/// removed because they were newer than its backup: undoing the restore would bring them back.
 pub fn select(ctx: &Context<'_>, is_meant: &dyn Fn(&Entity) -> bool) -> Result<Vec<Entity>, Error> {
     let mut found = Vec::new();
     let mut visit = |entity: Entity| {
@@ -65,7 +65,8 @@ pub fn select(ctx: &Context<'_>, is_meant: &dyn Fn(&Entity) -> bool) -> Result<V
 
     stored::each(ctx.view, ctx.barrier, Kind::FormerEntity, ctx.now_ms, &mut visit)?;
     scan(ctx.view, &rolled_back_key(&plain_key(Kind::Entity)), None, |key, note| {
-        // A note is the record as it was sealed under its own key, or has no content.
+        // A restore leaves a note of each record that it removes. The note is either empty, or a copy of the
+        // record that is still sealed for the record's original key.
         if let Ok(opened) = ctx.barrier.open(&key[1..], &note.sealed)
             && let Ok(EntityRecord::Known(entity)) = serde_json::from_slice(&opened.payload)
         {

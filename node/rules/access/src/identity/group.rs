@@ -18,8 +18,8 @@ use super::response::{self, IdAndName, ListedGroup};
 use super::{clear, graph, member, name, policies, store};
 use crate::policy::name::Spellings;
 
-/// Fields of Vault that are accepted and have no effect. They are apart from the request, because a response with
-/// data warns of them.
+/// Fields of Vault that are accepted and have no effect. They are not in the request's own type, so that a
+/// response with data can list them in its warning about ignored fields.
 pub struct IgnoredGroupFields;
 
 impl FieldGroup for IgnoredGroupFields {
@@ -98,11 +98,11 @@ pub fn update(ctx: &mut Context<'_>, id: &str, payload: Payload<'_, GroupBody>) 
     write(ctx, Selector::Id(id), payload).map(Plan::erase_type)
 }
 
-/// The group that people join when they set up a second factor. `conclave auth totp` uses the same.
+/// The group that people join when they set up a second factor. `conclave auth totp` uses the same name.
 pub const SECOND_FACTOR_GROUP: &str = "totp";
 
-/// Adds an entity to the group of this name, which is created if it is missing, and returns the group's ID.
-/// The group must grant nothing, because no policy has allowed the caller to join it.
+/// Adds an entity to the group of this name, which is created if it is missing, and returns the group's ID. The
+/// group must grant no rights, because the caller joins it without a policy that allows that.
 pub fn join_group_without_rights(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

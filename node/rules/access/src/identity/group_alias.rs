@@ -17,7 +17,7 @@ use super::{group, name, store};
 
 #[derive(Request)]
 pub struct GroupAliasRequest {
-    /// Update the alias with this ID, unless the path names it.
+    /// The ID of the alias to update, if the path has no ID.
     #[api(with = non_empty)]
     id: Option<String>,
     /// The name by which the login method knows the group.
@@ -77,7 +77,7 @@ pub fn write(
     after.alias = Some(alias);
     after.modify_index += 1;
 
-    // An alias that moves to another group is taken from the one that had it.
+    // If the alias moves to another group, remove it from its previous group.
     let mut txn = Txn::default();
     if let Some(held_by) = held_by.as_ref().filter(|held_by| held_by.value.id != after.id) {
         let mut without = held_by.value.clone();

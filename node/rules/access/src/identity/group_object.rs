@@ -1,4 +1,4 @@
-//! A group as an object, with its members: it has a history and a place in the trash.
+//! Describes a group with its members as an object, so that it has a history and goes to the trash when it is deleted.
 
 use std::collections::BTreeSet;
 
@@ -142,8 +142,8 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
     Ok(plan)
 }
 
-/// Keeps the members who joined the group for second factors after this version was written, unless the
-/// version would give them rights.
+/// For the group whose members need a second factor: adds the people who joined after the restored version was
+/// written to `members`. They are left out if that version of the group grants rights.
 fn keep_second_factors(
     ctx: &Context<'_>,
     plan: &mut PutBack,
@@ -179,7 +179,8 @@ fn set_members(
 ) -> Result<(), Error> {
     let wanted = existing(ctx, plan, "members", members, store::is_entity)?;
     if was_deleted {
-        // The memberships are being cleared away. Writing those that are left makes this conflict with a batch of that job.
+        // A job is deleting the memberships of the deleted group. Rewrite the wanted ones that are still there,
+        // so that this transaction conflicts with a concurrent batch of that job.
         let left = BTreeSet::from_iter(member::ids(ctx, group, member::SHOWN_MAX)?);
         member::plan_some(ctx, &mut plan.txn, group, &(&left & &wanted), &BTreeSet::new())?;
         plan.txn.delete(ctx.barrier.key(Kind::GroupClearing, [group]));
@@ -203,8 +204,8 @@ fn rejoin_parents(ctx: &mut Context<'_>, plan: &mut PutBack, group: &mut Group) 
     Ok(())
 }
 
-/// Keeps the earlier version's alias, unless another group has taken it or its mount is gone. Then the group
-/// keeps its `present` alias.
+/// Chooses the alias of a restored group. That is the earlier version's alias, unless another group has taken
+/// it or its mount is gone. In those cases the group keeps its `present` alias.
 fn choose_alias(
     ctx: &Context<'_>,
     plan: &mut PutBack,

@@ -1,7 +1,9 @@
 //! `identity/import/*`: creates entities, groups and aliases with the IDs that they had on another server.
 //!
-//! Policies, paths of secrets and other services know users by these IDs, so an ID brings rights with it:
-//! the routes need `sudo`. An ID or a name that is in use is refused, unless a disabled person could log in by it.
+//! Policies, paths of secrets and other services know users by these IDs, so an ID brings rights with it: the
+//! routes need `sudo`. An ID or a name that is in use is refused. There is one exception: a disabled entity
+//! takes over its alias from an entity that a login here has created, so that the person cannot go on logging
+//! in.
 //!
 //! An alias may name an accessor that no mount has, as it does after its mount was disabled: templates in
 //! policies still read it.
@@ -22,7 +24,7 @@ use super::response::{AliasIds, IdAndName};
 use super::{alias, clear, group, login, member, name, policies, store};
 use crate::policy::name::{HELD_BACK, Spellings};
 
-/// What entities, groups and aliases all have.
+/// The fields that the imports of entities, groups and aliases have in common.
 #[derive(Request)]
 pub struct ImportRequest {
     /// The ID that it had on another server.
@@ -44,9 +46,9 @@ pub struct AliasImportRequest {
     /// The accessor of the auth mount.
     #[api(required, with = lenient::required_id)]
     mount_accessor: String,
-    /// What the last login has noted.
+    /// The metadata that the last login has reported.
     metadata: BTreeMap<String, String>,
-    /// The operator's notes.
+    /// The metadata that an operator has set.
     custom_metadata: BTreeMap<String, String>,
 }
 
@@ -109,8 +111,9 @@ pub(super) fn new_entity_alias(ctx: &mut Context<'_>, alias: Alias, owner_id: &s
                 alias.name, holder.value.id
             )));
         }
-        // The person has logged in for the first time at both servers, and so has two entities. That must not
-        // hold up disabling them, so the entity here is disabled too and gives up the alias.
+        // The person has logged in at both servers, and each server has created an entity. The imported entity
+        // is disabled, and that must take effect. So disable the entity that was created here too, and take the
+        // alias from it.
         let disabled = Entity { disabled: true, aliases: Vec::new(), ..holder.value.clone() };
         store::put_entity(ctx, &mut txn, Some(&holder), &disabled)?;
     }

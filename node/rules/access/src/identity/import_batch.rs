@@ -19,7 +19,8 @@ use super::offboarded::Offboarded;
 use super::record::{Entity, EntityRecord, Group};
 use super::{former, group, import, member, store};
 
-/// These fields are parsed apart from the entity's others, so that no fault in those hides `disabled`.
+/// The fields of an imported entity that are parsed separately, so that `disabled` can be read even if another
+/// field is invalid.
 #[derive(Request)]
 struct EntityItem {
     disabled: bool,
@@ -36,7 +37,8 @@ pub struct MembershipRequest {
     member_id: String,
 }
 
-/// A three-way merge. An item's mark has a digest of each field as the last import brought it.
+/// A three-way merge of an item's values here, at the other server, and at the last import. The *mark*, which
+/// the import's journal stores for the item, has a digest of each field's value at the last import.
 struct Merge<'a> {
     last: Split<'a, char>,
     mark: Vec<String>,
@@ -84,7 +86,7 @@ pub fn entity(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<O
     let mut whole = Txn::default();
     let outcome = merge_entity(ctx, &mut whole, item);
 
-    // A refused name or merge must not hold up the disabling.
+    // An entity that the other server has disabled is disabled here even if its other changes are refused.
     if matches!(outcome, Err(Error::Invalid(_)))
         && EntityItem::parse(item.fields)?.disabled
         && let Some(before) = store::entity(ctx, &imported_id(item.fields, "id")?)?
@@ -113,8 +115,8 @@ fn merge_entity(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result
     merge.field(&mut after.policies, given.policies, false);
     after.spellings = given.spellings;
     merge.field(&mut after.disabled, given.disabled, given.disabled);
-    // A conflict must not hold up disabling the entity. It comes up again when the other server enables the
-    // entity.
+    // A conflict in another field must not prevent disabling the entity. The conflict is reported once the
+    // other server enables the entity again.
     merge.has_conflict &= !(given.disabled && after.disabled);
 
     if store::entity_by_name(ctx, &after.name)?.is_some_and(|holder| holder.value.id != after.id) {
@@ -128,7 +130,7 @@ fn merge_entity(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result
     Ok(merge.outcome())
 }
 
-/// Records the IDs of the entities that the other server has merged into this one, because tokens and
+/// Records the IDs of the entities that the other server has merged into this one, because tokens and MFA
 /// enforcements may still name them.
 fn add_merged(
     ctx: &mut Context<'_>,

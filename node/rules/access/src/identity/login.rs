@@ -11,8 +11,8 @@ use super::{alias, entity, member, name, offboard, store};
 
 /// Maximum number of groups that a mount may report for one login.
 pub const LOGIN_GROUPS_MAX: usize = 5_000;
-/// If a login reports more groups than this, its alias remembers only those that are mapped to something
-/// here.
+/// If a login reports more groups than this, its alias remembers only the groups for which the mount has a
+/// mapping to policies or a group alias.
 pub const NOTED_GROUPS_MAX: usize = 1_000;
 /// Limits for the metadata that a mount reports for one login: entries, and bytes of all keys and values.
 /// They are higher than for metadata through the API, so that the settings of every login method fit.
@@ -31,8 +31,8 @@ pub struct LoginAlias<'a> {
     /// The custom metadata for a new alias. As in Vault, logins never change it later: only the operator
     /// does.
     pub custom_metadata: &'a BTreeMap<String, String>,
-    /// The groups that the mount reports; `None`: it knows of none, and the entity's groups stay as
-    /// they are.
+    /// The groups that the mount reports; `None`: the mount does not report groups, and the entity's groups
+    /// stay as they are.
     pub groups: Option<Vec<String>>,
     /// The role that the caller chose; `None`: the alias itself determines the user or role.
     pub role: Option<&'a str>,
@@ -42,13 +42,13 @@ pub struct LoginAlias<'a> {
 pub struct LoggedIn {
     /// The entity after the login is committed.
     pub entity: Entity,
-    /// The login creates the entity.
+    /// Whether the login creates the entity.
     pub is_new: bool,
 }
 
-/// Adds the changes of the entity to a login's transaction, and returns the entity after them, for the token.
-/// Token and entity are written in one transaction: either both exist, or neither. A known entity without
-/// changes costs no write.
+/// Adds a login's changes of its entity to `txn`, and returns the changed entity, from which the token is
+/// built. Token and entity are written in one transaction: either both exist, or neither. A known entity
+/// without changes costs no write.
 ///
 /// An alias has the metadata of its newest login, and templates in policies read it there for all
 /// tokens of the entity, as in OpenBao. If each token had only the metadata of its own login, rules
@@ -100,7 +100,7 @@ pub fn plan_login(ctx: &mut Context<'_>, txn: &mut Txn, login: &LoginAlias<'_>) 
         && let Some(own) = after.alias_mut(login.mount_accessor, login.name)
         && own.roles.len() < ROLES_MAX
         && own.roles.iter().all(|known| known != role)
-        // Earlier releases drop the field, so it would be written again and again.
+        // Earlier releases drop the field `roles`, so logins would write it again and again during an upgrade.
         && ctx.view.format() >= format::HISTORY
     {
         own.roles.push(role.to_owned());

@@ -1,5 +1,6 @@
-//! The members of groups. Each membership is stored twice: in the entity's record, for its tokens,
-//! and as a small record below the group's id, to be listed. Every change writes both together.
+//! The members of groups. Each membership is stored twice. The entity's record has it, so that a token's groups
+//! are found. A small record below the group's ID has it too, so that the group's members can be listed. Every
+//! change writes both together.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

@@ -1,8 +1,8 @@
 //! `identity/entity/merge`: merges entities that stand for the same user.
 //!
-//! The remaining entity gets the aliases and the group memberships of the others, but not their
-//! policies: a merge gives no right that does not come from a group. The tokens of the others then
-//! belong to it.
+//! The remaining entity gets the aliases and the group memberships of the others, but not their policies: a
+//! merge gives no right that does not come from a group. The tokens of the merged entities then belong to the
+//! remaining one.
 
 use std::collections::BTreeSet;
 
@@ -28,10 +28,10 @@ pub struct MergeRequest {
     /// The entity that gets their aliases.
     #[api(required)]
     to_entity_id: String,
-    /// The aliases that stay where two are of one auth mount.
+    /// The IDs of the aliases to keep if two entities have an alias at the same auth mount.
     #[api(drop_blanks)]
     conflicting_alias_ids_to_keep: Vec<String>,
-    /// It is about the secrets of second factors, which a merge does not touch.
+    /// Has no effect. In Vault it concerns MFA secrets, which a merge here never moves.
     #[api(hidden, rename = "force")]
     _force: bool,
 }
@@ -125,8 +125,8 @@ fn is_locked_out(entity: &Entity) -> bool {
     entity.disabled || entity.policies.iter().any(|name| name == HELD_BACK)
 }
 
-/// Whether an entity has a second factor. The MFA module depends on this one, so its records are visible here
-/// only as what a deletion would remove.
+/// Whether an entity has a second factor. This module cannot call the MFA module, which depends on it. So it
+/// plans a deletion with `on_delete`, and looks at what that would remove.
 fn has_second_factor(ctx: &Context<'_>, on_delete: OnDelete, id: &str) -> Result<bool, Error> {
     let mut discarded = Txn::default();
     on_delete(ctx, &mut discarded, id)?;
@@ -179,7 +179,7 @@ fn absorb(
         store::put_merged(ctx, txn, earlier, &target.id, None)?;
     }
 
-    // Tokens that had ended with the source must not work for the target.
+    // The source's tokens from before its reset or restore are invalid, and must stay so for the target.
     target.not_before_ms = target.not_before_ms.max(source.value.not_before_ms);
     target.merged_ids.push(source.value.id.clone());
     target.merged_ids.extend(source.value.merged_ids.iter().cloned());

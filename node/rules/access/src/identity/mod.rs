@@ -1,13 +1,15 @@
 //! Entities, their aliases, and groups: one identity for a user, over all login methods.
 //!
-//! An entity's record has all that its tokens need at a request: its policies, its aliases and the
-//! ids of the groups that it is in. So a token with an entity costs two more reads: the entity's
-//! record, and the one that changes with every group (`store::group_epoch_key`). Results are
-//! cached by the revisions of these records, and a change that was decided by them requires those
-//! revisions, so that no caller acts by a group that they have left ([`resolved_entity`]).
+//! An entity's record has all that its tokens need at a request: its policies, its aliases and the ids of the
+//! groups that it is in. So a token with an entity costs two more reads: the entity's record, and the *group
+//! epoch*, a record that is rewritten whenever a group changes (`store::group_epoch_key`).
 //!
-//! Names are found by keyed hashes of their lower case, so that two spellings of one name can never
-//! be two entities; nothing stands in clear on disk.
+//! The entity's rights are cached by the revisions of these records. A transaction that these rights have
+//! allowed requires the same revisions, so that no caller uses the rights of a group that they have left
+//! ([`resolved_entity`]).
+//!
+//! A name is looked up by a keyed hash of its lower-case form. So two spellings of one name can never be two
+//! entities, and no name is on disk in clear.
 
 pub mod alias;
 pub mod clear;

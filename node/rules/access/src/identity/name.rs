@@ -46,8 +46,8 @@ pub fn normal(name: &str) -> String {
 }
 
 /// Whether the name `reported`, which a login supplied, matches the stored name `known`. Names are looked up in
-/// lower case, in which some other characters become ASCII: so a name that was found may still be a different
-/// one.
+/// lower case, and that conversion turns some non-ASCII characters into ASCII letters. So a lookup alone may
+/// find a name that is really a different one.
 pub fn names_match(known: &str, reported: &str) -> bool {
     // Nearly every login has the name in the spelling that is stored.
     known == reported

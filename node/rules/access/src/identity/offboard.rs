@@ -15,7 +15,7 @@ pub fn plan_disable(ctx: &mut Context<'_>, txn: &mut Txn, found: &Stored<Entity>
     store::put_entity(ctx, txn, Some(found), &disabled)
 }
 
-/// Makes all tokens that the entity has got so far invalid, also those without a record. Returns the entity's
+/// Invalidates all tokens that were issued to the entity so far, including batch tokens. Returns the entity's
 /// new `not_before_ms`, which differs each time.
 pub fn plan_refuse_tokens(ctx: &mut Context<'_>, txn: &mut Txn, id: &str) -> Result<u64, Error> {
     let found = store::entity(ctx, id)?.ok_or(Error::NotFound)?;
@@ -32,9 +32,9 @@ pub fn is_blocking(entity: &Entity) -> bool {
     entity.disabled && entity.name.starts_with(BLOCKING)
 }
 
-/// Deletes the entity, if it still exists. The aliases in `blocked` go to a new entity that is disabled and
-/// has no rights, so that they cannot log in and get a fresh entity. Returns the name of the blocking entity,
-/// if one is created.
+/// Deletes the entity, if it still exists. The aliases in `blocked` go to a new entity that is disabled and has
+/// no rights, so that nobody can log in by these aliases and get a fresh entity. Returns the name of the
+/// blocking entity, if one is created.
 pub fn plan_delete(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -80,7 +80,7 @@ pub fn plan_former_user(
     revocation::put(ctx, txn, &entity.id, false, 0)
 }
 
-/// Requires that no first login gives this alias an entity meanwhile.
+/// Makes `txn` conflict if a first login creates an entity for this alias meanwhile.
 pub fn require_no_entity(ctx: &Context<'_>, txn: &mut Txn, mount_accessor: &str, alias: &str) {
     txn.require(store::alias_key(ctx.barrier, Kind::EntityAlias, mount_accessor, alias), 0);
 }

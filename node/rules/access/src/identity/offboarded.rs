@@ -42,7 +42,8 @@ impl Offboarded {
                 Ok(())
             })?;
             names.sort_unstable();
-            // A name may count until its expired record is deleted.
+            // The cached list ignores expiry. It is harmless if a name stays blocked until storage deletes its
+            // expired record.
             Ok(Folder { names, expires: false })
         })?;
         Ok(Self { former_logins })
@@ -79,9 +80,9 @@ impl Offboarded {
             .is_some_and(|owner| offboard::is_blocking(&owner.value)))
     }
 
-    /// Plans to lock out both an imported alias and its entity if either was offboarded, since the alias says
-    /// that they are one person. The transaction replaces the import of the alias. Returns `None` if there is
-    /// nothing to lock out.
+    /// Plans to lock out an imported alias and its entity if either belongs to an offboarded person. Both are
+    /// locked out, because the alias shows that they are the same person. The caller commits the result instead
+    /// of importing the alias. Returns `None` if there is nothing to lock out.
     pub(super) fn lock_out(
         &self,
         ctx: &mut Context<'_>,
@@ -105,7 +106,8 @@ impl Offboarded {
         }
         revocation::put(ctx, &mut txn, owner_id, false, 0)?;
 
-        // As at the offboarding, the name of a deleted user stays free for a namesake.
+        // As at the offboarding itself, the name of a deleted userpass user is not blocked, so that another
+        // person can get it.
         let is_user = MountTable::load(ctx.view, ctx.barrier)?
             .iter()
             .any(|mount| mount.accessor() == alias.mount_accessor && mount.engine_type() == "userpass");
@@ -120,8 +122,8 @@ fn login_prefix(accessor: &str, name: &str) -> String {
     format!("{accessor}\0{}\0", normal(name))
 }
 
-/// The rule at the gate: refuses an import that would let an offboarded person log in. The whole transaction
-/// is refused, since each is about one person; a client splits a refused batch.
+/// The rule at the gate: refuses an import that would let an offboarded person log in. The whole transaction is
+/// refused. A client whose batch is refused splits it, so that the other people are still imported.
 pub(super) fn gate_rule(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -165,8 +167,8 @@ pub(super) fn gate_rule(
     Ok(Vec::new())
 }
 
-/// Returns the aliases that an entity gains, or no longer blocks. Fails if the write would bring an
-/// offboarded entity back.
+/// Returns the aliases that could log in after this write of an entity, and could not before. Fails if the
+/// write would bring an offboarded entity back.
 fn opened_logins(ctx: &Context<'_>, after: Entity) -> Result<Vec<Alias>, Error> {
     let before = store::entity(ctx, &after.id)?.map(|found| found.value);
     let returns = before.as_ref().is_none_or(|before| before.disabled && !after.disabled);

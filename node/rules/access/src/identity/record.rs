@@ -75,13 +75,13 @@ pub struct Alias {
     /// The roles that the alias has logged in with. They show what the entity may do while it has no token.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
-    /// At a mount without roles: the groups that were reported at the last login or renewal. They serve the
-    /// same purpose as `roles`.
+    /// The groups that a mount without roles reported at the last login or renewal. Like `roles`, they show
+    /// what the entity may do while it has no token.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
-    /// Logins have reported different metadata, as machines with one AppRole role may. Writing the
-    /// entity at each login would make them conflict, so the newest metadata has a place of its own
-    /// (`store::put_login_metadata`); loading the entity fills in `metadata`.
+    /// Whether logins have reported different metadata, as machines that share one AppRole role may. Such
+    /// logins would conflict if each wrote the entity. So the newest metadata is stored in the alias's index
+    /// entry (`store::put_login_metadata`), and loading the entity copies it into `metadata`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub metadata_varies: bool,
     /// Unix milliseconds of the cluster's time.

@@ -1,4 +1,5 @@
-//! The record types of entities and groups. A restore turns their settings back, but lets nobody in who is locked out.
+//! The record types of entities and groups. A restore brings back their earlier settings, but people who are
+//! locked out stay locked out.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +43,8 @@ fn references(
 ) -> Result<Vec<(String, Reference)>, Error> {
     let EntityRecord::Known(entity) = source.parse()? else { return Ok(Vec::new()) };
     let mut named = Reference::policies(&entity.policies);
-    // Each first login creates an entity. One without rights loses nothing with its mount, so its aliases are
-    // not reported.
+    // Aliases count as references only if the entity has policies or groups. Every first login creates an
+    // entity, and one without rights loses nothing when its login mount is gone.
     if !entity.policies.is_empty() || !entity.group_ids.is_empty() {
         named.extend(entity.aliases.iter().map(|alias| Reference::Mount(alias.mount_accessor.clone())));
     }
@@ -106,7 +107,8 @@ fn keep_offboarded(
     entity::remove(ctx, txn, restored);
     difference.count(Outcome::StaysEnded, "offboarded people", 1);
 
-    // A login mount that was purged since comes back with all its users, and nothing else blocks them there.
+    // A login mount that was purged after the backup comes back with all its users. So block the person's
+    // aliases at such mounts: nothing else would stop their logins.
     let table = MountTable::load(difference.present_view, ctx.barrier)?;
     let exists = |accessor: &str| {
         table.iter().chain([table.token_mount()]).any(|mount| mount.accessor() == accessor)

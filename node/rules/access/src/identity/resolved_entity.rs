@@ -19,7 +19,7 @@ pub const GROUPS_MAX: usize = 1_000;
 /// Maximum number of groups that a [`Resolver`] keeps.
 const REMEMBERED_MAX: usize = 100_000;
 
-/// An entity as its tokens see it, as of some revisions.
+/// An entity with its groups and all policies that its tokens get, as of the revisions in `preconditions`.
 pub struct ResolvedEntity {
     pub entity: Entity,
     /// The groups that the entity is a direct member of.
@@ -37,8 +37,7 @@ pub struct ResolvedEntity {
 }
 
 impl ResolvedEntity {
-    /// Whether both are the very same, resolved from the same revisions; or there is no entity in
-    /// either case.
+    /// Whether both arguments point to the same resolved entity in memory, or both are `None`.
     pub fn is_same(one: Option<&Arc<Self>>, other: Option<&Arc<Self>>) -> bool {
         match (one, other) {
             (Some(one), Some(other)) => Arc::ptr_eq(one, other),
@@ -110,7 +109,8 @@ impl EntityCache {
 
         let resolved = ResolvedEntity::load_with(view, barrier, id, &|id| self.group(view, barrier, id))?;
         let Some(resolved) = resolved.map(Arc::new) else { return Ok(None) };
-        // A view that has changed meanwhile may have shown a new epoch together with an old group.
+        // A view that has changed meanwhile may have shown a new group epoch together with an old group, so
+        // cache only what a consistent view has shown.
         if view.is_consistent() {
             self.entities.insert(id.to_owned(), Arc::clone(&resolved), resolved.bytes());
         }
@@ -194,8 +194,7 @@ impl ResolvedEntity {
             preconditions.push(Precondition { key: key.into(), revision: target.revision });
             found = target;
         }
-        // One step is enough: when an entity is merged into another, the records that led to it are
-        // rewritten.
+        // Following one merge is enough: a merge rewrites all records that pointed to the merged entity.
         let EntityRecord::Known(entity) = found.value else { return Ok(None) };
 
         require_groups(view, &entity, &mut preconditions)?;
@@ -277,8 +276,8 @@ impl ResolvedEntity {
     }
 }
 
-/// Requires that no group changes, if the entity is in any. Call this before the groups are read: if one
-/// changes meanwhile, its old content is then never paired with the newer epoch.
+/// Requires that no group changes, if the entity is in any. Call this before the groups are read. Otherwise a
+/// group that changes in between could be cached with its old content under the new group epoch.
 fn require_groups(
     view: &dyn View,
     entity: &Entity,

@@ -15,7 +15,7 @@ use super::resolved_entity::ResolvedEntity;
 /// There is one namespace.
 const NAMESPACE: &str = "root";
 
-/// Of a new group, or an imported entity.
+/// The response to the creation of a group, or to the import of an entity or a group.
 #[derive(Response)]
 pub struct IdAndName {
     pub id: String,
@@ -30,7 +30,7 @@ pub struct AliasIds {
     pub canonical_id: String,
 }
 
-/// An alias by itself.
+/// The response to a read of one alias.
 #[derive(Response)]
 pub struct AliasResponse {
     #[api(flatten)]

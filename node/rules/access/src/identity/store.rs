@@ -29,7 +29,7 @@ struct LoginMetadata {
     updated_ms: u64,
 }
 
-/// A record that changes with every group.
+/// The group epoch: an empty record that is rewritten whenever any group changes.
 #[derive(Serialize, Deserialize)]
 struct Epoch {}
 
@@ -234,7 +234,7 @@ pub fn put_merged(
 }
 
 /// Writes a group, and the index entries that differ from `before`. Requires that the stored record is still
-/// `before`, or that there is none. The caller must begin a new epoch.
+/// `before`, or that there is none. The caller must also call `begin_group_epoch`.
 pub fn put_group(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -277,8 +277,10 @@ pub fn delete_group(ctx: &Context<'_>, txn: &mut Txn, group: &Stored<Group>) {
     }
 }
 
-/// Begins a new epoch, which invalidates everything that was derived from groups. Changes of groups are
-/// serialised by it, so that none is decided on outdated data: this is what rules out cycles.
+/// Rewrites the group epoch, which invalidates everything that was derived from groups.
+///
+/// The transaction also requires the epoch's present revision, so concurrent changes of groups conflict.
+/// Otherwise two of them could together create a cycle.
 pub fn begin_group_epoch(ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
     let key = group_epoch_key();
     txn.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
@@ -332,8 +334,7 @@ fn delete_alias_indexes(ctx: &Context<'_>, txn: &mut Txn, by_name: Kind, by_id: 
     txn.delete(ctx.barrier.key(by_id, [alias.id.as_str()]));
 }
 
-/// Points an index at `id`. The transaction requires the target that the index had when this was
-/// decided, or that it had none.
+/// Points an index at `id`. The transaction conflicts if the index entry is created or changed meanwhile.
 fn put_index_entry(ctx: &mut Context<'_>, txn: &mut Txn, key: &[u8], id: &str) -> Result<(), Error> {
     txn.require(key.to_vec(), ctx.view.stamp(key)?.map_or(0, |stamp| stamp.revision));
     // An entry that is moved within this transaction is deleted and written: the later write counts.

@@ -28,9 +28,9 @@ pub struct TimedAccess {
 }
 
 impl TimedAccess {
-    /// Adjusts the end for a pending clock jump, during which policies expire by the jumped clocks. Access
-    /// that was granted since the jump has its end in the cluster's time, so that end is moved ahead by the
-    /// jump.
+    /// Adjusts the end of this access for a pending clock jump. During a jump, expiry is judged by the nodes'
+    /// clocks, which are ahead of the cluster's time. Access that was granted after the jump would then end too
+    /// early, so its end is moved ahead by the size of the jump.
     pub(crate) fn adjust_for_clock_jump(&self, view: &dyn View, barrier: &Barrier) -> Result<Self, Error> {
         let jump = view.clock_jump();
         let is_newer = jump.is_pending()

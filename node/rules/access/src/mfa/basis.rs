@@ -1,6 +1,6 @@
-//! The records that a pending login was accepted by: its user or role, the mount's settings, and
-//! its credential. It can be completed only while all of them are unchanged, so that revoking any
-//! of them also revokes the pending login.
+//! The records on which the acceptance of a pending login depends: its user or role, the mount's settings, and
+//! its credential. The login can be completed only while all of them are unchanged. So changing or revoking any
+//! of them also ends the pending login.
 
 use conclave_kernel::{Context, Error, stored};
 use conclave_proto::log::Txn;
@@ -14,8 +14,8 @@ pub struct Basis(Vec<BasisRecord>);
 struct BasisRecord {
     #[serde(with = "hex::serde")]
     key: Vec<u8>,
-    /// `None`: the login itself wrote the record, as when it counted the use of a secret ID. Such a
-    /// record must only exist.
+    /// The revision that the record must still have. `None` if the login itself wrote the record, as when it
+    /// counted the use of a secret ID. Then it is enough that the record exists.
     revision: Option<u64>,
 }
 

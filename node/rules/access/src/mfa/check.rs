@@ -16,7 +16,7 @@ use super::table::{Enforcement, Method, Table};
 
 const MS_PER_S: u64 = 1_000;
 
-/// Wrong codes of an entity, until the record expires.
+/// The number of an entity's recent wrong codes. The count starts again when the record expires.
 #[derive(Serialize, Deserialize)]
 struct Attempts {
     count: u64,
@@ -26,7 +26,7 @@ pub fn key(barrier: &Barrier, method: &str, entity: &str) -> Vec<u8> {
     barrier.key(Kind::TotpAttempts, [method, entity])
 }
 
-/// The prefix of the keys of a method's counts.
+/// The prefix of the keys of a method's counts of wrong codes.
 pub fn prefix(barrier: &Barrier, method: &str) -> Vec<u8> {
     barrier.key(Kind::TotpAttempts, [method])
 }

@@ -117,8 +117,8 @@ fn locks_out(
     Ok(applies && !has_second_factor(ctx, enforcement, &who.entity.id)?)
 }
 
-/// Whether the change from `before` to `after` may lock out further users. Only entities that are named are
-/// looked up, because checking the users of a mount or a group would take a scan.
+/// Whether the change from `before` to `after` may lock out further users. Only the entities that the
+/// enforcement names by ID are looked up, because checking the users of a mount or a group would take a scan.
 fn may_lock_out_more(ctx: &Context<'_>, before: &Enforcement, after: &Enforcement) -> Result<bool, Error> {
     let drops_method = before.method_ids.iter().any(|id| !after.method_ids.contains(id));
     let is_affected = |id: &String, earlier: &[String]| drops_method || !earlier.contains(id);

@@ -18,7 +18,7 @@ use crate::identity::{self, Entity, ResolvedEntity, new_id};
 /// The name of the method, the group and the enforcement that enrolment creates.
 const NAME: &str = identity::SECOND_FACTOR_GROUP;
 
-/// What an entity's logins at one mount require, or will once it has a second factor.
+/// The MFA methods that an entity's logins at one mount require, or will require once the entity has a second factor.
 pub struct Enrolment {
     table: Table,
     who: ResolvedEntity,
@@ -35,7 +35,7 @@ impl Enrolment {
         let table = Table::load(ctx)?;
         let demanded: Vec<Enforcement> = table.matching(mount, &who).into_iter().cloned().collect();
 
-        // If no enforcement applies yet, the one that enrolment creates is the one that will.
+        // If no enforcement applies yet, enrolment puts the entity under the standard enforcement, so use its methods.
         let standard = if demanded.is_empty() { table.enforcements.get(NAME) } else { None };
         let rules = demanded.iter().chain(standard);
         let mut methods: Vec<Method> =
@@ -108,8 +108,9 @@ impl Enrolment {
         Ok(txn)
     }
 
-    /// Checks that the new secret does not replace one that guards another login. A device serves all logins
-    /// of an entity, so a login that needs no code must not be able to replace it.
+    /// Checks that the new secret does not replace one that guards another login. An entity has the same secret
+    /// at all login mounts. So somebody who has logged in at a mount that needs no code must not be able to
+    /// replace that secret.
     fn check_other_logins(&self, ctx: &Context<'_>) -> Result<(), Error> {
         let entity = &self.who.entity;
         let mounts = MountTable::load(ctx.view, ctx.barrier)?;

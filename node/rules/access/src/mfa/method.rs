@@ -123,8 +123,8 @@ fn between(value: i64, least: i64, most: i64, too_small: &str) -> Result<u64, Er
     u64::try_from(value).map_err(|_| Error::invalid(too_small))
 }
 
-/// A field of Vault that is accepted and has no effect. It is apart from [`TotpMethodRequest`], because a response
-/// with data warns of it.
+/// A field of Vault that is accepted and has no effect. It is not in [`TotpMethodRequest`], so that a response
+/// with data can list it in its warning about ignored fields.
 pub struct IgnoredMethodFields;
 
 impl FieldGroup for IgnoredMethodFields {
@@ -189,7 +189,8 @@ fn name_in(body: &Map<String, Value>) -> Result<String, Error> {
     Ok(name)
 }
 
-/// Creates or replaces a method under the ID that it had on another server: clients send their codes with it.
+/// Creates or replaces a method under the ID that it had on another server, because clients name that ID when
+/// they send codes.
 pub fn import(ctx: &mut Context<'_>, id: &str, payload: Payload<'_, MethodBody>) -> Result<Plan, Error> {
     if id.len() > NAME_BYTES_MAX || !fields::is_name(id) {
         return Err(Error::invalid("the ID of a method must consist of letters, digits and '-'"));

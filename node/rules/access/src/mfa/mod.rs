@@ -8,8 +8,8 @@
 //! sys/mfa/validate -> pending_login::validate -> check   issues the token
 //! ```
 //!
-//! A method accepts a login without creating its token (`login::plan_login`). Only this module
-//! creates one, so no method can skip the check. Design: `node/docs/guides/userpass.md`.
+//! A login method accepts a login without creating its token (`login::plan_login`). Only this module creates
+//! the token, so no login method can skip the check. Design: `node/docs/guides/userpass.md`.
 
 mod basis;
 mod check;

@@ -89,8 +89,9 @@ fn references(
     Ok(all)
 }
 
-/// Merges a TOTP secret at a restore. A secret that was destroyed or replaced stays so. One that was deleted
-/// only with its method or entity comes back with these, since its owner could not log in without it.
+/// Merges a TOTP secret at a restore. A secret that was destroyed or replaced stays so. A secret that was
+/// deleted only because its method or entity was deleted is restored together with that method or entity, since
+/// its owner could not log in without it.
 fn merge_secret(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) -> Result<(), Error> {
     let path = difference.path(ctx)?;
     let (method, entity) = path.split_once('/').ok_or_else(stored::unknown)?;
@@ -123,8 +124,8 @@ fn merge_secret(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Differenc
     Ok(())
 }
 
-/// Puts the entity back into the group for second factors if it is a member now, so that a secret that the
-/// restore keeps stays required.
+/// Adds the restored entity to the group whose members need a second factor, if it is a member in the present
+/// state. Otherwise the restore would keep the entity's secret, but logins would no longer ask for a code.
 fn keep_required(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -30,7 +30,7 @@ pub(super) struct Secret {
     version: u32,
     #[serde(with = "hex")]
     pub bytes: Vec<u8>,
-    /// The parameters at the time when the secret was generated: the device uses them.
+    /// The method's parameters when the secret was generated. The device keeps using them even if the method changes.
     pub scheme: Scheme,
     /// The time step of the last accepted code: codes of this step and of earlier ones are refused.
     #[serde(default)]
@@ -137,7 +137,7 @@ pub(super) fn show(method: &Method, account: &str, bytes: &[u8]) -> Result<TotpS
     Ok(TotpSecret { url, barcode: Zeroizing::new(picture) })
 }
 
-/// Stores a secret in place of the one in the view, if there is one.
+/// Stores an entity's secret for a method, and replaces any secret that it already has.
 pub(super) fn replace(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -112,8 +112,8 @@ impl Table {
         self.enforcements
             .values()
             .filter(|enforcement| {
-                // An enforcement that names an entity still applies after this one was merged into
-                // another.
+                // If an enforcement names an entity that was merged into another, it applies to that other
+                // entity.
                 let is_named = |id: &String| *id == who.entity.id || who.entity.merged_ids.contains(id);
                 enforcement.entity_ids.iter().any(is_named)
                     || enforcement.group_ids.iter().any(|id| groups.contains(id))

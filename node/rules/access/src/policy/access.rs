@@ -14,20 +14,21 @@ pub static NO_PARAMETERS: LazyLock<Map<String, Value>> = LazyLock::new(Map::new)
 #[derive(Debug, Clone, Copy)]
 pub struct Access<'a> {
     pub operation: Operation,
-    /// Decoded, without `/v1/`, from the root of the API. The same text that reaches the engine.
+    /// The full API path, decoded and without `/v1/`. The engine gets the same text.
     pub path: &'a str,
     /// The path with its names as they are stored, if they differ: `Admin` is the policy `admin`.
     pub canonical_path: Option<&'a str>,
-    /// The request's route, if it is one of Conclave's own below a mount. For built-in paths the ACL looks it
-    /// up itself.
+    /// The request's route, if it is below a mount and Vault or OpenBao lacks it. The ACL itself looks up such
+    /// routes outside mounts.
     pub own_route: Option<&'a OwnRoute>,
-    /// For a write: nothing exists there yet, so that `create` is needed and not `update`. Always false for
-    /// endpoints that do not distinguish the two.
+    /// Whether this is a write to a path where nothing exists yet, so that `create` is needed and not `update`.
+    /// Always false for endpoints that do not distinguish the two.
     pub creates: bool,
-    /// The route is one of those that need `sudo` as well.
+    /// Whether the route needs `sudo` as well.
     pub root_protected: bool,
-    /// The fields of the body, or of the query for a read, in the case that they were sent in. `None`: they
-    /// are not known, or not in Vault's terms. Such a request meets no condition on parameters or wrapping.
+    /// The fields of the body, or of the query for a read, with their names spelled as they were sent. `None`
+    /// if they are not known, or belong to a cloud's API. A request with `None` meets no condition on
+    /// parameters or wrapping.
     pub parameters: Option<&'a Map<String, Value>>,
     /// The TTL for wrapping the response, in seconds; `None`: the response is not wrapped.
     pub wrap_ttl_s: Option<u64>,

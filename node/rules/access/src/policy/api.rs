@@ -115,7 +115,8 @@ pub fn write(
 }
 
 pub fn delete(ctx: &mut Context<'_>, policy_name: &str) -> Result<Plan, Error> {
-    // No policy has an invalid name, and clients that clean up expect its deletion to be no error.
+    // No policy can have an invalid name. As for any missing policy, the deletion succeeds: clients that clean
+    // up expect that.
     let Ok(policy_name) = name::normalised(policy_name) else { return Ok(Reply::no_content().into()) };
     let txn = store::plan_delete(ctx, &policy_name)?;
     Ok(Plan { txn, reply: Reply::no_content() })

@@ -19,8 +19,8 @@ use super::verdict::{self, Verdict};
 pub struct Caller {
     pub(super) acl: Arc<Acl>,
     profile: Profile,
-    /// The settings of the cloud APIs, and the time of the request. `None`: nothing was looked up for
-    /// statements, since none was expected to apply.
+    /// The settings of the cloud APIs, and the time of the request. `None` if these were not looked up, because
+    /// no statement was expected to apply.
     statement_context: Option<(Arc<CloudApis>, u64)>,
 }
 
@@ -31,8 +31,8 @@ impl From<Acl> for Caller {
 }
 
 impl Caller {
-    /// Creates a caller from an ACL alone, without any lookup. Such a caller is denied whatever a statement
-    /// would have to decide.
+    /// Creates a caller from an ACL alone, without any lookup. Such a caller is denied every request for which
+    /// statements would have to be evaluated.
     pub fn of_acl(acl: Arc<Acl>) -> Self {
         Self { acl, profile: Profile::default(), statement_context: None }
     }
@@ -73,8 +73,8 @@ impl Caller {
         right.require(&self.decide(&right.access(), scope), scope)
     }
 
-    /// Returns the result of [`Acl::capabilities`], with the capabilities that statements add or take away.
-    /// As in Vault, conditions take none away.
+    /// Returns the result of [`Acl::capabilities`], with the capabilities that statements add or take away. As
+    /// in Vault, a capability is listed even if its rule has conditions.
     pub fn capabilities(
         &self,
         path: &ResolvedPath<'_>,

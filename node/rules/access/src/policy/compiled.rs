@@ -1,4 +1,4 @@
-//! One policy in the form that all its holders share.
+//! A compiled policy, which all callers who have the policy share.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ pub(crate) struct CompiledPolicy {
     charge: Charge,
 }
 
-/// What one rule grants or denies. Nearly all rules are a path with capabilities. These are kept as just that,
-/// which takes a sixth of the memory of a [`Grant`].
+/// What one rule grants or denies. Nearly all rules are a path with capabilities. For such a rule no [`Grant`]
+/// is stored, since that would take six times the memory.
 #[derive(Debug)]
 pub(super) struct FixedGrant {
     /// The [`head_key`] of the pattern's head.
@@ -71,7 +71,7 @@ impl CompiledPolicy {
                 continue;
             }
 
-            // Only a template can make a rule void.
+            // This cannot fail: only a rule with a template can lack a value.
             let grants = Grant::from_rule(&named.name, only_paths.as_ref(), rule, &Subject::default());
             for grant in grants.unwrap_or_default() {
                 if !grant.pattern.is_exact() {

@@ -8,7 +8,7 @@ use super::grant::Grant;
 
 pub(crate) struct Difference<'a> {
     acls: [&'a Acl; 2],
-    /// The lasting policies that only one ACL has in this form.
+    /// The policies without an expiry that only one ACL has, or whose text differs between the two.
     policies: Vec<&'a CompiledPolicy>,
 }
 

@@ -56,8 +56,8 @@ impl From<&Source> for ExplainedRule {
 }
 
 impl From<&Cited<'_>> for ExplainedRule {
-    /// Describes a statement. Reading a secret's policy takes a right of its own, so only the number and
-    /// effect of its statements are shown.
+    /// Describes a statement. If the statement is in a secret's resource policy, only its number and effect are
+    /// shown, because reading that policy needs a separate right.
     fn from(&Cited { policy, statement, .. }: &Cited<'_>) -> Self {
         let mut capabilities = Vec::new();
         if statement.effect == Effect::Deny {
@@ -93,7 +93,7 @@ impl Caller {
         let allows = |cited: &Cited<'_>| cited.statement.effect == Effect::Allow;
         let mut cited = verdict.statements.cited.clone();
         if !verdict.is_by_rule() && !cited.iter().any(allows) {
-            // The secret's policy would tell a stranger that the secret exists.
+            // Citing the secret's resource policy would tell a caller without rights that the secret exists.
             cited.retain(|cited| cited.policy.is_some());
         }
         let shows_denial = verdict.is_denied() && (verdict.is_by_rule() || !cited.iter().all(allows));

@@ -35,7 +35,7 @@ pub struct Source {
     pub comment: Option<String>,
 }
 
-/// Where a grant comes from: the number of its policy among those of a caller, and its own number there.
+/// Where a grant comes from: the index of its policy among a caller's policies, and its own index in that policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     pub policy: u16,
@@ -69,7 +69,7 @@ impl Grant {
     /// Returns what one rule grants or denies to `subject`.
     ///
     /// # Errors
-    /// The rule, if it has no effect because a template has no value.
+    /// The rule itself, if it has no effect because a template has no usable value.
     pub(super) fn from_rule(
         policy: &Arc<str>,
         only_paths: Option<&Arc<[Pattern]>>,
@@ -104,7 +104,8 @@ impl Grant {
             grants.push(grant(canonical, None));
         }
 
-        // A pattern with wildcards is confined at each lookup. An exact path is inside `only_paths` or not.
+        // A pattern with wildcards keeps `only_paths`, which is then checked at each lookup. An exact path is
+        // checked against `only_paths` once, here.
         if !pattern.is_exact() {
             grants.push(grant(pattern, only_paths.cloned()));
         } else if only_paths.is_none_or(|all| all.iter().any(|only| only.matches(&pattern.stem()))) {
@@ -185,8 +186,8 @@ pub(super) fn unite(mut grants: Vec<(Position, Grant)>) -> Vec<UnitedGrant> {
         }
     }
 
-    // A confined grant is found before the general grant for the same pattern, so it must include the general
-    // one's rights.
+    // A lookup finds a grant with `only_paths` before a grant for the same pattern without them. So the first
+    // must include the rights of the second.
     for ((pattern, only_paths), &at) in &known {
         if only_paths.is_some()
             && let Some(&general) = known.get(&(pattern.clone(), None))

@@ -205,7 +205,7 @@ fn covers(wide: &Pattern, narrow: &Pattern) -> bool {
         (Segment::Literal(start), Segment::Any) => start.is_empty(),
         (Segment::Any, _) => false,
     };
-    // A narrow glob may end in the middle of the segment that `wide` asks for as a whole.
+    // If `narrow` ends in `*`, its last segment is only a prefix, and so cannot stand for a whole segment of `wide`.
     begins && whole.iter().zip(narrow_segments).all(|(wide, narrow)| fits(wide, narrow))
 }
 

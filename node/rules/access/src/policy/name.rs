@@ -83,8 +83,9 @@ pub fn is_undeletable(name: &str) -> bool {
     is_fixed(name) || name == DEFAULT
 }
 
-/// Whether a policy's rules count towards a caller's limit. The rules that projects generate do not, because
-/// each preview adds some, and so could lock out people who have no say in it.
+/// Whether a policy's rules count towards a caller's limit. The policies that projects generate do not count.
+/// Each preview environment adds rules to them, so creating previews could otherwise push other people over the
+/// limit and lock them out.
 pub fn is_counted(name: &str) -> bool {
     !name.starts_with("project.")
 }

@@ -69,6 +69,6 @@ fn put_back(ctx: &mut Context<'_>, earlier: &Earlier<'_>) -> Result<PutBack, Err
 
     let present = earlier.present::<PolicyVersion>(ctx)?.map(|present| present.version);
     let terms = Terms { cas: Some(present.map_or(-1, u64::cast_signed)), cas_required, expires_at_ms };
-    // A deleted policy continues its version numbers, since its history comes back with it.
+    // A policy that returns from the trash continues its version numbers, since its history returns with it.
     Ok(store::plan_write_after(ctx, &name, &text, &terms, present.unwrap_or(version))?.1.into())
 }

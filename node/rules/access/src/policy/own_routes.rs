@@ -1,9 +1,9 @@
 //! The routes that Vault or OpenBao lacks, each with its *counterparts*: the paths of those servers that have
 //! the same effect.
 //!
-//! The author of a policy may not know these routes. So where only a wildcard grants such a route, a rule
-//! that restricts a counterpart decides. Routes that check the rights to each object themselves, as those of
-//! history and trash do, need no counterpart.
+//! The author of a policy may not know these routes. So if such a route is granted only by a wildcard, a rule
+//! that restricts one of its counterparts restricts the route too. Routes that check the rights to each object
+//! themselves, as those of history and trash do, need no counterpart.
 
 use conclave_kernel::backend::endpoint::capture;
 use conclave_kernel::{Mount, MountTable};

@@ -109,7 +109,7 @@ impl PathTemplate {
     /// name.
     ///
     /// # Errors
-    /// A template has no value, or one that must not stand in a rule that grants.
+    /// A template has no value, a value is not allowed in a rule that grants, or the result has too many segments.
     pub fn resolve(&self, subject: &Subject, denies: bool) -> Result<Pattern, Unusable> {
         let mut segments = Segments::default();
         for piece in &self.pieces {
@@ -162,7 +162,7 @@ fn pieces(text: &str) -> Result<Vec<Piece>, &'static str> {
 struct Segments {
     done: Vec<Segment>,
     current: String,
-    /// The current segment contains a template's value, so it is no wildcard even if it reads `+`.
+    /// Whether the current segment contains a template's value. If so, it is no wildcard even if it reads `+`.
     has_value: bool,
 }
 
@@ -237,8 +237,8 @@ impl Pattern {
             Some(Segment::Literal(text)) => &**text,
             _ => "",
         };
-        // The path of a login mount can have any length, so names are found by the segment that says their
-        // kind.
+        // The path of a login mount can have any length, so a name is recognized by the segment before it, such
+        // as `users`.
         let is_kind = |at: &usize| ["certs", "crls", "login", "role", "users"].contains(&literal(*at));
         let first_name = match (literal(0), literal(1), literal(2)) {
             ("auth", "token", _) => return None,

@@ -1,6 +1,5 @@
-//! A slow and obvious reference implementation to test the compiled one against: it checks every
-//! rule of every policy for every question. Shares nothing with it but the parsed rules and how
-//! constraints merge.
+//! A slow and obvious reference implementation to test the compiled one against: it checks every rule of every
+//! policy for every question. The two share only the parsed rules and the merging of constraints.
 
 use std::cmp::Ordering;
 
@@ -19,7 +18,7 @@ pub struct Verdict {
     pub constraints: Constraints,
 }
 
-/// The rule that decides about `path`, among policies without templates and ends.
+/// The rule that decides about `path`, among policies that have no templates and no expiry.
 pub fn find(policies: &[Named], path: &str, operation: Operation) -> Option<Verdict> {
     let is_list = matches!(operation, Operation::List | Operation::Scan);
     let bare = path.strip_suffix('/').unwrap_or(path);
@@ -40,7 +39,7 @@ pub fn find(policies: &[Named], path: &str, operation: Operation) -> Option<Verd
     let text = match (first(&questions[0]), first(&questions[1])) {
         _ if exact.is_some() => exact.map(String::as_str),
         (bare, _) if !is_list => bare,
-        // A denial counts for either.
+        // In a list, a more specific denial of the path without its slash decides.
         (Some(listed), Some(named)) if compare(named, listed).is_gt() && denies(&rules, named) => Some(named),
         (listed, named) => listed.or(named),
     };
@@ -78,7 +77,7 @@ fn matches(text: &str, path: &str) -> bool {
     })
 }
 
-/// The greater decides.
+/// Compares two patterns by priority. The greater one decides.
 fn compare(left: &str, right: &str) -> Ordering {
     let first = |text: &str| {
         let mut at = 0;

@@ -38,8 +38,9 @@ impl Acl {
         has(Capability::Read) || (subscribes && grant.constraints.event_types.iter().any(is_granted))
     }
 
-    /// Returns the routes that Vault or OpenBao lacks and that a wildcard grants, except those whose
-    /// counterparts are all granted too. `needs_sudo` returns `None` for a request that is not served.
+    /// Returns the routes that Vault or OpenBao lacks and that a wildcard grants. A route is left out if all
+    /// paths of those servers with the same effect are granted too. `needs_sudo` returns `None` for a request
+    /// that is not served.
     pub fn gained_routes<'m>(
         &self,
         mounts: impl Iterator<Item = &'m Mount>,

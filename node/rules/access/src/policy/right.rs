@@ -77,8 +77,8 @@ impl Right {
     }
 }
 
-/// Checks by the rules alone, without statements. They are for paths that are not key-value secrets, or for
-/// further demands after a decision. None of them leads to a permit.
+/// These checks use only the path rules, and no IAM statements. Use them for paths that are not key-value
+/// secrets, or for additional rights that a permitted request needs. None of them gives a permit.
 impl Acl {
     fn by_rules<'a>(&'a self, right: &'a Right) -> Verdict<'a> {
         verdict::decide(self, None, &right.access(), &NO_SECRET)
@@ -99,7 +99,7 @@ impl Acl {
         right.require(&self.by_rules(right), &NO_SECRET)
     }
 
-    /// Whether a rule denies the right or sets conditions for it, so that no statement can include it in an action.
+    /// Whether a rule denies the right or sets conditions for it. If so, an IAM action cannot imply the right.
     pub fn restricts(&self, right: &Right) -> bool {
         self.denies(&right.path, right.operation) || self.by_rules(right).conditions.is_err()
     }

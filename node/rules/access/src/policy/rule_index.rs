@@ -11,7 +11,7 @@ use super::compiled::CompiledPolicy;
 use super::grant::{Grant, Position, UnitedGrant, unite};
 use crate::memory::{Charge, Meter};
 
-/// The number of positions whose room for united grants is allocated at once.
+/// The slots that cache united grants are allocated in pages. This is the number of slots in a page.
 const PAGE_POSITIONS: usize = 16;
 
 type Page = [OnceLock<Vec<UnitedGrant>>; PAGE_POSITIONS];

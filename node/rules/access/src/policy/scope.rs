@@ -1,8 +1,11 @@
 //! The facts about a path that statements in IAM's language need. Every decision takes such a scope.
 //!
-//! A scope states facts about the path, and never that statements may be skipped: the decision concludes that by itself, and refuses
-//! if the facts do not suffice for its caller. So code that forgets to look a secret up cannot miss a `Deny`.
-//! A scope is made from a [`ResolvedPath`] or from a stored secret, so neither can code decide at a former path by mistake.
+//! A scope only states facts about the path. The decision itself concludes whether statements can be skipped,
+//! and denies the request if the facts do not suffice. So code that forgets to look up a secret cannot miss a
+//! `Deny`.
+//!
+//! A scope is made from a [`ResolvedPath`] or from a stored secret. So no decision is made by mistake for the
+//! path that a secret had before a rename.
 
 use conclave_kernel::ResolvedPath;
 

@@ -2,8 +2,9 @@
 //!
 //! No route has such a path. Only a rule that names it exactly counts, so that `sys/*` opens no secret.
 //!
-//! The services of a preview have `read` on `sys/inherited-keys/API_PATH` for the folder of its parent. That
-//! resolves any key, but only through current versions that somebody with more rights has written.
+//! The services of a preview environment have `read` on `sys/inherited-keys/API_PATH` for the folder of the
+//! parent environment. With that right, a reference to any key in the folder resolves. But the reference must
+//! be in the current version of a secret, and somebody with more rights must have written it.
 
 use conclave_kernel::Operation;
 

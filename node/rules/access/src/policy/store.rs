@@ -47,7 +47,7 @@ pub struct PolicyDetails {
     pub cas_required: bool,
 }
 
-/// The record that changes with every policy.
+/// The policy epoch: a record that is rewritten whenever any policy changes.
 #[derive(Debug, Serialize, Deserialize)]
 struct Epoch {
     /// The number of policies, including those that have expired since they were counted. `None`: an earlier

@@ -1,14 +1,17 @@
 //! Names in a rule's path that stand for the caller, such as `{{identity.entity.id}}`.
 //!
-//! A value is data. It never becomes a wildcard and never leaves its segment: one that holds `*`,
-//! `+` or `/` is refused (advisory GHSA-59w7-v8rr-pr4p is about values that were not).
+//! A value is data, and never becomes a wildcard. A rule that grants has no effect if a value contains `*`,
+//! `+`, `/`, `{{` or a control character. Advisory GHSA-59w7-v8rr-pr4p describes what happens without such a
+//! check.
+//!
+//! A rule that denies takes any value as literal text, in which a `/` separates segments as usual.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Longest name between braces, in bytes.
 const NAME_BYTES_MAX: usize = 512;
-/// Characters that a value must not contain, because they have a meaning in patterns.
+/// Characters that a value must not contain in a rule that grants, because they have a meaning in patterns.
 const FORBIDDEN: [char; 3] = ['*', '+', '/'];
 
 /// The caller, as far as templates may name them. The identity store fills it in, from one view.
@@ -78,7 +81,7 @@ pub enum Field {
 pub enum Unusable {
     /// The subject has nothing of this name.
     Absent,
-    /// The value contains a character that has a meaning in patterns.
+    /// The rule grants and the value fails [`is_plain`], or the filled-in path has too many segments.
     Forbidden,
 }
 

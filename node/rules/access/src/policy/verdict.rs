@@ -4,8 +4,9 @@
 //! allowed = no statement denies  and  (the deciding rule grants  or  statements allow)  and  that rule's conditions are met
 //! ```
 //!
-//! Each part can depend on something that is not known of the request, so the result has three values. A request needs `Yes`; a
-//! review also counts `Maybe`. Unless statements have a say, a decision is one lookup of the path, and builds no text.
+//! Each part can depend on unknown properties of the request, so the result is `Yes`, `No` or `Maybe`. A
+//! request needs `Yes`, and an access review also counts `Maybe`. If no statements have to be evaluated, a
+//! decision costs one lookup of the path and builds no strings.
 
 use std::sync::Arc;
 
@@ -66,8 +67,8 @@ pub(super) fn decide<'a>(
         Some(_) => Ok(()),
     };
 
-    // The rule's conditions also bind an access that only a statement allows, as they bind what another rule
-    // for the same path grants.
+    // The rule's conditions apply even if only a statement allows the access. In the same way, they apply to
+    // the capabilities that another rule for the same path grants.
     let conditions = grant.map_or(Ok(None), |grant| grant.constraints.check(access));
     let obstacle = question.and_then(|question| obstacle(acl, access, question));
     Verdict {
@@ -111,7 +112,7 @@ impl Verdict<'_> {
         self.allowed() == Truth::Yes
     }
 
-    /// Whether some request is allowed.
+    /// Whether the access may be allowed, depending on the unknown parts of the request.
     pub fn is_possible(&self) -> bool {
         self.allowed() != Truth::No
     }

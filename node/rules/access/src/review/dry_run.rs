@@ -85,7 +85,8 @@ pub fn answer(
 }
 
 /// Returns the changes of rights at the paths of the policy's rules. A decision can change only where such a
-/// rule matches. There it depends on which other rules match as well, so each overlap is compared too.
+/// rule matches. The decision also depends on the other rules that match, so the paths that such a rule shares
+/// with each other rule are compared too.
 fn changes(
     before: &Acl,
     after: &Acl,

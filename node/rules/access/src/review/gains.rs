@@ -104,7 +104,8 @@ impl Baseline {
             };
             let mut gained = describe_gains(gains, &old, &new, after.stands_for_many());
 
-            // An entity's rights may all come from the roles that it logs in with.
+            // An entity that comes back counts even without policies, because its rights may all come from the
+            // roles that it logs in with.
             let has_logins =
                 after.identity.as_ref().is_some_and(|identity| !identity.entity.aliases.is_empty());
             let is_back = after.kind == PrincipalKind::Entity && before.is_none() && has_logins;
@@ -182,7 +183,8 @@ pub fn gains_at_secrets(
         }
 
         let mut rights = gained_by(&principal)?;
-        // A denial may name an entity that has the right only from a role.
+        // Also judge the entity together with each role that it logs in with. A lifted denial may have named
+        // the entity, while only the role grants the right.
         for (accessor, name) in principal.used_roles() {
             let Some((role, common)) = roles.get(&(accessor, name.to_owned())) else { continue };
             let login = Principal {
@@ -291,8 +293,8 @@ fn compare_rules(review: Review<'_>, before: &Acl, after: &Acl, difference: &Dif
     RuleChange { gains: gained_by_rules(review, before, after, &changed), lifts_denial }
 }
 
-/// Describes the rights that the rules of `after` add. A decision can change only where one of the `changed`
-/// grants matches, which just one side has.
+/// Describes the rights that the rules of `after` add. `changed` has the grants that are in only one of the two
+/// ACLs. A decision can change only where one of them matches.
 fn gained_by_rules(review: Review<'_>, before: &Acl, after: &Acl, changed: &[&Grant]) -> Vec<String> {
     // For a new user or role, the rights of the default policy are not worth reporting: every login gets
     // them.

@@ -1,9 +1,10 @@
 //! Checks whether a change takes away the last administrator: somebody who may write policies, and so can get
 //! every other right.
 //!
-//! The check looks at the transaction, so it covers every route. Only lasting administrators count: those who
-//! can log in, and tokens that need not expire. A node remembers where it has found one, so that most changes
-//! cost one look at that administrator and no search.
+//! The check looks at the transaction, so it covers every route. It counts *lasting* administrators: those who
+//! can log in, and tokens that need not expire. If there is none, the caller's own token counts too. A node
+//! remembers the administrator that it found last, so for most changes it checks only that one and needs no
+//! search.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -22,8 +23,8 @@ use crate::policy::{Acl, Right};
 use crate::token::live::{self, LiveToken};
 use crate::token::{Identified, token_key};
 
-/// The kinds of records whose replacement or deletion can take rights away. A policy can do so even when it
-/// is new.
+/// The kinds of records whose replacement or deletion triggers the check. Any write of a policy or an alias
+/// triggers it too, because even a new one can take rights away.
 const GIVE_RIGHTS: [Kind; 11] = [
     Kind::Mounts,
     Kind::Entity,
@@ -40,8 +41,8 @@ const GIVE_RIGHTS: [Kind; 11] = [
 /// The cost that is declared for a search of all principals, so that the search moves off the threads that
 /// answer requests.
 const SEARCH_STEPS: usize = 100_000;
-/// After a search that found no administrator, only an administrator's change causes another search for this
-/// long.
+/// How long searches are skipped after one has found no administrator. A change by an administrator always
+/// causes a search.
 const NONE_KNOWN_MS: u64 = 60_000;
 
 /// The result of the last search for an administrator. It is only a hint where to look.
@@ -132,7 +133,7 @@ fn changes_rights(ctx: &Context<'_>, txn: &Txn) -> Result<bool, Error> {
 }
 
 fn revoked_tokens(txn: &Txn) -> Keys {
-    // The record of a token whose children live on is replaced.
+    // Revoking a token without its children replaces its record instead of deleting it.
     let replaces = txn.writes.iter().any(|write| Kind::TokenReplaced.matches(&write.key));
     let revokes = |write: &&Write| Kind::Token.matches(&write.key) && (replaces || write.value.is_none());
     txn.writes.iter().filter(revokes).map(|write| write.key.to_vec()).collect()
@@ -198,8 +199,9 @@ fn find(
         Ok(())
     };
 
-    // For each mount's accessor, the key of a role that many can log in with. Groups and entities count only
-    // through such a role. The other users and roles are judged together with their own entities and groups.
+    // `shared_roles` maps a mount's accessor to the record key of a role that many people can log in with. A
+    // group or entity counts only if it has an alias at such a mount. A user or role with a single alias is
+    // judged together with that alias's entity and groups.
     let mut shared_roles = BTreeMap::new();
     let resolver = Resolver::new(ctx.view, barrier);
     for (mount, method) in review.login_mounts() {

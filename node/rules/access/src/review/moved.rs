@@ -21,8 +21,8 @@ const NAMED_MAX: usize = 10;
 /// One request at its old path in the old state, and at its new path in the new one.
 pub type MovedRequest = [(Right, Scope); 2];
 
-/// Returns the paths that rules name below each of these folders, with a leading slash. The rules may be meant
-/// for secrets that do not exist yet.
+/// Returns, for each of these folders, the rest of each rule's path that lies below it, with a leading slash.
+/// The rules may be meant for secrets that do not exist yet.
 pub fn named_suffixes(
     ctx: &Context<'_>,
     folders: &[String],
@@ -60,7 +60,7 @@ impl Excerpts<'_> {
             return Ok(());
         }
 
-        // A denial of another path may apply too, such as one of a former name.
+        // Keep all rules that deny, because a denial of another path may apply too, such as the path before a rename.
         let Policy { rules, only_paths, document } = &*named.policy;
         let concerned =
             rules.iter().filter(|rule| rule.capabilities.denies() || rule_may_matter(rule, self.paths));

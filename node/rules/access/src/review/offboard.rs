@@ -4,8 +4,8 @@
 //! disable the entity  ->  end its credentials, in batches  ->  delete users, second factors and the entity
 //! ```
 //!
-//! The first commit refuses all its tokens and logins at every node, so no token is created behind the later steps. The entity goes
-//! last, so that an interrupted request finds it again.
+//! After the first commit, every node refuses the entity's tokens and logins, so no new token can escape the
+//! later steps. The entity is deleted last, so that a repeated request still finds it after an interruption.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +48,7 @@ pub struct Person<'a> {
 pub enum Standing {
     Present,
     Offboarded,
-    /// Only an ID is known: of an entity that was deleted long ago or by an earlier release, or of nobody.
+    /// Only an ID is known. Its entity was deleted long ago or by an earlier release, or never existed.
     Unknown,
 }
 
@@ -110,8 +110,8 @@ impl<'a> Person<'a> {
                 }
                 Ok(())
             })?;
-            // A user of another system who has never logged in could still do so without their record here,
-            // so an alias is added to be blocked.
+            // An LDAP or GitHub user can still log in after their record here is deleted. If they have never
+            // logged in, they have no alias yet, so add one that can be blocked.
             if method.kind().maps_groups() && !has_alias && users.len() > before {
                 aliases.push(Alias::new(String::new(), mount.accessor(), &wanted[0], 0));
             }
@@ -217,8 +217,8 @@ impl<'a> Person<'a> {
         distinct.values().map(|principal| policies.caller(ctx, principal, (mounts, &settings))).collect()
     }
 
-    /// Returns the aliases whose logins do not end with deleting a user here: the provider, or a role, would
-    /// let the person in again.
+    /// Returns the aliases by which the person could still log in after their users here are deleted, through
+    /// an external provider or a role.
     fn external_aliases(&self) -> Vec<&Alias> {
         let is_external = |accessor: &str| {
             self.review
@@ -337,7 +337,8 @@ fn find_entities(
     let named =
         if entity.is_none() { former::named(ctx, name, only.map(Mount::accessor))? } else { Vec::new() };
 
-    // If only deleted entities have the name, those that were not offboarded must be one person.
+    // Only deleted entities may have the name. Then the name is ambiguous unless all of them that were not
+    // offboarded belong to one person.
     let mut not_offboarded = Vec::new();
     for earlier in &named {
         if !former::is_offboarded(ctx.view, ctx.barrier, &earlier.id)? {

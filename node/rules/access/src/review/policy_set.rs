@@ -18,7 +18,8 @@ const REMEMBERED_MAX: usize = 20_000;
 #[derive(Clone, Default)]
 pub struct PolicySet {
     compiled: HashMap<String, Arc<CompiledPolicy>>,
-    /// The counted rules of each policy. Those that do not matter otherwise still count for a caller's limits.
+    /// The number of counted rules of each policy. It includes the policies that are not in `compiled`, because
+    /// they still count towards a caller's limits.
     sizes: HashMap<String, usize>,
 }
 
@@ -36,7 +37,7 @@ impl PolicySet {
         Ok(set)
     }
 
-    /// Loads the policies of `principal` on demand, for a question that may end long before it has needed all
+    /// Loads the policies of `principal` on demand, for a search that may end early and so need only a few
     /// policies.
     pub(super) fn add_for(&mut self, ctx: &Context<'_>, principal: &Principal) -> Result<(), Error> {
         self.add(ctx.view, ctx.barrier, principal.policies())
@@ -113,7 +114,7 @@ impl PolicySet {
         Acl::new(self.index(names), &timed, subject, now_ms).unwrap_or_default()
     }
 
-    /// Whether these policies exceed the limits of a caller, including those that do not matter otherwise.
+    /// Whether these policies exceed the limits of a caller. Policies that the set has not compiled count too.
     fn are_too_many(&self, names: &BTreeSet<&str>) -> bool {
         let rules: Vec<usize> = names.iter().filter_map(|name| self.sizes.get(*name).copied()).collect();
         check_size(rules.len(), rules.iter().sum()).is_err()

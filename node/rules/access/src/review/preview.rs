@@ -22,7 +22,7 @@ type Entry = (Vec<u8>, Record);
 pub struct Preview<'a> {
     view: &'a dyn View,
     writes: Cow<'a, Writes>,
-    /// Scans find only these records. All can still be read by their keys.
+    /// If set, scans find only the records with these keys. Every record can still be read by its key.
     only: Option<&'a Keys>,
     position: RefCell<Vec<u8>>,
     has_ended: Cell<bool>,
@@ -53,8 +53,8 @@ impl<'a> Preview<'a> {
 
 /// Adds a step that was planned on a preview of the writes of `txn`.
 pub fn append_step(txn: &mut Txn, mut step: Txn) {
-    // Drop the step's preconditions on records that `txn` writes: their new revisions are not known yet, and
-    // their first writer has required the stored ones.
+    // Drop the step's preconditions on records that `txn` writes: their new revisions are not known yet. The
+    // earlier step that wrote such a record has already required its stored revision.
     let written = BTreeSet::from_iter(txn.writes.iter().map(|write| &write.key));
     step.preconditions.retain(|required| !written.contains(&required.key));
 

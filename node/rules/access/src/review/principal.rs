@@ -39,7 +39,7 @@ pub struct Principal {
     pub trusted_until_ms: Option<u64>,
     /// For a token: the token itself, and a description of its holder.
     pub token: Option<(LiveToken, String)>,
-    /// For a token role: `own_policies` is one of several choices that a token's creator has.
+    /// Whether this is a token role whose `own_policies` are one of several choices that a token's creator has.
     pub is_choice: bool,
 }
 
@@ -96,8 +96,8 @@ impl Principal {
                 .is_some_and(|identity| identity.entity.disabled || is_held_back(&identity.policies))
     }
 
-    /// Whether the principal stands for many callers, so that templates get their values only from the one
-    /// who logs in, or is a member.
+    /// Whether the principal stands for many callers, as a group or a shared role does. Its templates then have
+    /// no values, because these depend on the individual caller.
     pub(super) fn stands_for_many(&self) -> bool {
         self.kind == PrincipalKind::Group || (self.kind != PrincipalKind::Token && self.identity.is_none())
     }

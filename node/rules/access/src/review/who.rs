@@ -176,7 +176,8 @@ fn row(
     })
 }
 
-/// Whether the caller might read one of a secret's referrers. The right to inherit gives nothing without that.
+/// Whether the caller might read one of a secret's referrers. The right to inherit a secret's keys is of no use
+/// without such a referrer.
 fn could_read_referrer(acl: &Acl, referrers: Option<&[String]>) -> bool {
     let Some(referrers) = referrers else { return true };
     referrers

@@ -28,7 +28,7 @@ pub struct Member {
 pub struct Ancestry {
     /// Preconditions that the ancestors' records are unchanged.
     pub preconditions: Vec<Precondition>,
-    /// The parent was revoked, and the token lives on as an orphan.
+    /// Whether the parent was revoked without its children, so that the token lives on as an orphan.
     pub is_released: bool,
 }
 
@@ -51,8 +51,8 @@ pub fn follow(
             return Err(Error::Corrupt("a token has more ancestors than the limit allows".to_owned()));
         }
         let Some(ancestor) = find(mac)? else { return Ok(None) };
-        // A released record ends the chain. The token itself is an orphan only if that record is its
-        // parent's.
+        // The chain ends at a `released` record: a mount root, or a token that was revoked without its
+        // children. The token itself is an orphan only if that record is its parent's.
         if ancestor.entry.released {
             ancestry.is_released = ancestry.preconditions.is_empty();
             ancestry.preconditions.push(ancestor.precondition());

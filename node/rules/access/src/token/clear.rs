@@ -1,7 +1,7 @@
 //! Deletes the descendants of revoked tokens. They are already invalid and only take up space.
 //!
-//! Revoking a token queues a job with its hash; the leader processes the jobs in batches. A token
-//! that expires leaves one only if something would outlast it ([`fall_due`]).
+//! Revoking a token queues a job with its hash; the leader processes the jobs in batches. When a token expires,
+//! a job is queued only if descendants would outlast the token ([`fall_due`]).
 
 use std::ops::ControlFlow;
 

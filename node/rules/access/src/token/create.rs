@@ -161,8 +161,8 @@ impl Creation {
 /// Creates a token, as a child of the caller's unless it is an orphan.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the caller may not create such a token, or nobody can. [`Error::Denied`]:
-/// the token's entity is disabled.
+/// [`Error::Invalid`]: the requested settings are invalid, or the caller may not create such a token.
+/// [`Error::Denied`]: the token's entity is disabled.
 pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, creator: Creator<'_>) -> Result<Created, Error> {
     let Creator { caller, may_sudo, path, role, mount } = creator;
     check_creator(&asked, creator)?;

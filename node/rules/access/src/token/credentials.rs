@@ -72,7 +72,7 @@ pub fn describe(hash: &str, entry: &TokenEntry, expires_ms: u64) -> Credential {
 fn each(ctx: &Context<'_>, _: &Mount, selection: &Selection, visit: Visit<'_>) -> Result<(), Error> {
     live::each(ctx, None, |mut token| {
         let entry = &mut token.entry;
-        // No caller makes the root tokens of `init` and of key shares.
+        // Skip the root tokens from `init` and from key shares, which have neither a holder nor a maker.
         if is_plain(entry) && entry.path != ROOT_PATH && selection.wants(&entry.entity_id, &entry.maker) {
             entry.accessor = store::accessor_in(ctx.barrier, &token.hash, entry);
             visit(describe(&token.hash, entry, token.expires_at_ms))?;

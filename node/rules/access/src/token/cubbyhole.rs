@@ -1,6 +1,5 @@
-//! A token's cubbyhole: private storage in one record, under the token's keyed hash. It is deleted
-//! in the same transaction as the token, and renewed with it. The size limit of records limits it
-//! too.
+//! A token's cubbyhole: private storage in one record, under the token's keyed hash. It is deleted in the same
+//! transaction as the token, and renewed with it. Its whole content must fit into the size limit of a record.
 
 use std::collections::BTreeMap;
 

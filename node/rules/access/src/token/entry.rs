@@ -26,8 +26,8 @@ pub struct TokenEntry {
     pub version: u32,
     #[serde(rename = "k", default, skip_serializing_if = "is_default")]
     pub kind: TokenKind,
-    /// By the accessor, the token can be looked up, renewed and revoked, but not used. It is
-    /// sensitive too. It is derived from the token's hash, unless the token was imported.
+    /// The accessor, by which the token can be looked up, renewed and revoked, but not used. Like the token, it
+    /// must not be logged. It is derived from the token's hash, unless the token was imported.
     #[serde(skip)]
     pub accessor: String,
     /// Sorted, without duplicates.
@@ -55,7 +55,7 @@ pub struct TokenEntry {
     /// period. 0: it is not periodic.
     #[serde(rename = "pt", default, skip_serializing_if = "is_default")]
     pub period_ms: u64,
-    /// Remaining uses; 0: unlimited.
+    /// The number of remaining uses; 0: unlimited.
     #[serde(rename = "n", default, skip_serializing_if = "is_default")]
     pub uses_left: u64,
     #[serde(rename = "w", default, skip_serializing_if = "is_default")]
@@ -109,11 +109,12 @@ pub struct TokenEntry {
     /// none.
     #[serde(rename = "s", default, skip_serializing_if = "is_default")]
     pub shared: String,
-    /// The token was revoked, but its children stay valid as orphans.
+    /// Whether the record is no valid token, and only keeps its children valid. Set for a token that was
+    /// revoked without its children, and for a mount root.
     #[serde(rename = "o", default, skip_serializing_if = "is_default")]
     pub released: bool,
-    /// The record is not a token, but the mount root: the parent of all tokens of a login mount, as long as the
-    /// mount exists.
+    /// Whether the record is not a token, but a mount root: the parent of all tokens of a login mount, as long
+    /// as the mount exists.
     #[serde(rename = "a", default, skip_serializing_if = "is_default")]
     pub is_mount_root: bool,
 }
@@ -146,8 +147,8 @@ pub struct LoginOrigin {
     /// The user or role whose settings apply to the token.
     #[serde(rename = "s")]
     pub subject: String,
-    /// The caller's identity at another service, which renewals check against the role again;
-    /// empty: they do not.
+    /// The caller's identity at another service, which renewals check against the role again. Empty if renewals
+    /// need no such check.
     #[serde(rename = "p", default, skip_serializing_if = "is_default")]
     pub principal: String,
 }
@@ -240,7 +241,7 @@ impl TokenEntry {
     }
 
     /// Describes the token's holder for secrets engines. A batch token has no record, so the leases that it
-    /// requests belong to its parent and end with that.
+    /// requests belong to its parent token and end with the parent.
     pub fn requester<'a>(&'a self, hash: &'a str, expires_at_ms: u64) -> Requester<'a> {
         let is_batch = self.kind == TokenKind::Batch;
         Requester {

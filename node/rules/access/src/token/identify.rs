@@ -1,5 +1,5 @@
-//! Identifies the holder of a token, at every request: from its record, or its own text, and the
-//! records of its ancestors, entity and policies.
+//! Identifies the holder of a token at every request. That needs the token's record, or the text of a batch
+//! token, and the records of its ancestors, its entity and its policies.
 //!
 //! The revisions of the records are looked up each time, since a token is valid only while its
 //! records exist. Decrypted, parsed and compiled contents are cached by these revisions.
@@ -76,7 +76,7 @@ pub struct Identified {
     pub mac: Mac,
     /// Unix milliseconds of the cluster's time at which the token expires; 0: never.
     pub expires_at_ms: u64,
-    /// The token's parent was revoked, and the token lives on as an orphan.
+    /// Whether the token's parent was revoked without its children, so that the token lives on as an orphan.
     pub is_released: bool,
     /// The number of the token's ancestors.
     pub ancestors: usize,
@@ -118,9 +118,10 @@ impl Identified {
 /// milliseconds), calling from `from` if that is known. `caches` belong to `barrier`.
 ///
 /// # Errors
-/// [`Error::Denied`]: there is no such token, it has expired, it may not be used from this address,
-/// or its entity is disabled. The caller does not learn which. [`Error::Corrupt`], [`Error::View`]:
-/// a record cannot be read.
+/// [`Error::Denied`]: the token or an ancestor is unknown, expired or revoked, the token may not be used from
+/// this address, or its entity is disabled, deleted or reset. The caller does not learn which.
+/// [`Error::Invalid`]: the caller's policies are refused, for example because they have too many rules.
+/// [`Error::Corrupt`], [`Error::View`]: a record cannot be read.
 pub fn identify(
     view: &dyn View,
     barrier: &Barrier,

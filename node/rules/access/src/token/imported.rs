@@ -5,8 +5,8 @@
 //! ImportedToken    [hash]       the accessor, by which `leaked` and alerts know a token that has ended
 //! ```
 //!
-//! Both records outlive the token's expiry. So a later import can tell a token that was revoked here from one
-//! that has only expired here, while the other server renewed it.
+//! Both records outlive the token's expiry, so a later import can tell a revoked token from an expired one. An
+//! expired token may be imported again if the other server has renewed it.
 
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::restore::rolled_back_key;

@@ -13,8 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::entry::TokenEntry;
 
-/// The stored part of a lease beside its id. There is one for each login, so the usual values are
-/// left out.
+/// The content of a token's lease record. Each login writes one, so fields with default values are left out.
 #[derive(Default, Serialize, Deserialize)]
 struct Lease {
     #[serde(rename = "h", default, skip_serializing_if = "Option::is_none")]
@@ -74,7 +73,7 @@ pub fn put(
     stored::put(ctx, txn, &key, &id, &lease, expires_at_ms)
 }
 
-/// Extends the counting of a token's lease for its role until its new expiry, if it is counted.
+/// Extends the record that counts a token's lease for its role to the token's new expiry, if there is such a record.
 pub fn prolong_for_role(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

@@ -94,7 +94,8 @@ pub fn each_rolled_back(
     let mut walk = Walk { ctx, shared: HashMap::new(), parents: HashMap::new() };
     let prefix = rolled_back_key(&plain_key(Kind::Token));
     scan(ctx.view, &prefix, from.filter(|from| from.starts_with(&prefix)), |key, note| {
-        // A note may have no content, and an exact restore keeps no shared parts.
+        // Skip a token that cannot be read: its note may be empty, and an exact restore does not keep the
+        // record with the properties that it shares with other tokens.
         if let Ok(opened) = ctx.barrier.open(&key[1..], &note.sealed)
             && let Ok(own) = serde_json::from_slice(&opened.payload)
             && let Ok(entry) = walk.join(own)

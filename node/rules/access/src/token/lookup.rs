@@ -58,7 +58,8 @@ pub struct LookupData<'a> {
     identity_policies: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
     external_namespace_policies: Option<Map<String, Value>>,
-    /// Only in lookups by accessor: the token's holder gets the fields that the old server gave.
+    /// Whether the token was imported. Shown only in lookups by accessor, so that the token's holder sees the
+    /// same fields as at the old server.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     imported: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]

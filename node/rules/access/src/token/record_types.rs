@@ -17,7 +17,7 @@ pub const RECORD_TYPES: &[RecordType] = &[
     RecordType::new(Kind::TokenChild, "links to child tokens", Class::Derived(Merge::Intersection)),
     RecordType::new(Kind::ImportedAccessor, "imported accessors", Class::Derived(Merge::Intersection)),
     RecordType::new(Kind::ImportedToken, "notes of imported tokens", Class::Derived(Merge::Union)),
-    // A token that was renewed since the backup needs the later expiry of its shared part.
+    // The newer record wins, because a token that was renewed since the backup needs its shared record for longer.
     RecordType::new(Kind::TokenShared, "shared parts of tokens", Class::Derived(Merge::Union)),
     RecordType::new(Kind::TokenClearing, "jobs to delete tokens", Class::Derived(Merge::Union)),
     RecordType::new(Kind::TokenRole, "token roles", Class::Configuration(&ROLE, Merge::Backup))

@@ -67,7 +67,7 @@ pub fn plan_renew(
         let own_ms = if entry.max_ttl_ms > 0 { entry.max_ttl_ms } else { mount_max_ms };
         let mut longest_ms = entry.created_ms.saturating_add(own_ms.min(mount_max_ms));
         if entry.imported.is_some() {
-            // The other server's configuration file may have allowed more than this cluster's.
+            // The server that issued an imported token may have allowed a longer lifetime than this cluster does.
             longest_ms = longest_ms.max(token.expires_at_ms);
         }
         latest_ms = Some(latest_ms.map_or(longest_ms, |latest_ms| latest_ms.min(longest_ms)));

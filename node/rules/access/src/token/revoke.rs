@@ -8,9 +8,9 @@ use super::entry::{TokenEntry, TokenKind};
 use super::store::{self, StoredToken};
 use super::{clear, imported, replaced};
 
-/// Lifetime of the record that replaces a token revoked without its children, if no child is known: ten
-/// years. The record must outlive children that are created at the same moment, and batch tokens, which have
-/// no record.
+/// When a token is revoked without its children, a record takes its place and keeps them valid. If no child is
+/// known, that record lasts for this long: ten years. It is needed for children that are created at the same
+/// moment, and for batch tokens, which no index lists.
 const RELEASED_MS: u64 = 10 * 365 * 24 * 3_600 * 1_000;
 
 /// Revokes a token, even if it is renewed or used meanwhile. Its descendants become invalid at the
@@ -51,8 +51,8 @@ pub fn end_all<'a>(
     Ok(())
 }
 
-/// Revokes a token that is not valid now, but could become so: by undoing the restore that has removed it, or because a later
-/// import shows that it or its parent was renewed.
+/// Revokes a token that is not valid now, but could become valid again. That happens if the restore that
+/// removed the token is undone, or if a later import shows that the token or its parent was renewed.
 pub fn end_invalid(ctx: &mut Context<'_>, accessor: &str) -> Result<Txn, Error> {
     let Context { view, barrier, .. } = *ctx;
     let mut txn = Txn::default();

@@ -18,7 +18,7 @@ const PATTERN_BYTES_MAX: usize = 256;
 const SUFFIX_BYTES_MIN: usize = 3;
 const MS_PER_S: u64 = 1_000;
 
-/// An absent field keeps its value. An older name is read only if the current one is absent.
+/// A write of a token role. An absent field keeps its value. An older name is read only if the current one is absent.
 #[derive(Request)]
 #[api(ignored = "role_name")]
 pub struct TokenRoleRequest {
@@ -35,9 +35,9 @@ pub struct TokenRoleRequest {
     /// The values that `entity_alias` may have, with `*` for any text.
     #[api(drop_blanks)]
     allowed_entity_aliases: Option<Vec<String>>,
-    /// Tokens outlive their creator's.
+    /// Whether tokens are orphans, which outlive their creator's token.
     orphan: Option<bool>,
-    /// Tokens can be renewed. Default: true.
+    /// Whether tokens can be renewed. Default: true.
     renewable: Option<bool>,
     /// Added to the path of the tokens' leases, to revoke them by prefix.
     path_suffix: Option<String>,
@@ -53,7 +53,7 @@ pub struct TokenRoleRequest {
     /// Each renewal gives this lifetime, without a maximum.
     #[api(duration)]
     token_period: Option<i64>,
-    /// With `default-`, creators may choose.
+    /// The type of the tokens. With a value that begins with `default-`, creators may choose another.
     token_type: Option<OneOf<TokenKindSetting>>,
     /// An older name of `token_bound_cidrs`.
     bound_cidrs: Deferred<Option<Vec<IpNet>>>,

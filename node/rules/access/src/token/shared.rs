@@ -1,6 +1,5 @@
-//! Shared token records: tokens of one user's or role's logins have most properties in common
-//! (policies, metadata, entity, origin). One record has these properties, and each token's record
-//! refers to it.
+//! Shared token records: the tokens from the logins of one user or role have most properties in common
+//! (policies, metadata, entity, origin). One record has these properties, and each token's record refers to it.
 //!
 //! Details of a caller's credential that may differ at each login stay in the token's record:
 //! otherwise a caller could fill the cluster with shared records, which revoking the tokens does
@@ -19,8 +18,8 @@ use super::entry::TokenEntry;
 
 /// No token can begin with this prefix, because no header can contain its first byte.
 const PREFIX: &[u8] = b"\0shared/";
-/// A shared record outlasts the token that it is written for by the token's own lifetime, and at least by
-/// this many milliseconds. So most logins find a record that they need not extend.
+/// The minimum time by which a shared record outlasts the token that it is written for. If the token's lifetime
+/// is longer, that is used instead. So most logins find a record that they need not extend.
 const BEYOND_MS_MIN: u64 = 3_600_000;
 
 /// Splits a token's record into its own part, which is returned, and the shared one, which is

@@ -1,5 +1,5 @@
-//! Stores tokens: the record under the token's accessor, which is derived from its keyed hash, and
-//! index records by parent and by the path that created it (its lease).
+//! Stores tokens. A token's record is stored under its accessor, which is derived from the token's keyed hash.
+//! Index records list the token below its parent, and as a lease below the path that created it.
 
 use std::sync::Arc;
 
@@ -25,12 +25,12 @@ pub struct StoredToken {
     /// Preconditions that the token and its ancestors are unchanged. The token's own comes first, if the
     /// token has a record.
     pub preconditions: Vec<Precondition>,
-    /// The token's parent was revoked, and the token lives on as an orphan.
+    /// Whether the token's parent was revoked without its children, so that the token lives on as an orphan.
     pub is_released: bool,
 }
 
 impl StoredToken {
-    /// Whether this service token has expired, also by clocks that have jumped: see [`Context::is_overdue`].
+    /// Whether this service token has expired, counting a pending clock jump as real: see [`Context::is_overdue`].
     pub fn is_overdue(&self, ctx: &Context<'_>) -> bool {
         self.preconditions.first().is_some_and(|own| ctx.is_overdue(own.revision, self.expires_at_ms))
     }
@@ -204,7 +204,7 @@ pub fn find_by_accessor(
         None => imported::hash(view, barrier, accessor)?,
     };
     let Some(hash) = hash else { return Ok(None) };
-    // A custom ID may have been used again.
+    // Compare the accessor, because another token with the same custom ID may have taken this hash.
     Ok(find(view, barrier, &hash, now_ms)?.filter(|found| found.entry.accessor == accessor))
 }
 

@@ -98,8 +98,9 @@ fn tidy_token(ctx: &mut Context<'_>, txn: &mut Txn, key: Bytes, hash: &str) -> R
     Ok(())
 }
 
-/// Whether a batch token that the released token has created may still be valid. No index lists batch tokens,
-/// but each was created before the release, and lasts no longer than `auth/token/` allows.
+/// Whether a token that was revoked without its children may still have a valid batch token as a child. No
+/// index lists batch tokens. But each was created before the revocation, and lasts no longer than `auth/token/`
+/// allows.
 fn may_have_batch_children(ctx: &Context<'_>, released: &TokenEntry) -> Result<bool, Error> {
     let mounts = MountTable::load_shared(ctx.view, ctx.barrier)?;
     let longest_ms = mounts.token_mount().effective_max_lease_s().saturating_mul(MS_PER_S);

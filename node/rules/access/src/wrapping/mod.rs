@@ -98,7 +98,8 @@ pub(crate) fn adopt(entry: &TokenEntry, contents: &mut CubbyholeContents) -> Res
 /// without data stays as it is.
 ///
 /// # Errors
-/// [`Error::TooLarge`]: the response is too large to wrap. The active key has reached its limit of encryptions.
+/// [`Error::TooLarge`]: the response is too large to wrap. Also fails if the active key has reached its limit
+/// of encryptions.
 pub fn wrap(
     ctx: &mut Context<'_>,
     plan: &mut Plan,

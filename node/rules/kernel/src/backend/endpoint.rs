@@ -124,7 +124,7 @@ impl Endpoint {
         }
     }
 
-    /// Leaves the fields that the payload does not declare to the handler. Otherwise the server warns of them.
+    /// Turns off the server's warning about fields that the payload does not declare. The handler deals with them.
     pub const fn allow_unknown_fields(self) -> Self {
         Self { body: self.body.unchecked(), ..self }
     }

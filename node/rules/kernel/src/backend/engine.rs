@@ -279,8 +279,8 @@ pub trait Schedule {
     /// delay such work.
     fn is_requested(&self, ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error>;
 
-    /// Whether a due record's next step is only a check that changes nothing in another system. The hold of a
-    /// promoted site does not delay such a step.
+    /// Whether a due record's next step is only a check that changes nothing in another system. Such a step
+    /// runs even while due work is held after the promotion of a site.
     fn is_check_due(&self, _ctx: &Context<'_>, _mount_uuid: &str, _name: &str) -> Result<bool, Error> {
         Ok(false)
     }

@@ -18,7 +18,8 @@ type PlanFn = fn(&mut Context<'_>, &Mount, &str, &Map<String, Value>) -> Result<
 pub struct Importable {
     /// The item's path below the mount, with `{name}` at most once.
     pub pattern: &'static str,
-    /// The ordinary paths whose writes the import replaces. The caller must be allowed to write all of them.
+    /// The paths that ordinary requests would write to create the item. The caller must be allowed to write all
+    /// of them.
     pub writes: &'static [&'static str],
     /// Reads every part of the item that `plan` sets, if the item exists. The result shows whether the item
     /// was changed or deleted in this cluster since the last import. Without this function, the item is

@@ -32,8 +32,8 @@ pub struct RecordType {
     pub ignored_ca: Option<IgnoredCaFn>,
     pub restore_warnings: Option<RestoreWarningsFn>,
     pub gate_rule: Option<GateRule>,
-    /// Whether even an exact restore merges these records. Set for records that mirror the state of another
-    /// system, which no restore can roll back.
+    /// Whether these records are merged even in an exact restore, which otherwise takes the backup as it is.
+    /// Set for records that mirror the state of another system, which no restore can roll back.
     pub is_always_merged: bool,
 }
 
@@ -49,8 +49,8 @@ pub type IgnoredCaFn = fn(&Source<'_>) -> Result<Option<(String, IgnoredCa)>, Er
 /// merge: `ctx.view` is the restored state, and the other view is the present state.
 pub type RestoreWarningsFn = fn(&mut Context<'_>, &dyn View) -> Result<Vec<String>, Error>;
 
-/// Adds writes to a transaction so that withdrawals and safeguards still hold after it is applied
-/// (`conclave_system::gate`).
+/// Checks a transaction that writes old or foreign state, so that withdrawals and safeguards still hold after
+/// it is applied (`conclave_system::gate`). The rule may add writes, or refuse the transaction.
 pub type GateRule = fn(&mut Context<'_>, &mut Txn, &Replay<'_>) -> Result<Vec<Kept>, Error>;
 
 /// A write of old or foreign state: a restore, a return from the trash, a rollback or an import.
@@ -100,7 +100,7 @@ impl RecordType {
     /// Declares the row for all records of a kind.
     ///
     /// # Panics
-    /// If the merge would break the promise of the class. Rows are constants, so such a row does not compile.
+    /// If the class does not allow this way of merging. Rows are constants, so such a row does not compile.
     pub const fn new(kind: Kind, name: &'static str, class: Class) -> Self {
         assert!(
             !matches!(class, Class::Credential(_, Merge::Backup)),
@@ -199,8 +199,8 @@ impl RecordType {
 /// All record types that a server knows.
 #[derive(Clone, Copy)]
 pub struct RecordTypes {
-    /// The rows that no backend declares. A row whose kind is owned by mounts applies to every mount, unless
-    /// it has an area in place of the mount's uuid.
+    /// The rows that no backend declares. A row applies to every mount if mounts own its kind and it has no
+    /// area. Every other row applies to the cluster itself.
     pub common: &'static [&'static [RecordType]],
     pub engines: Engines,
     /// Returns the rows that a mount's login method declares.

@@ -23,9 +23,9 @@ pub struct CredentialType {
     pub tracking: Tracking,
 }
 
-/// How the credentials of a type are found and ended. The functions are also called for mounts in the trash.
-/// For the cluster's own types, the mount is `auth/token/`. The functions never run on the threads that
-/// answer requests.
+/// How the credentials of a type are found and ended. The functions are given the credential's mount, which may
+/// be in the trash. For the cluster's own types, they are given `auth/token/`. The functions never run on the
+/// threads that answer requests.
 #[derive(Clone, Copy)]
 pub enum Tracking {
     /// Each credential has a record.
@@ -99,7 +99,7 @@ impl Selection {
     }
 
     /// Whether a credential with this holder and maker is selected. Credentials with neither a holder nor a
-    /// known maker are also selected, because they are counted.
+    /// known maker are also selected, so that reports can say how many there are.
     pub fn wants(&self, holder: &str, maker: &Maker) -> bool {
         self.everything
             || self.holders.contains(holder)

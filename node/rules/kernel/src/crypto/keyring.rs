@@ -4,8 +4,8 @@
 //! key-committing. A record names its term and the term determines the key, so keys are never tried in turn.
 //! Old terms are kept, so that old records stay readable. No key material is ever printed.
 //!
-//! A new root key comes with a new term. From then on, the sub-keys that need not last for ever are derived
-//! from that term, because anybody who has opened an earlier keyring knows the base key.
+//! A new root key comes with a new term. From then on, the sub-keys that can be replaced are derived from that
+//! term's key, and not from the base key. Anybody who has opened an earlier keyring knows the base key.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -211,7 +211,7 @@ impl Keyring {
         self.sub_key_after(self.retired.iter().rfind(|retired| !retired.kept_carried), "carried")
     }
 
-    /// Derives a sub-key from the first term after a retired root key, or without one from the base key.
+    /// Derives a sub-key from the first term after the root key `retired`, or from the base key if that is `None`.
     fn sub_key_after(&self, retired: Option<&Retired>, label: &str) -> Zeroizing<[u8; KEY_BYTES]> {
         let key = match retired {
             Some(retired) => &self.terms[retired.next_term as usize - 1].key,
@@ -292,8 +292,7 @@ impl Keyring {
         let count =
             usize::try_from(u32::from_be_bytes(reader.array()?)).map_err(|_| corrupt("it is too large"))?;
 
-        // The format with retired root keys must have more bytes after the terms, and the other must have
-        // none.
+        // Bytes must follow the terms if the format has retired root keys, and must not follow them otherwise.
         let expected = if format == PLAIN_FORMAT { Ordering::Equal } else { Ordering::Greater };
         let is_count_valid = (1..=TERMS_MAX).contains(&count);
         if !is_count_valid || reader.0.len().cmp(&(count * TERM_BYTES)) != expected {

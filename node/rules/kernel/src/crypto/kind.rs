@@ -26,7 +26,7 @@ kinds! {
     Keyring = 0x02,
     /// An upper bound on the number of encryptions under the active key term, which leaders reserve ahead.
     SealCount = 0x03,
-    /// Marks a state that came from a snapshot restored by an operator.
+    /// The bookkeeping of restores and promotions, above all the marker that says which restored state is in use.
     RestoreMarker = 0x04,
     /// The key and certificate of the cluster's own certificate authority.
     ClusterCa = 0x05,
@@ -75,7 +75,7 @@ kinds! {
     AccessKey = 0x1d,
     /// The journal of imports: which items were brought from which source.
     ImportJournal = 0x1e,
-    /// An index from the accessor that another server gave an imported token to the token.
+    /// An index that finds an imported token by the accessor that another server gave it.
     ImportedAccessor = 0x1f,
     /// The saved heads of the hash chains of the nodes' audit logs.
     AuditAnchors = 0x30,
@@ -199,7 +199,7 @@ kinds! {
     MappedGroup = 0xb7,
     /// A marker whose revision changes whenever a token's record may have been replaced by another record.
     TokenReplaced = 0x6d,
-    /// Revokes the credentials that a holder got, or that a credential made, before a certain time.
+    /// Revokes the credentials that an entity holds, or that an entity or a credential made, up to a certain time.
     Revocation = 0x6e,
     /// What is still known of an entity that was deleted or merged.
     FormerEntity = 0x6f,
@@ -213,8 +213,8 @@ kinds! {
     CertificateStatus = 0x56,
     /// An entry in the index of due work, which is ordered by time.
     Due = 0x75,
-    /// An index entry for a lease that must not outlast its owner, such as its mount or token. Stored below
-    /// the owner's name.
+    /// An index entry for a lease that must not outlast its owner, such as its mount or token. Stored below the
+    /// owner's name. The progress of ending an owner's leases and the lists of failing work also use this kind.
     LeaseOwner = 0x76,
     /// The quotas on the number of leases.
     LeaseQuotas = 0x78,

@@ -35,12 +35,12 @@ pub enum Backup {
     /// The keys that open the other records. They are restored only into another cluster, and replace
     /// its keys.
     Keys,
-    /// The running cluster's own data, which no restore changes: its CA, its register of nodes, its
-    /// monitoring, its backup schedules and its hold. Each kind has one record, without a path. Backups do
-    /// not contain them.
+    /// The running cluster's own data, which no restore changes: its CA, its register of nodes, its monitoring,
+    /// its backup schedules and its hold. Backups do not contain these records. When another cluster's backup
+    /// is restored, only each kind's record without a path is handed over, so a kind must keep such data there.
     Own,
-    /// Records of things that are valid for one use or a short time, and must stay used. Backups do not
-    /// contain them.
+    /// Records that must not come back from an earlier time, such as single-use codes, running operations,
+    /// requests and alerts. Backups do not contain them.
     Transient,
 }
 

@@ -122,7 +122,8 @@ impl ExternalResponse {
 /// The outcome of an external request: the response, or why there was none.
 pub type ExternalResult = Result<ExternalResponse, ExternalError>;
 
-/// Why an external request got no response. It dereferences to its message, which is only for showing.
+/// Why an external request got no response. It dereferences to its message, which is meant for people and must
+/// not be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ExternalError {

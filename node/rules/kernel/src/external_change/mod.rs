@@ -25,8 +25,8 @@ pub const INTENT_MS: u64 = 3 * CHANGE_MS_MAX;
 /// Another system, and how to log in there.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ExternalSystem {
-    /// Identifies the system's connection pool, together with `revision`, because changed settings need new
-    /// connections.
+    /// Identifies the system's connection pool. The pool is replaced when `revision` changes, because changed
+    /// settings need new connections.
     pub id: String,
     pub revision: u64,
     pub protocol: Protocol,

@@ -50,8 +50,8 @@ pub struct SecretLease {
     /// The engine that has made the secret, and can revoke it.
     pub engine: String,
     pub mount_uuid: String,
-    /// Names what the engine needs to revoke the secret, such as a database connection. The group must
-    /// outlast the lease.
+    /// Names what the engine needs to revoke the secret, such as a database connection. The named object must
+    /// not be deleted while the lease exists.
     pub group: String,
     /// Keyed hash of the token whose end also ends the lease. Empty if there is no such token.
     pub owner: String,
@@ -82,8 +82,8 @@ pub struct SecretLease {
     /// Whether another server issued the lease. That server may still renew it while the mount is held.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_imported: bool,
-    /// The time until which an imported lease lasts although its token is unknown here. The token may be
-    /// valid only on the other server.
+    /// For an imported lease whose token is not in this cluster: when that token expires at the other server.
+    /// Until then, the lease does not end for lack of its token. 0 for all other leases.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub absent_owner_ends_ms: u64,
     /// The engine's own data about the secret. It never contains the secret itself.
@@ -101,8 +101,9 @@ pub enum State {
 }
 
 impl SecretLease {
-    /// Whether the result of the creation is still unknown: the lease is still due at its intent's deadline. Until then, a
-    /// revocation could overtake the creation.
+    /// Whether it is still unknown if the secret was created. This shows in the lease's due time, which is
+    /// still the deadline of its intent. Before that deadline, a revocation could reach the other system ahead
+    /// of the creation.
     pub fn is_creation_pending(&self) -> bool {
         self.state != State::Active && self.failure.is_none() && self.due_ms == self.issued_ms + INTENT_MS
     }
@@ -507,7 +508,7 @@ pub fn end_some_of(
     let (ids, next) = some_of(ctx, owner, from.as_deref())?;
     for id in ids {
         let Some(found) = find(ctx.view, ctx.barrier, &id)? else { continue };
-        // Spare leases that are newer than the entry: a mount that was moved may have issued them since.
+        // Skip leases that are newer than the due entry: a mount that was moved may have issued them at its new path.
         let must_end = found.lease.state != State::Ending && found.lease.issued_ms <= entry.due_ms;
         if revoked.contains(&id) {
             delete(ctx, &mut txn, &found);
@@ -555,7 +556,7 @@ pub fn each_irrevocable(
     })
 }
 
-/// Stores a lease from the state before a restore, as one that has ended.
+/// Copies a lease from the state before a restore into the restored state, and schedules the revocation of its secret.
 pub fn insert_ending(ctx: &mut Context<'_>, txn: &mut Txn, mut found: StoredLease) -> Result<(), Error> {
     found.lease.due_ms = found.lease.revocable_ms(ctx.now_ms);
     found.revision = 0;

@@ -19,7 +19,7 @@ impl Mount {
     }
 
     /// Refuses to destroy a key or a password if the mount itself is protected. `noun` names the object that
-    /// holds it.
+    /// holds the key or password.
     pub fn check_keys_deletable(&self, noun: &str) -> Result<(), Error> {
         // The empty path stands for the mount itself.
         if !self.record.protected.iter().any(String::is_empty) {
@@ -57,8 +57,8 @@ fn check_unprotected(protected: &[String], mount_path: &str, path: &str) -> Resu
 }
 
 fn remedy(path: &str) -> String {
-    // A path that needs shell quotes gets no quotation marks around the command, because a reader would
-    // mistake one for the other.
+    // If the path needs shell quotes, do not put the whole command in quotation marks too: readers would
+    // confuse the two kinds of quotes.
     match quoted(path) {
         word if word == path => format!("'conclave unprotect {path}' allows it"),
         word => format!("to allow it, run: conclave unprotect {word}"),

@@ -110,7 +110,7 @@ pub struct MountRecord {
     pub upgrading: bool,
     #[prost(message, required, tag = "20")]
     pub kv_config: KvConfig,
-    /// The type of the tokens that an auth mount's logins issue. Empty means service tokens by default.
+    /// The type of the tokens that an auth mount's logins issue. Empty means `default-service`.
     #[prost(string, tag = "21")]
     pub token_type: String,
     /// An auth mount's lockout settings, if they were ever set.

@@ -1,8 +1,9 @@
 //! The one identity of a secret that can be named in several ways.
 //!
 //! A secret is reached by its path, by a former path of a renamed folder, or through a reference to one of its
-//! keys. A name is resolved once into a [`ResolvedPath`], which decisions and records take in place of text.
-//! Rights depend only on the present path. Rate limits, audit filters and the rules of caches match every name.
+//! keys. A name is resolved once into a [`ResolvedPath`], and later code takes that instead of the path as a
+//! string. Rights depend only on the present path. Rate limits, audit filters and the rules of caches match
+//! every name.
 
 use std::borrow::Cow;
 
@@ -186,8 +187,9 @@ impl<'a> ResolvedPath<'a> {
         Some(PathNames::new(present, former))
     }
 
-    /// Refuses a former name in a request that deletes, moves or protects secrets. Somebody who tidies up the
-    /// old folder must not empty the new one. The error names the present path, so check rights first.
+    /// Refuses a former name in a request that deletes, imports, moves or protects secrets. Somebody who tidies
+    /// up the old folder must not empty the new one. The error reveals the present path, so check the caller's
+    /// rights first.
     pub fn check_name_allowed(&self, operation: Operation) -> Result<(), Error> {
         let Subject::Secret { mount, start } = self.subject else { return Ok(()) };
         if !self.is_former() {

@@ -46,9 +46,9 @@ pub trait View {
         Ok(record.map(|Record { revision, expires_at_ms, .. }| Stamp { revision, expires_at_ms }))
     }
 
-    /// Whether all reads so far have seen the same state. Ask this before caching a result under the
-    /// revision of one record if it was also made from others. A view that wraps another view must delegate
-    /// this method if requests are decided on it.
+    /// Whether all reads so far have seen the same state. Check this before caching a result that was computed
+    /// from several records under the revision of only one of them. A view that wraps another view must
+    /// delegate this method if requests are decided on it.
     fn is_consistent(&self) -> bool {
         true
     }
@@ -89,8 +89,9 @@ pub trait View {
         Ok(())
     }
 
-    /// Announces that a share has let the caller use one key of a secret, for the record of time-limited
-    /// access. A view that wraps another view must delegate this method if references are resolved on it.
+    /// Reports that the caller has used one key of a secret through a share of that key. This serves to record
+    /// what was read with time-limited access. A view that wraps another view must delegate this method if
+    /// references are resolved on it.
     fn note_shared_key(&self, _present_path: &str, _key: &str) {}
 
     /// Returns the names in the folder whose keys begin with `parent`, as `read` lists them. The view may

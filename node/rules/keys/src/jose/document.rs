@@ -9,7 +9,7 @@ use crate::jose::KeySet;
 /// The path of the discovery document (OpenID Connect Discovery 1.0).
 pub const WELL_KNOWN: &str = ".well-known/openid-configuration";
 
-/// Why a document cannot be used. The error message never repeats its content, except the issuer.
+/// Why a document cannot be used. The error message quotes nothing from the document except its issuer.
 pub enum FetchError {
     Halt(Halt),
     Bad(String),

@@ -1,5 +1,6 @@
 //! Public keys, as JWKs (RFC 7517) and in the forms of X.509. The type of the key decides which algorithms it
-//! can verify. If the token decided, an RSA key could be used as an HMAC secret.
+//! can verify. If a token's header chose the algorithm, an attacker could sign tokens with a public RSA key as
+//! an HMAC secret.
 
 use ::rsa::{BoxedUint, PrivateKey};
 use aws_lc_rs::encoding::AsDer as _;

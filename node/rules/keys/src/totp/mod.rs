@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use subtle::{Choice, ConditionallySelectable as _, ConstantTimeEq as _};
 
 const MS_PER_S: u64 = 1_000;
-/// The largest difference between the nodes' clocks, in time steps, unless one of the clocks is wrong.
+/// How many time steps a stored step may be ahead of this node's clock. A step that is further ahead is taken
+/// to come from a wrong clock.
 pub const STEPS_AHEAD_MAX: u64 = 10;
 
 /// The hash function of the HMAC that codes are computed with.
@@ -51,7 +52,7 @@ pub enum Verdict {
 impl Scheme {
     /// Checks a code against a secret whose last accepted code was for `used_step`.
     pub fn judge(&self, secret: &[u8], now_ms: u64, used_step: u64, passcode: &str) -> Verdict {
-        // A step far in the future comes from a wrong clock, and must not block today's codes.
+        // A `used_step` far in the future comes from a wrong clock, and must not block the current codes.
         let newest_step = self.step_at(now_ms) + STEPS_AHEAD_MAX;
         match self.step_of(secret, now_ms, passcode) {
             Some(step) if step <= used_step && used_step <= newest_step => Verdict::Used,

@@ -27,7 +27,7 @@ const CODE_LIFE_MS: u64 = 5 * 60 * MS_PER_S;
 const CHALLENGE_BYTES: std::ops::RangeInclusive<usize> = 43..=128;
 const NONCE_BYTES_MAX: usize = 512;
 
-/// A check before the login stops at its first refusal, and does not read the later fields.
+/// An authorization request. Deferred fields are parsed one by one, and not at all after the first refusal.
 #[derive(Request)]
 pub struct AuthorizationRequest {
     /// The ID of the client.
@@ -69,7 +69,7 @@ enum ChallengeMethod {
 
 #[derive(Request)]
 pub struct Prompt {
-    /// As in OpenID Connect. `none` is answered with `login_required`.
+    /// OpenID Connect's `prompt` parameter. `none` is answered with `login_required`.
     prompt: String,
 }
 
@@ -82,7 +82,7 @@ pub struct Authorization {
 #[derive(Response)]
 pub struct AuthorizationCheck {
     redirect_uri: String,
-    /// The error to send to the client at once. Null: the user may log in.
+    /// The error to send to the client at once, or null if the user may log in.
     refusal: Option<ErrorResponse>,
 }
 
@@ -113,7 +113,7 @@ impl Grant {
 #[derive(Serialize, Deserialize)]
 pub struct Challenge {
     pub text: String,
-    /// The challenge is the SHA-256 of the verifier (`S256`), and not the verifier itself.
+    /// Whether the challenge is the SHA-256 of the verifier (`S256`), and not the verifier itself.
     pub is_hashed: bool,
 }
 
@@ -177,7 +177,8 @@ pub fn check(
     let refusal = match grant(ctx, asked, query, &given, table, None)? {
         Err(refusal) if !is_verified => return Ok(refusal.answer_with(&given.state.get()?)),
         Err(refusal) if !refusal.is_about_user() => Some(refusal),
-        // The page keeps no session, so no login is ever silent.
+        // `prompt=none` asks for a login without interaction. That is impossible, because the login page keeps
+        // no session.
         _ if prompts == ["none"] => Some(Refusal::new(Code::LoginRequired, "the user must log in")),
         _ if prompts.contains(&"none") => {
             Some(Refusal::new(Code::InvalidRequest, "prompt cannot have none together with other values"))

@@ -98,7 +98,8 @@ fn parameter_value(name: &str, subject: &Subject, now_s: u64) -> Result<Value, S
     }
 }
 
-/// Resolves `path` if it names this metadata: to the whole map for `name`, or to one value for `name.KEY`.
+/// Returns all of `metadata` if `path` is `name`, or one of its values if `path` is `name.KEY`. Returns `None`
+/// for any other path.
 fn metadata(path: &str, name: &str, metadata: &BTreeMap<String, String>) -> Option<Value> {
     match path.strip_prefix(name)? {
         "" => Some(json!(metadata)),
@@ -121,7 +122,7 @@ fn moment(text: &str, now_s: u64) -> Option<Value> {
     Some(now_s.checked_add(sign * duration::parse_s(span).ok()?)?.into())
 }
 
-/// Adds the claims of templates to those of the cluster, which they cannot change.
+/// Adds a template's `claims` to a token's payload, except for the reserved claims, which only the cluster sets.
 pub fn merge(into: &mut Value, claims: Map<String, Value>) {
     for (name, value) in claims {
         if !RESERVED.contains(&name.as_str()) {

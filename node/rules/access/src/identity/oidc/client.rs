@@ -35,7 +35,7 @@ pub struct ClientRequest {
     assignments: Option<Vec<String>>,
     /// The name of the signing key, which cannot be changed. Default: `default`.
     key: Option<String>,
-    /// A public client has no secret. Default: `confidential`.
+    /// The client's type. A public client has no secret. Default: `confidential`.
     client_type: Option<OneOf<ClientType>>,
     /// The lifetime of ID tokens. Default: 24h.
     #[api(duration, with = seconds)]
@@ -75,7 +75,7 @@ pub struct ClientResponse {
     access_token_ttl: u64,
     client_type: OneOf<ClientType>,
     client_id: String,
-    /// Only in the read of one confidential client.
+    /// The client's secret. Absent in lists, and for a public client.
     #[api(omit_empty)]
     client_secret: Option<Zeroizing<String>>,
     client_credentials: bool,
@@ -89,13 +89,13 @@ pub struct Client {
     pub key: String,
     pub id_token_ttl_s: u64,
     pub access_token_ttl_s: u64,
-    /// A public client: it cannot keep a secret, and must use PKCE.
+    /// Whether this is a public client, which cannot keep a secret and must use PKCE.
     pub is_public: bool,
     pub client_id: String,
     pub secret: Zeroizing<String>,
-    /// The authorization code flow is enabled.
+    /// Whether the authorization code flow is enabled.
     pub authorization_code: bool,
-    /// The client credentials flow is enabled.
+    /// Whether the client credentials flow is enabled.
     pub client_credentials: bool,
 }
 
@@ -183,8 +183,8 @@ pub fn write(
     store(ctx, asked.captured, &loaded, payload.parse()?, None)
 }
 
-/// Creates a client with the ID and the secret that it had on another server. Services accept the ID tokens
-/// that name their ID, so the route needs `sudo`.
+/// Creates a client with the ID and the secret that it had on another server. The route needs `sudo`, because a
+/// service accepts any ID token that names its client ID.
 ///
 /// # Errors
 /// [`Error::Invalid`]: the name or the ID is in use; and as [`write()`].

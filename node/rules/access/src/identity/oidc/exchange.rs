@@ -29,7 +29,7 @@ use crate::policy::Subject;
 
 const MS_PER_S: u64 = 1_000;
 
-/// Which fields count depends on how the client authenticates, and on the type of grant.
+/// A token request. Which fields are read depends on how the client authenticates, and on the grant type.
 #[derive(Request)]
 pub struct TokenRequest {
     /// The OAuth grant type.
@@ -59,7 +59,7 @@ enum GrantType {
 pub struct TokenResponse {
     token_type: String,
     access_token: String,
-    /// Only for an authorization code.
+    /// The ID token. It is issued only in exchange for an authorization code.
     #[api(omit_empty)]
     id_token: Option<String>,
     /// The lifetime of the access token, in seconds.

@@ -25,7 +25,7 @@ const DAY_S: u64 = 24 * 60 * 60;
 const ROTATION_PERIOD_S_MIN: u64 = 60;
 /// Longest time for which a key pair may still verify after its rotation, in rotation periods.
 const VERIFICATION_PERIODS_MAX: u64 = 10;
-/// Allows all clients.
+/// The entry of `allowed_client_ids` that allows all clients.
 pub const ANY: &str = "*";
 
 /// Whether a list of client ids allows this one.
@@ -36,7 +36,7 @@ pub fn allows(allowed_client_ids: &[String], client_id: &str) -> bool {
 #[derive(Request)]
 #[api(ignored = "name")]
 pub struct KeyRequest {
-    /// How it signs. Default: `RS256`.
+    /// The signature algorithm. Default: `RS256`.
     algorithm: OneOf<OfferedAlgorithm>,
     /// The client IDs that may use the key, or `*` for all.
     #[api(drop_blanks)]
@@ -224,7 +224,7 @@ pub fn write(
     write_with(ctx, asked, payload, |_, _, _| Ok(()))
 }
 
-/// Gives a key its pairs, before any is generated.
+/// Sets a key's key pairs from a request's body. It is called before missing pairs are generated.
 type SetPairs = fn(&mut Context<'_>, &mut NamedKey, &Map<String, Value>) -> Result<(), Error>;
 
 pub(super) fn write_with(

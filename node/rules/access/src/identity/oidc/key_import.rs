@@ -21,7 +21,7 @@ pub struct ImportedPairs<'a> {
     /// The key pair that signs, as a private JWK.
     #[api(required)]
     signing_key: Option<&'a Value>,
-    /// The one that signs after the next rotation. Default: a new one.
+    /// The key pair that signs after the next rotation. Default: a new one.
     next_signing_key: Option<&'a Value>,
     /// Former keys, each with a public JWK as `key`, and `expire_at`.
     #[api(kind = Objects)]

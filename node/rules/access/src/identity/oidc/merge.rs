@@ -36,8 +36,8 @@ fn merge_keys(
 
     for (name, key) in &mut table.keys {
         if difference.is_present_newer && !present.keys.contains_key(name) {
-            // The key was deleted after the backup, so it gets new pairs, which verifiers fetch. The old ones
-            // would make its tokens valid again.
+            // The key was deleted after the backup. Its old pairs would make its old tokens valid again, so it
+            // gets new pairs.
             *key = key.without_pairs();
             key.prepare(ctx)?;
             difference.count(Outcome::StaysEnded, KEYS, 1);

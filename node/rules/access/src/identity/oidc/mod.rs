@@ -51,7 +51,7 @@ pub const SINCE_FORMAT: u32 = 5;
 pub struct OidcCall<'a> {
     /// The name in the path.
     pub captured: &'a str,
-    /// The API address of this node, which issues tokens where no other address is set.
+    /// The API address of this node. It is used in the claim `iss` if no issuer is configured.
     pub address: &'a str,
     /// The entity of the caller; empty: it is not known.
     pub entity_id: &'a str,

@@ -36,7 +36,7 @@ pub struct ProviderFilter {
 pub struct Provider {
     /// The claim `iss` of its tokens.
     ///
-    /// Only the address is stored; empty: that of the node that answers.
+    /// Only the address at the beginning of the claim is stored. If it is empty, each node uses its own API address.
     issuer: String,
     allowed_client_ids: Vec<String>,
     pub scopes_supported: Vec<String>,

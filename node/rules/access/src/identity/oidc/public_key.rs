@@ -18,7 +18,7 @@ pub struct Jwk {
     alg: String,
     #[api(rename = "use")]
     usage: String,
-    /// They depend on the type of key.
+    /// The key's other members, which depend on its type.
     #[api(flatten)]
     parameters: Value,
 }

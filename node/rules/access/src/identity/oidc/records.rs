@@ -67,7 +67,8 @@ fn objects(_: &Context<'_>, source: &Source<'_>) -> Result<Vec<Object>, Error> {
     )];
 
     for (name, key) in &table.keys {
-        // Key pairs are treated like a password: a pair that a rotation has dropped does not count as a loss.
+        // The key pairs are declared as a password, and not as keys. Otherwise each rotation that drops a pair
+        // would copy the object to the trash.
         objects.push(
             Object::new("key", path("key", name), key, key.show().to_json())
                 .with_password(&key.without_pairs()),

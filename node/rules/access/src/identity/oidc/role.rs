@@ -15,8 +15,8 @@ use crate::identity::ResolvedEntity;
 const MS_PER_S: u64 = 1_000;
 const TTL_S_DEFAULT: u64 = 24 * 60 * 60;
 const CLIENT_ID_CHARACTERS: usize = 26;
-/// A claim with the time of issue in milliseconds, for entities that were restored or reset: `iat` is too
-/// coarse to tell their new tokens from the ended ones.
+/// A claim with the time of issue in milliseconds, for entities that were restored or reset. Their earlier
+/// tokens are invalid, and the whole seconds of `iat` are too coarse to tell those from new ones.
 pub const ISSUED_MS: &str = "iat_ms";
 /// There is one namespace.
 pub const NAMESPACE: &str = "root";

@@ -66,8 +66,8 @@ pub fn collect_claims(
     Ok(all)
 }
 
-/// Returns the name of a scope that reveals a name of `subject` to other services, if some client admits
-/// everybody.
+/// Finds a scope whose claims contain the name of the subject's entity or of one of its aliases, and returns
+/// the scope's name. Returns `None` if there is no such scope, or if no client has the assignment `allow_all`.
 pub fn scope_with_name(ctx: &Context<'_>, subject: &Subject) -> Result<Option<String>, Error> {
     let loaded = Loaded::load(ctx)?;
     let mut nameless = subject.clone();

@@ -41,7 +41,7 @@ pub struct Table {
     pub rolled_back_clients: BTreeSet<String>,
 }
 
-/// The current table, with keys that are ready for use: cached for each revision of its record.
+/// The current table, with its parsed keys. It is cached for each revision of the table's record.
 pub struct Loaded {
     pub table: Table,
     revision: u64,
@@ -101,7 +101,7 @@ impl Loaded {
         Self { table, revision, ready }
     }
 
-    /// Returns a signing key in the form that can sign, which is prepared at its first use.
+    /// Returns a key pair in parsed form, ready to sign. It is parsed at its first use.
     pub fn ready(&self, of: &NamedKey, key: &SigningKey) -> Result<&PreparedKey, Error> {
         let cell = self.ready.get(&key.id).ok_or_else(stored::unknown)?;
         if let Some(ready) = cell.get() {

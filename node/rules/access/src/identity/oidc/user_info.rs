@@ -31,7 +31,7 @@ pub struct AccessToken {
 pub struct UserInfo {
     /// The ID of the user's entity.
     sub: String,
-    /// Those of the scopes.
+    /// The claims of the access token's scopes.
     #[api(flatten)]
     claims: Value,
 }
@@ -59,7 +59,7 @@ pub fn user_info(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan<Use
         return refuse(Code::InvalidToken, "access token is expired");
     }
 
-    // The client and the user must still be allowed what they were when the token was issued.
+    // Check again that the client and the user are allowed, since that may have changed after the token was issued.
     let Some(client) = table.client(&token.client_id) else {
         return refuse(Code::AccessDenied, "client not found");
     };

@@ -4,9 +4,9 @@
 //! the first of these criteria that differs picks the winner: its first wildcard comes later; it has no `*`
 //! at the end; it has fewer `+`; it is longer; its bytes are greater.
 //!
-//! A pattern's *head* is its literal text before the first wildcard. Grants are found by their heads, and the
-//! heads that a path begins with are visited from the longest to the shortest. The same pattern in several
-//! policies becomes one grant that unites them.
+//! A pattern's *head* is its literal text before the first wildcard. A *grant* is what all rules with the same
+//! pattern give or deny together. Grants are looked up by their *key*, which is a checksum of the head. The
+//! heads that a path begins with are visited from the longest to the shortest.
 //!
 //! An ACL has two parts. Most rules are in a [`RuleIndex`], which all callers with the same policies share. The
 //! rules that depend on the caller or on the time are the ACL's own.
@@ -166,8 +166,9 @@ impl Acl {
         &self,
         prefixes: impl IntoIterator<Item = &'p str>,
     ) -> impl Iterator<Item = &Grant> {
-        // A prefix that begins with another one adds nothing. Without such prefixes, only the neighbours of a
-        // head in byte order can begin with it, or it with them.
+        // Sort the prefixes, and drop each that begins with another one, since it adds nothing. A head must
+        // then be compared only with its two neighbours in the list: no other prefix can begin with the head,
+        // or be the beginning of it.
         let mut prefixes: Vec<&str> = prefixes.into_iter().collect();
         prefixes.sort_unstable();
         prefixes.dedup_by(|longer, shorter| longer.starts_with(*shorter));
@@ -186,8 +187,8 @@ impl Acl {
         near.filter(|grant| grant.capabilities.denies())
     }
 
-    /// Returns all grants at each key that has a rule whose head and capabilities `is_wanted` accepts. The
-    /// rules at other keys are not united, which saves time and memory.
+    /// Finds the rules whose head and capabilities `is_wanted` accepts, and returns all grants with the same
+    /// keys as these rules. No grants are built for other keys, which saves time and memory.
     fn grants_where(&self, is_wanted: impl Fn(&str, Capabilities) -> bool) -> impl Iterator<Item = &Grant> {
         let own = self.own.values().flatten();
         let own = own.map(|united| (head_key(&united.head), &*united.head, united.grant.capabilities));
@@ -244,11 +245,13 @@ impl Acl {
         Some(self.restriction(access, grant).unwrap_or(grant))
     }
 
-    /// Returns the rule that overrides `grant` for one of Conclave's own routes, if there is one. That is a
-    /// rule for a counterpart of the route which denies, or which withholds a change that `grant` would allow
-    /// at the counterpart.
+    /// Returns the rule that overrides `grant` at a route that Vault or OpenBao lacks, if there is one.
+    ///
+    /// Such a route has *counterparts*: the paths of those servers that have the same effect. The rule that
+    /// decides at a counterpart overrides `grant` if it denies. For a request that changes something, it also
+    /// does so if it lacks the needed capability and the pattern of `grant` matches the counterpart too.
     pub(super) fn restriction(&self, access: &Access<'_>, grant: &Grant) -> Option<&Grant> {
-        // A rule without wildcards names its route.
+        // The author of a rule without wildcards has meant exactly this route, so nothing overrides the rule.
         if grant.pattern.is_exact() {
             return None;
         }
@@ -357,7 +360,7 @@ fn more_specific<'a>(canonical: Option<&'a Grant>, sent: Option<&'a Grant>) -> O
     }
 }
 
-/// Refuses a caller who has this many policies and counted rules, if either are too many.
+/// Fails if the number of a caller's policies, or of their counted rules, is above its limit.
 pub(crate) fn check_size(policies: usize, counted_rules: usize) -> Result<(), Error> {
     if policies > POLICIES_MAX {
         return Err(Error::invalid(format!("a caller has at most {POLICIES_MAX} policies")));
@@ -383,7 +386,7 @@ impl Compiler<'_> {
             return;
         }
 
-        // The index lacks the policies that expire.
+        // The shared index leaves out policies that expire, so all their grants are added to the caller's own.
         if expires_ms.is_some() {
             let fixed = (0..policy.fixed.len()).map(|at| (Position::new(number, at), policy.grant(at)));
             self.grants.extend(fixed);

@@ -47,7 +47,7 @@ pub struct Constraints {
 }
 
 impl Constraints {
-    /// Whether a request can fail by its parameters, or because its response is not wrapped.
+    /// Whether a request can be refused because of its parameters, or because its response is not wrapped.
     pub fn restricts(&self) -> bool {
         let has_any =
             |parameters: &Option<Parameters>| parameters.as_ref().is_some_and(|all| !all.is_empty());
@@ -153,7 +153,7 @@ impl Constraints {
     pub fn page(&self, given: Option<&str>) -> Result<Option<u64>, Reason<'_>> {
         let Some(most) = self.list_limit else { return Ok(None) };
         match given {
-            // Clients that do not use pages get the first one, unless the policy makes them ask.
+            // Clients that do not use pages get the first one, unless the policy requires the parameter `limit`.
             None if self.required.iter().any(|name| name == LIMIT) => Err(Reason::LimitMissing),
             None | Some(LIMIT_MAX) => Ok(Some(most)),
             Some(text) => match text.parse() {
@@ -176,8 +176,8 @@ impl Constraints {
                 (_, None) => Ok(None),
             }
         });
-        // Unknown parameters stand for any request with this right. Some such request may be wrapped or ask
-        // for a page, so the refusal is not certain.
+        // An access without known parameters stands for all requests with this right. Some of them may meet the
+        // conditions, for example by asking for wrapping or for a page. So report that the result is not known.
         checked.map_err(|reason| if access.parameters.is_some() { reason } else { Reason::ConditionsUnknown })
     }
 

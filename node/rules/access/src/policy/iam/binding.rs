@@ -1,8 +1,12 @@
 //! Binds the names in a resource policy to the principals who had them when the policy was written.
 //!
-//! Users and roles have no ID of their own, and a policy may name somebody who does not exist yet. So a principal's ID is its name
-//! with a *generation*: the number of times that the name was released before. A policy stores the generations of its names, and each
-//! holder has a range of them. Both begin at 0 and need no record for that, which also binds the policies of earlier releases.
+//! Users and roles have no ID of their own, and a policy may name somebody who does not exist yet. So a
+//! principal is identified by its name and a *generation*: the number of times that the name was given up
+//! before, by a deletion or a rename.
+//!
+//! A policy stores the generation of each name in it, which is called a *binding*. Each holder of a name has a
+//! range of generations, its *tenure*. Generation 0 needs neither a record nor a stored binding, so the
+//! policies that earlier releases wrote are bound to it.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -14,7 +18,7 @@ use serde::{Deserialize, Serialize};
 /// The generations of a policy's names, by their keys. Absent: 0.
 pub type Bindings = BTreeMap<String, u32>;
 
-/// The holder of the cluster's account ID.
+/// The holder ID that stands for the cluster itself, which is the holder of the account ID.
 pub(crate) const CLUSTER: &str = "cluster";
 
 /// A part of a principal's ARN that can pass to another holder.
@@ -25,7 +29,7 @@ pub(crate) enum Name {
     TokenRole(String),
     /// The path of a login mount, without `auth/`.
     Mount(String),
-    /// A user or role, after the uuid of its mount and a slash.
+    /// A user or role of a login mount, as `MOUNT_UUID/NAME`.
     Subject(String),
 }
 
@@ -43,7 +47,7 @@ pub(crate) struct Generations {
 /// The record of an entity, of a mount or of the cluster: the names that it has had.
 pub(crate) type FormerNames = Vec<(String, RangeInclusive<u32>)>;
 
-/// The generations in which a name means a certain holder.
+/// A name, and the range of generations in which it means one particular holder.
 #[derive(Debug, Clone)]
 pub(crate) struct Tenure {
     key: String,

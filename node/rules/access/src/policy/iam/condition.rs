@@ -211,7 +211,8 @@ impl Condition {
             fits.min(*is_real).negated_if(is_negated)
         });
 
-        // A qualifier applies only to a set. The values of any other key are several names of one thing.
+        // `ForAllValues` and `ForAnyValue` apply only to keys whose value is a set. If another key has several
+        // values, they are alternative names of one thing.
         let qualifier = if self.key.is_set() { qualifier } else { None };
         match qualifier {
             Some(Qualifier::ForAllValues) => Truth::all(each),

@@ -34,7 +34,7 @@ pub struct Document {
     pub statements: Vec<Statement>,
     /// A warning for each statement that is about other services, wholly or in part.
     pub(super) ignored: Vec<String>,
-    /// The document mentions the condition key for a secret's rotator, whose value costs a further read.
+    /// Whether the document uses the condition key for a secret's rotator. That key's value costs a further read.
     pub names_rotator: bool,
 }
 
@@ -56,7 +56,7 @@ pub struct Statement {
     /// Empty in a caller's policy.
     pub(super) principals: Vec<Principal>,
     pub(super) resources: Vec<ArnPattern>,
-    /// The statement has `NotResource`, so it applies to all but `resources`.
+    /// Whether the statement has `NotResource`, and so applies to everything except `resources`.
     pub(super) excludes_resources: bool,
     pub(super) conditions: Vec<Condition>,
 }
@@ -163,8 +163,8 @@ impl Statement {
         let mut resources = element_or_negation(elements, "Resource")?;
         let guards_keys = effect == Effect::Deny && foreign::reaches_keys(&names, &resources);
         let other_action = names.0.iter().copied().find(|name| foreign::is_action(name));
-        // In a secret's policy, other services are errors instead, because that policy is about one secret
-        // alone, and its API has no warnings.
+        // In a secret's resource policy, they are refused instead. That policy is about one secret alone, and
+        // the API that writes it cannot return warnings.
         let has_foreign = attachment == Attachment::Caller
             && (other_action.is_some() || resources.0.iter().copied().any(foreign::is_resource));
         if has_foreign {
@@ -174,8 +174,8 @@ impl Statement {
         let (actions, spelled_out) = actions(names)?;
         let (resources, excludes_resources) = resources;
 
-        // In AWS a denial of KMS keys guards secrets. It can be left out only if the rest of the statement
-        // denies all secrets anyway.
+        // In AWS, denying the use of a KMS key also denies the secrets that the key encrypts. So such a denial
+        // can be left out only if the rest of the statement denies all secrets anyway.
         if has_foreign {
             // A condition on tags, or on a key of Secrets Manager, holds differently for keys and for secrets.
             let condition =

@@ -89,7 +89,8 @@ impl Statement {
         }
         let lookup = |key: &_| question.values((profile, now_ms), key);
 
-        // A secret's own denial was about this secret when it was attached, and stays so under another name.
+        // A denial in a secret's resource policy applies whatever its `Resource` says, so that it still holds
+        // after the secret is renamed.
         let resource = if denies && is_in_resource_policy {
             Truth::Yes
         } else {

@@ -20,8 +20,8 @@ pub(super) const GUARDS_SECRETS: &str = "it denies the use of KMS keys, which in
 /// The texts of an element, and whether it is `NotAction` or `NotResource`.
 pub(super) type Element<'a> = (Vec<&'a str>, bool);
 
-/// Whether `name` can be that of another AWS service. None has "secret" or "smanager" in its name, so such a
-/// name is a misspelling of `secretsmanager`.
+/// Whether `name` can be that of another AWS service. No other service has "secret" or "smanager" in its name,
+/// so a name with either is taken for a misspelling of `secretsmanager`.
 fn is_other_service(name: &str) -> bool {
     !name.is_empty()
         && !["secret", "smanager"].iter().any(|word| name.contains(word))

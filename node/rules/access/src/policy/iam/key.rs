@@ -70,7 +70,7 @@ impl Key {
                 "aws:requesttag" => Self::RequestTag,
                 _ => return None,
             };
-            // Nothing is expanded in a key, so such a tag would silently be absent.
+            // Wildcards and variables are not expanded in a key. A tag name with one would never match, so refuse it.
             return (!tag.is_empty() && !tag.contains(['*', '?', '$'])).then(|| key(tag.to_owned()));
         }
 
@@ -124,7 +124,8 @@ impl Key {
         }
     }
 
-    /// Whether the key's values are several things. The values of other keys are several names of one thing.
+    /// Whether the key's value is a set of different things. If another key has several values, they are
+    /// alternative names of one thing.
     pub(super) fn is_set(&self) -> bool {
         matches!(self, Self::Parameter(Parameter::TagKeys | Parameter::AddReplicaRegions))
     }

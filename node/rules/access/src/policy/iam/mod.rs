@@ -3,8 +3,9 @@
 //! text -> [`Document::parse`] -> (with a [`Question`] and the caller's [`Profile`]) an [`Evaluation`], which
 //! is one part of a [`Verdict`](super::Verdict).
 //!
-//! A request at another API than AWS's lacks some of the facts that a statement can ask for. So a statement
-//! applies, does not apply, or may apply: the last is enough for a `Deny`, and not for an `Allow`.
+//! A request to an API other than AWS's lacks some of the facts that a statement can test. So a statement
+//! applies, does not apply, or may apply. A `Deny` that may apply takes effect, but an `Allow` that only may
+//! apply does not.
 
 mod action;
 pub(crate) mod binding;

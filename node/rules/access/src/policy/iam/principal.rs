@@ -6,7 +6,8 @@
 //! user/KEY_ID        an access key
 //! ```
 //!
-//! Two login mounts can have a role of one name. Without its mount the name may mean either, which is enough to deny.
+//! Two login mounts can have a role of one name. A name without its mount may then mean either role, so it
+//! counts in a `Deny` but not in an `Allow`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,11 +29,12 @@ pub struct Profile {
     /// The caller's entity. `None`: it is not known. `Some(None)`: the caller has none.
     pub(super) entity: Option<Option<Arc<Entity>>>,
     pub(super) origin: Origin,
-    /// The caller's token has a single purpose, as a wrapping token does. Statements for everybody allow it
-    /// nothing.
+    /// Whether the caller's token has a single purpose, as a wrapping token does. Statements for everybody
+    /// allow such a token nothing.
     pub(super) is_restricted: bool,
-    /// The caller's names that have had several holders, and the caller's former names. Such a name means
-    /// this caller only in policies whose bindings fit all of its tenures.
+    /// The caller's names that have had several holders, and the caller's former names. Each comes with the
+    /// generations in which its parts belonged to this caller (see `binding.rs`). In a resource policy, the
+    /// name means this caller only if the policy is bound to these generations.
     pub(super) claims: Vec<(String, Vec<Tenure>)>,
     /// The values of `aws:username`, if bindings make them differ from the entity's name.
     pub(super) user_names: Option<Vec<(String, Truth)>>,

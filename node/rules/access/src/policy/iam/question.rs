@@ -21,7 +21,7 @@ pub struct Question {
     pub needs: Actions,
     /// Further actions whose effects overlap with the request's. A denial of one of them denies the request.
     pub denied_with: Actions,
-    /// The ACL allows the request only with `sudo`.
+    /// Whether the ACL allows the request only with `sudo`.
     pub needs_sudo: bool,
     /// Further API paths that concern the request. If a rule denies one of them, statements cannot allow the
     /// request.
@@ -32,7 +32,7 @@ pub struct Question {
 
 #[derive(Clone, Default)]
 pub struct Resource {
-    /// `None`: the action is about no resource.
+    /// The resource's ARN, or `None` if the action is about no resource.
     pub arn: Option<String>,
     /// The region of the secret's mount. Empty: the mount has none, and then no statement allows anything
     /// there.
@@ -43,14 +43,14 @@ pub struct Resource {
     pub rotator_arn: Option<String>,
     pub policy: Option<Document>,
     pub bindings: Bindings,
-    /// The secret's policy, or another fact that statements need, cannot be read. Then everything is denied.
+    /// Whether the secret's policy, or another fact that statements need, cannot be read. If so, everything is denied.
     pub is_unreadable: bool,
 }
 
 /// The fields of a request that conditions can ask for. By default it has none.
 #[derive(Clone, Default)]
 pub struct Facts {
-    /// Parameters that were not set count as unknown, rather than as absent.
+    /// Whether parameters that were not set count as unknown, rather than as absent.
     unset_is_unknown: bool,
     parameters: Vec<(Parameter, Option<Vec<String>>)>,
     pub tags: Vec<(String, String)>,

@@ -32,8 +32,8 @@ const NOT_SUPPORTED: [&str; 3] = ["control_group", "mfa_methods", "list_scan_res
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Policy {
     pub rules: Vec<Rule>,
-    /// If set, the policy's rules grant nothing beyond these paths, and no `sudo`. Unlike narrower patterns,
-    /// this keeps the rules' priority.
+    /// If set, the policy's rules grant nothing beyond these paths, and no `sudo`. Narrowing the rules' own
+    /// patterns instead would change their priority.
     pub only_paths: Option<Arc<[Pattern]>>,
     /// Set if the policy is in IAM's language, and so has statements in place of rules.
     pub document: Option<Arc<Document>>,

@@ -6,8 +6,9 @@
 //! caller       a combination, with the rules that depend on the entity or on the time
 //! ```
 //!
-//! While no policy changes, a request checks one revision: that of the policies' epoch. After a change, each
-//! combination checks the revisions of its own policies once, and keeps what has not changed.
+//! While no policy changes, a request checks one revision: that of the policy epoch, a record that is rewritten
+//! whenever any policy changes. After a change, each combination checks the revisions of its own policies once,
+//! and keeps what has not changed.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -62,8 +63,8 @@ struct CallerAcl {
     /// The resolved entity that the ACL was compiled for, which is compared by its address. The weak pointer keeps
     /// that address from being reused for another revision of the entity.
     resolved: Option<Weak<ResolvedEntity>>,
-    /// The ACL was compiled while a clock jump was pending. It lacks the rules that have expired by the
-    /// jumped clocks, which may still be set back.
+    /// Whether the ACL was compiled while a clock jump was pending. If so, it lacks the rules that have expired
+    /// by the nodes' clocks. These rules apply again if the clocks are set back.
     during_clock_jump: bool,
     /// The ACL, or the error message and the time until which that is cached.
     acl: Result<Arc<Acl>, (String, u64)>,
@@ -167,7 +168,8 @@ impl AclCache {
             during_clock_jump: jump.is_pending(),
             acl,
         });
-        // A view that has changed meanwhile may have shown a new epoch together with an old policy.
+        // A view that has changed meanwhile may have shown a new epoch together with an old policy, so cache
+        // only what a consistent view has shown.
         if view.is_consistent() {
             self.callers.insert((own.to_vec(), key.1.to_owned()), Arc::clone(&compiled), bytes);
         }
@@ -245,7 +247,8 @@ impl AclCache {
         self.callers.clear();
         self.combinations.clear();
 
-        // Requests under way may need more than the limit. Their callers must not compile at each request.
+        // Running requests may still hold more memory than the limit. Raise the threshold above that, or else
+        // the caches would be cleared at every request.
         let with_room = self.shared.bytes() + self.shared_bytes_max / 4;
         self.clear_at_bytes.store(with_room.max(self.shared_bytes_max), Ordering::Relaxed);
     }
@@ -298,7 +301,7 @@ pub fn acl_of(
 /// would be refused at each use.
 ///
 /// # Errors
-/// [`Error::Invalid`]: the policies have too many rules, or an import has held the caller back.
+/// [`Error::Invalid`]: the policies have too many rules, or include `held back`, by which an import blocks a person.
 pub fn check_rules(ctx: &Context<'_>, own: &[String], from_entity: &[String]) -> Result<(), Error> {
     refuse_held_back(own, from_entity)?;
 
@@ -334,7 +337,7 @@ fn refuse_held_back(own: &[String], from_entity: &[String]) -> Result<(), Error>
 /// Returns the names of the token's own policies and of those of its entity.
 ///
 /// # Errors
-/// [`Error::Invalid`]: an import has held the caller back.
+/// [`Error::Invalid`]: the policies include `held back`, by which an import blocks a person.
 fn held_names<'a>(
     own: &'a [String],
     resolved: Option<&'a ResolvedEntity>,

@@ -126,8 +126,8 @@ impl Barrier {
         &self.keyring
     }
 
-    /// Returns the key of the record of `kind` at a path. For each segment, the key has a keyed hash of the
-    /// kind and of all segments up to that one. Segments are joined by `/` for hashing, so none should
+    /// Returns the key of the record of `kind` at a path. The key has one keyed hash for each segment, which
+    /// covers the kind and all segments up to that one. Segments are joined by `/` for hashing, so none should
     /// contain one. No two lists of segments share a key.
     pub fn key<'s>(&self, kind: Kind, segments: impl IntoIterator<Item = &'s str>) -> Vec<u8> {
         let mut key = Vec::with_capacity(key_len_of(SEGMENTS_EXPECTED));
