@@ -42,8 +42,8 @@ pub struct Supply {
 }
 
 impl Supply {
-    /// Returns how much a flush of log and state may take, or less on a tiny disk. The reserves are multiples
-    /// of this.
+    /// Returns how many bytes or inodes one flush of log and state may take. The amount is smaller on a tiny
+    /// disk. The reserves are multiples of this amount.
     pub fn per_flush(self) -> u64 {
         let most = match self.unit {
             Unit::Bytes => 16 * MIB,
@@ -57,7 +57,7 @@ impl Supply {
         3 * self.per_flush()
     }
 
-    /// Whether only the reserve is left.
+    /// Whether the disk counts as full: what is left would not suffice for two flushes.
     pub fn is_full(self) -> bool {
         self.free < 2 * self.per_flush()
     }
@@ -76,7 +76,7 @@ pub struct Space {
 }
 
 impl Space {
-    /// Measures the file system at `path`. Returns `None` if that reports no size. Blocks on the disk.
+    /// Measures the file system at `path`. Returns `None` if the file system reports no size. Blocks on the disk.
     pub fn measure(path: &Path) -> std::io::Result<Option<Self>> {
         let disk = rustix::fs::statvfs(path)?;
         // Leave out the reserved blocks, because even root cannot use all of them.
@@ -108,7 +108,7 @@ fn reported_inodes(free: u64, size: u64) -> Option<Supply> {
     (size > 0 && free <= size).then_some(Supply { unit: Unit::Inodes, free, size })
 }
 
-/// How short the disks of a cluster are, by the majority with the most room.
+/// How short of space a cluster is. The majority of voters with the most room decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shortage {
     /// Heavy writers and large values are refused.

@@ -1,4 +1,4 @@
-//! The section `[backup]` of the configuration: a schedule, under the names of the API.
+//! The configuration's section `[backup]`: a backup schedule, with the same field names as in the API.
 
 use std::convert::Infallible;
 

@@ -32,7 +32,7 @@ pub struct Contents {
     pub records: BTreeMap<&'static str, u64>,
     /// The configuration of the seal that opens the backup. `None` for old backups, which do not contain it.
     pub seal: Option<SealConfig>,
-    /// The recipient to which a cluster that restores this backup seals its own records.
+    /// The public key to which another cluster encrypts its own records when it restores this backup.
     pub recipient: Option<Recipient>,
     /// The keyring, wrapped by the root key as the cluster stores it.
     pub keyring: Option<Vec<u8>>,
@@ -76,7 +76,7 @@ pub fn verify(file: impl Read) -> Result<Contents, FormatError> {
     let mut seal_count = None;
     let mut has_misplaced_key = false;
     let (meta, signed) = file::read(file, &mut |record| {
-        // A backup's keys are always in the form of the first slot.
+        // A backup stores each key as the first slot does, whichever slot was in use (see `slot.rs`).
         has_misplaced_key |= Slot::First.key_at(&record.key).is_none();
         if record.key == [Kind::Mounts.byte()] {
             mounts = Some(record.sealed.clone());

@@ -16,7 +16,7 @@ use super::room;
 use super::slot::Slot;
 use crate::raft::roster::epoch;
 
-/// The disk must have room for the copy, and for as much again.
+/// How many copies of the state must fit on the disk: the draft, and one in reserve.
 const COPIES: u64 = 2;
 
 /// Why no backup was made.
@@ -63,8 +63,8 @@ impl Draft {
     ) -> Result<Self, DraftError> {
         Self::from_records(reader, barrier, cluster_id, scratch, |keep| {
             reader.view(|view| {
-                // An empty marker means that an earlier release is restoring in place, so the state is
-                // inconsistent.
+                // An empty restore marker means that a node of an earlier release is overwriting the state
+                // with a backup. The state is inconsistent meanwhile.
                 let marker = view.get(&plain_key(Kind::RestoreMarker))?;
                 if marker.as_ref().is_some_and(|marker| marker.sealed.is_empty()) {
                     return Err(DraftError::Restoring);
@@ -121,7 +121,7 @@ impl Draft {
         &self.meta
     }
 
-    /// Writes the whole file. Blocks as `out` does.
+    /// Writes the whole backup file to `out`. Blocks whenever `out` blocks.
     ///
     /// # Errors
     /// Writing to `out` or reading from this node's disk failed: the file is not a valid backup.

@@ -26,7 +26,7 @@ const PIECE_DELETES: usize = 1000;
 /// keys open its content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handover {
-    /// The id of the cluster that hands the records over, as its seal had it before the restore.
+    /// The ID of the cluster that hands the records over, as its seal configuration stated it before the restore.
     #[serde(with = "hex")]
     from: [u8; 16],
     #[serde(with = "hex")]
@@ -68,7 +68,8 @@ impl Handover {
             txn.require(key.clone(), found.as_ref().map_or(0, |record| record.revision));
             if let Some(record) = found {
                 opened.push((kind, ctx.barrier.open(&key, &record.sealed)?));
-                // Rewritten to raise its revision, so that transactions planned from it earlier conflict.
+                // Write the record again to raise its revision. Transactions that were planned from it
+                // earlier then conflict.
                 txn.put(key, record.sealed);
             }
         }
@@ -87,7 +88,8 @@ impl Handover {
         Ok(Self { from: seal.cluster_id, records, signed, is_own_backup })
     }
 
-    /// Encrypts the records that were handed over with the new keys.
+    /// Re-encrypts the handed-over records under the backup's keys. If another cluster made the backup, also
+    /// puts due work on hold.
     fn plan_takeover(&self, ctx: &mut Context<'_>, txn: &mut Txn) -> Result<(), Error> {
         let malformed =
             || Error::Corrupt("the records that the restored cluster handed over are malformed".to_owned());
@@ -135,7 +137,7 @@ pub fn next_step(ctx: &mut Context<'_>, root_key: &RootKey) -> Result<Option<Txn
     let (config, _) =
         seal::load_config(ctx.view)?.ok_or_else(|| Error::Corrupt("the seal is missing".to_owned()))?;
     if !config.is_root_key(root_key) {
-        // These are the cluster's previous keys: undo the restore.
+        // The operator has unsealed with the cluster's previous keys, which undoes the restore.
         txn.put(key, RestoreMarker::content(marker.slot.other(), None));
         return Ok(Some(txn));
     }

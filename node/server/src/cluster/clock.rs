@@ -1,5 +1,5 @@
-//! The record of the last jump of the clocks ([`ClockJump`]). The leader also rewrites it when nothing has changed, so that the
-//! state's time says when the cluster last ran.
+//! The record of the last jump of the nodes' clocks ([`ClockJump`]). The leader rewrites the record regularly
+//! even if nothing has changed, so that the time of the state shows when the cluster last ran.
 
 use conclave_kernel::clock_jump::ClockJump;
 use conclave_kernel::crypto::Kind;
@@ -12,9 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::Cluster;
 use crate::failure::Failure;
 
-/// The record's key. Like all records of this kind, it is not sealed, is in no backup, and survives restores.
+/// The record's key. Like all records of the kind `RestoreMarker`, it is not sealed, is in no backup, and
+/// survives restores.
 const KEY: &[u8] = &[Kind::RestoreMarker as u8, b't'];
-/// Running time after which the cluster follows the clocks without an operator.
+/// Once the cluster has run this long after a jump, its time follows the clocks without an operator's confirmation.
 pub const ACCEPTED_AFTER_MS: u64 = DAY_MS;
 /// How long a jump stays in the record after the clocks were set right.
 const REPORTED_FOR_MS: u64 = DAY_MS;

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::Cluster;
 use crate::raft::roster::epoch::Epochs;
 
-/// The record's key. Like all records of this kind, it is not sealed, is in no backup, and survives restores.
+/// The record's key. Like all records of the kind `RestoreMarker`, it is not sealed, is in no backup, and
+/// survives restores.
 const KEY: &[u8] = &[Kind::RestoreMarker as u8, b'c'];
 /// The most cuts that are kept. Backups from before the oldest known cut count as outside this history.
 const CUTS_MAX: usize = 1_000;
@@ -23,7 +24,8 @@ struct Cut {
     index: u64,
 }
 
-/// The promotions that are settled (`recovery/promoted.rs`), the oldest first.
+/// The cuts of all settled promotions, the oldest first. A promotion is *settled* once the transaction that
+/// records its cut and holds due work is committed (`recovery/promoted.rs`).
 #[derive(Default)]
 pub struct Cuts {
     cuts: Vec<Cut>,
@@ -76,8 +78,8 @@ impl Cluster {
         self.epochs().current().number
     }
 
-    /// Whether the newest promotion is settled in `view`: its hold is in place, or was. No due work may begin
-    /// before that.
+    /// Whether `view` has the transaction that settles the newest promotion, and with it puts due work on
+    /// hold. No due work may begin before that. Also true if there has been no promotion.
     pub fn is_settled(&self, view: &dyn View) -> Result<bool, Error> {
         let epoch = self.epoch_number();
         Ok(epoch == 0 || Cuts::load(view)?.epoch() >= epoch)

@@ -1,5 +1,5 @@
-//! The condition of a member's data directory, as its upkeep last found it. Requests read it from here, so
-//! that they never wait for the disk.
+//! The condition of a member's data directory, as the last periodic check of its files has found it. Requests
+//! read the condition from here, so that they never wait for the disk.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -29,8 +29,8 @@ struct Failures {
 }
 
 impl Failures {
-    /// Counts a round with its error, or starts anew if it had none. Returns whether the failures have just
-    /// begun to be reported.
+    /// Counts a failed round, or resets the count if `error` is `None`. Returns whether the count has just
+    /// reached `FAILURES_REPORTED`.
     fn note(&mut self, error: Option<&io::Error>) -> bool {
         *self = match error {
             Some(error) => Self { rounds: self.rounds.saturating_add(1), error: error.to_string() },
@@ -57,7 +57,7 @@ pub struct DataFiles {
     hindrances: Mutex<Failures>,
     /// The folders with data that was set aside.
     pub set_aside: Mutex<Vec<String>>,
-    /// The folders that may have writes which the cluster lacks.
+    /// The set-aside folders that may contain writes which the cluster lacks.
     pub with_lost_writes: Mutex<BTreeSet<String>>,
 }
 

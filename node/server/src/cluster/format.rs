@@ -109,14 +109,15 @@ impl Cluster {
         self.format.get()
     }
 
-    /// Whether the member with this `status` has yet to learn that all members read the newest format. It
-    /// could not learn that any more if the members that know it were lost.
+    /// Whether the member with this `status` has not yet learnt that all members read the newest format. If
+    /// the members that know this were lost, it could never learn it.
     pub fn lags_in_format(&self, status: &StatusResponse) -> bool {
         self.format.get() == NEWEST && status.adopted_format < NEWEST
     }
 
-    /// Asks the members for their format, once, if this node still has the oldest. A new data directory has
-    /// the oldest format, so its node's first writes would otherwise be planned as during an upgrade.
+    /// Asks the members for their formats, once, if this node's data directory is still marked with the
+    /// oldest format. A new directory starts with that mark, so its node would otherwise plan its first
+    /// writes as during an upgrade.
     pub async fn learn_format(&self) {
         if self.format.get() == OLDEST {
             let inquire = async || {
@@ -126,7 +127,8 @@ impl Cluster {
         }
     }
 
-    /// Asks the members for the newest format that all of them read, and adopts it if it is the target.
+    /// Asks the members, and returns the newest format that all of them read. Marks the data directory with
+    /// that format if it is at least the target, or else with a newer format that another member has adopted.
     async fn inquire_format(&self) -> u32 {
         // Ask the leader first.
         let mut members = self.members();
@@ -145,7 +147,8 @@ impl Cluster {
                 break;
             }
 
-            // In the middle of an upgrade, a new node gets its vote only with the format that the others have.
+            // Adopt the format that this member has. During an upgrade, a new node gets its vote only once it
+            // has the same format as the others.
             if status.adopted_format > self.format.get() && !self.fence.is_fenced() {
                 self.format.adopt(status.adopted_format).await;
             }

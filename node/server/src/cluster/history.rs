@@ -14,7 +14,8 @@ use prost::Message as _;
 
 use crate::raft::comparison::timeline;
 
-/// The record's key. Like all records of this kind, it is not sealed, is in no backup, and survives restores.
+/// The record's key. Like all records of the kind `RestoreMarker`, it is not sealed, is in no backup, and
+/// survives restores.
 const KEY: &[u8] = &[Kind::RestoreMarker as u8, b'l'];
 /// The most leaders that are looked up in the log, because they have not recorded their tenures.
 const UNRECORDED_MAX: usize = 64;
@@ -121,7 +122,8 @@ pub fn plan_tenure(
 
     own.nonce = rand::random_range(1..=u64::MAX);
     own.began_ms = now_ms;
-    // A later leader may replace this node's uncommitted entries, and still commit this record.
+    // Record only the tenure's first entry. A later leader may replace this node's uncommitted entries, and
+    // still commit this record.
     own.last_index = own.first_index;
 
     let mut txn = Txn::default();

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Cluster;
 use crate::raft::roster::epoch::number_of;
 
-/// Beyond this many marks, the older ones are thinned out.
+/// The most entries in `marks`. Beyond this number, the older ones are thinned out.
 const MARKS_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Lags {
 
     /// Records that the round which began at `round` has found the index `committed` to be committed.
     fn mark(&mut self, round: Instant, committed: u64) {
-        // A promoted site goes on from an earlier index.
+        // After a promotion, the log continues from an earlier index, so drop the marks beyond `committed`.
         self.marks.retain(|(index, _)| *index <= committed);
         if self.marks.last().is_none_or(|(index, _)| *index < committed) {
             self.marks.push((committed, round));

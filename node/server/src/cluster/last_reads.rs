@@ -68,7 +68,7 @@ impl Cluster {
             return Ok(());
         }
 
-        // Of two reads of a secret, a later hour must be written last.
+        // Sort the reads, so that of two reads of one secret, the later hour is written last.
         run_blocking(|| reads.sort_unstable());
         reads.dedup();
 

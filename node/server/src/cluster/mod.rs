@@ -64,12 +64,12 @@ const PROPOSE_PAUSE: Duration = Duration::from_millis(20);
 /// How long a request that timed out may take to find out whether there is a leader: the error message
 /// depends on it.
 const LEADER_CHECK_TIMEOUT: Duration = Duration::from_millis(200);
-/// If the last proof of leadership is not older than this, there is a leader.
+/// A leadership proof that is at most this old shows that there is a leader.
 const PROOF_AGE_MAX: Duration = Duration::from_secs(1);
 /// How long a node that stops waits for its disk.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A member's side of its cluster.
+/// The running part of a member: its Raft node, its replica of the state, its seal, and what it knows of the other members.
 pub struct Cluster {
     pub cluster_id: ClusterId,
     pub node_id: u64,
@@ -225,7 +225,7 @@ impl Cluster {
         }
     }
 
-    /// Why this node is about to give up its data, although no operator has removed it.
+    /// Returns why this node is about to give up its data although no operator has removed it, or `None` if it is not.
     pub fn parting_reason(&self) -> Option<String> {
         if let Some(rejection) = self.raft.roster().incarnations.rejection() {
             return Some(rejection.to_string());
@@ -449,8 +449,7 @@ impl Cluster {
             txn.preconditions.iter().any(|known| known.revision == 0 && known.key == slot::PAUSE_KEY);
         let outcome = self.proposer.propose(txn, deadline).await?;
 
-        // While a restore pauses writes, hold the conflict back, because a new plan would only conflict
-        // again.
+        // While a restore pauses writes, wait before reporting the conflict. A new plan would only conflict again.
         while can_be_paused && matches!(outcome, Outcome::Conflict { .. }) && self.are_writes_paused() {
             if self.deadlines.has_passed(deadline) {
                 return Err(ProposeError::NotTaken);
@@ -500,14 +499,15 @@ impl Cluster {
     /// Returns the failure for a request that changed nothing and timed out after `waited`. The failure says
     /// whether a leader was missing.
     pub async fn out_of_time(&self, waited: Duration) -> Failure {
-        // The hard timeout keeps this short: the request has already had its grace period.
+        // Use a timeout that cannot be extended, because the request has already used up its grace period.
         let look = tokio::time::timeout(
             LEADER_CHECK_TIMEOUT,
             self.read_index.catch_up(Instant::now() + LEADER_CHECK_TIMEOUT),
         );
         match look.await.unwrap_or(Err(ReadIndexError::Timeout)) {
             Err(ReadIndexError::Fenced) => Failure::Fenced,
-            // A busy node may need longer than `LEADER_CHECK_TIMEOUT` for a proof, so a recent one counts as well.
+            // A busy node may need longer than `LEADER_CHECK_TIMEOUT` to confirm the leader, so a recent
+            // confirmation counts as well.
             Err(_) if self.read_index.age().is_none_or(|age| age > PROOF_AGE_MAX) => {
                 Failure::NoLeader { waited }
             }
@@ -568,7 +568,8 @@ impl Cluster {
         self.members().into_iter().filter(votes).collect()
     }
 
-    /// Returns the heavy callers that a member holds back. Never show them to clients without a token.
+    /// Returns the callers whose requests a member delays or refuses because they send too many. Never show
+    /// them to clients without a token.
     pub fn heavy_callers_of(&self, node_id: u64) -> Vec<String> {
         if node_id == self.node_id {
             return self.queues.heavy.list().iter().map(ToString::to_string).collect();

@@ -58,8 +58,8 @@ impl<'a> Pace<'a> {
         self.cluster.now_ms() + 2 * self.idle_period.as_millis() as u64
     }
 
-    /// Waits for the next round. After a recent change that takes the short pause. In an idle cluster it
-    /// takes until the next change or tick.
+    /// Waits for the next round. If something has changed recently, waits for the short pause. In an idle
+    /// cluster, waits until the next change or tick.
     pub async fn wait(&mut self) {
         let leader = self.cluster.leader();
         let present = (*self.applied.borrow_and_update(), leader, *self.sealed.borrow_and_update());

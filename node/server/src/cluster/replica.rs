@@ -18,11 +18,11 @@ use crate::seal::SealState;
 /// The replicated state as rules see it.
 pub(super) struct Replica<'a> {
     pub view: &'a StateView<'a>,
-    /// Notified of damaged data, whatever the request does with the error.
+    /// Where damaged data is reported, even if the request ignores the error.
     pub faults: &'a Faults,
     pub seal: &'a SealState,
     pub clock: &'a ClusterClock,
-    /// Whether the reader has given its own time to read at.
+    /// Whether the caller has named the time to read at, instead of using the cluster's present time.
     pub has_own_time: bool,
     pub format: u32,
     /// The slot that is read. Unless the reader chose one, the slot in use is looked up when it is first
@@ -67,8 +67,8 @@ impl View for Replica<'_> {
             return ClockJump::default();
         };
 
-        // Only a promotion reads at its own time without a leader. It asks for the rights that held in the
-        // past, so the jump is ignored.
+        // A read that names its time although there is no leader comes from a request for a promotion. That
+        // request is checked against the rights that held in the past, so the jump is ignored.
         if self.has_own_time && self.clock.led_ms().is_none() {
             return ClockJump::default();
         }

@@ -6,9 +6,9 @@ use super::Cluster;
 use super::lag::Lag;
 use crate::raft::membership::guard::{SYNC_HUNG, SYNC_SLOW};
 
-/// A link with such round trips is long. The alert rules that are shipped have the same threshold.
+/// The round trip from which a link counts as long. The shipped alert rules have the same threshold.
 const ROUND_TRIP_LONG: Duration = Duration::from_millis(50);
-/// A lag of this duration is long. The shipped alert rules have this threshold too.
+/// The lag from which a member counts as slow. The shipped alert rules have the same threshold.
 const LAG_LONG: Duration = Duration::from_secs(10);
 
 /// One reason why a member is slow, and what an operator can do about it.

@@ -18,9 +18,9 @@ use crate::disk::{Shortage, Unit};
 /// inodes take it for a full disk.
 pub const NO_INODES: i64 = i64::MIN;
 
-/// Returns how many bytes audit files and backups may still take on a member's data disk. Half a margin more
-/// than the writers' is left, so that audit files give way before any write is refused. Returns `None` if the
-/// member reports a lack of inodes instead of its bytes.
+/// Returns how many bytes audit files and backups may still take on a member's data disk. Clients' writes are
+/// first refused when one margin is left. This leaves one and a half margins, so that audit files give way
+/// before that.\n
 pub fn spare_bytes(disk: &DiskSpace) -> Option<i64> {
     if disk.headroom_bytes == NO_INODES {
         return None;
@@ -31,17 +31,17 @@ pub fn spare_bytes(disk: &DiskSpace) -> Option<i64> {
 /// How many bytes of headroom one written byte may take: in the log, in the state, and in the compaction of
 /// each.
 const AMPLIFICATION: i64 = 4;
-/// How many measurements have their log position remembered. The members' reports are a few measurements old.
+/// For how many past measurements the log's position is kept. A member's report is a few measurements old when it is used.
 const POSITIONS_MAX: usize = 8;
-/// How many measurements must find this node's disk full before it knows whether the others' disks are full
-/// too.
+/// How many measurements in a row must find this node's disk full before the node concludes that only its own
+/// disk is full. By then, the others' reports have arrived.
 const FULL_ROUNDS: u64 = 4;
 
 pub struct SpaceLimits {
     own: Mutex<Option<DiskSpace>>,
     /// The applied index and the log's appended bytes at each measurement, the newest first.
     positions: Mutex<VecDeque<(u64, u64)>>,
-    /// The appended bytes at which each shortage begins.
+    /// The totals of bytes appended to the log at which space counts as low (`low_at`) and as full (`full_at`).
     low_at: AtomicU64,
     full_at: AtomicU64,
     /// Whether `full_at` is reached for lack of inodes.
@@ -70,8 +70,9 @@ impl SpaceLimits {
         *self.own.lock()
     }
 
-    /// Returns what this node's disk has run out of while the others go on writing, so that this node will
-    /// stop. If all disks are full, all nodes go on serving.
+    /// Returns what this node's disk has run out of, if a majority still has room. The others then go on
+    /// writing, so this node will stop. Returns `None` if all disks are full, because all nodes then go on
+    /// serving.
     pub fn exhausted_alone(&self) -> Option<Unit> {
         let (unit, rounds) = (*self.exhausted.lock())?;
         (rounds >= FULL_ROUNDS && self.majority_has_room.load(Ordering::Relaxed)).then_some(unit)
@@ -113,7 +114,8 @@ impl Cluster {
             highest_first.get(voters.len() / 2).or(highest_first.last()).copied().unwrap_or(u64::MAX)
         };
 
-        // Here a disk without inodes has the limit 0, and any other disk has practically none.
+        // Find out whether the majority lacks inodes: a disk without inodes gets the limit 0, and any other
+        // disk gets practically no limit.
         let by_inodes =
             majority_limit(|disk| if disk.headroom_bytes == NO_INODES { NO_INODES } else { i64::MAX });
         let low_at = majority_limit(|disk| disk.headroom_bytes.saturating_sub(disk.margin_bytes));

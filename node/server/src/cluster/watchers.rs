@@ -111,7 +111,7 @@ pub struct Watchers(Mutex<Inner>);
 
 /// What a new watcher must do next.
 pub enum Step {
-    /// Events that were dispatched before the watcher came. Join again from the position.
+    /// The watcher must send these earlier events first, and then join again from the given position.
     CatchUp(Vec<Message>, Position),
     /// All later events arrive here. The channel closes if this node would have to skip one.
     Follow(mpsc::Receiver<Message>),

@@ -64,8 +64,8 @@ impl Verdict {
             }
         }
 
-        // Only audit devices need the folder. Without one, warn all the same, because a device can be enabled
-        // at any time.
+        // Only audit devices need the folder. If no device is configured, a bad folder still gets a warning,
+        // because a device can be enabled at any time.
         match writable_folder(&config.audit.folder) {
             Err(reason) if config.audit.devices.is_empty() => verdict.warn("audit_dir", reason),
             outcome => drop(verdict.require("audit_dir", outcome)),

@@ -38,8 +38,7 @@ use crate::{audit, task, version};
 
 /// Exit code for settings that cannot be used, or a node that cannot start.
 const EXIT_USAGE: u8 = 2;
-/// The exit code instead of `EXIT_USAGE` if the node was started in Vault's way, because Vault exits with
-/// this code.
+/// Replaces `EXIT_USAGE` if the node was started with Vault's flags or program name, because Vault exits with this code.
 const EXIT_USAGE_OF_VAULT: u8 = 1;
 /// Exit code of a node that stopped because its storage failed.
 const EXIT_FAULT: u8 = 3;
@@ -50,7 +49,7 @@ const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between attempts at the first join.
 const JOIN_RETRY: Duration = Duration::from_secs(1);
 
-/// How long a node that was removed while it was stopped may take after its start to learn of that.
+/// How long a node waits after its start to learn whether it was removed while it was stopped.
 const REMOVAL_NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a node until a signal stops it.
@@ -193,8 +192,9 @@ async fn serve(config: Config, dev: Option<&Dev>) -> Result<(), StartError> {
     node.serve_peers(Arc::new(PeerService(Arc::clone(&service))));
 
     let (stop, stopping) = watch::channel(false);
-    // The listeners serve once the node is set up. A node whose address has changed serves at once, because the
-    // others find it through its API, and it must hear from them before it takes part.
+    // The listeners normally serve only once the node is set up. If the node's address has changed, they
+    // serve at once: the other members find the node through its API, and it must hear from them before it
+    // takes part.
     let (open, mut opened) = watch::channel(node.has_moved());
     let serving = tokio::spawn({
         let service = Arc::clone(&service);
@@ -319,8 +319,8 @@ async fn reload_on_hangup(node: Arc<Node>, mut hangup: Signal) {
 /// Ends a node whose storage failed. There is no clean shutdown, because nothing can be written.
 #[expect(clippy::disallowed_methods, reason = "what would be dropped may wait for the disk for ever")]
 fn give_up(node: &Node, fault: Fault) -> StartError {
-    // A failing disk may block every thread that waits for it, but the other nodes must see that this one has
-    // stopped.
+    // A failing disk may block every thread that uses it. Abort after a timeout, so that the other nodes see
+    // that this one has stopped.
     std::thread::spawn(|| {
         std::thread::sleep(GIVE_UP_TIMEOUT);
         std::process::abort();
@@ -356,7 +356,7 @@ async fn hand_over(node: &Node) {
 async fn join_if_configured(node: Arc<Node>) {
     let Some(join) = &node.config.join else { return };
     if node.rejoining().is_some() {
-        // A member rejoins without a token. The configured one was for its first join.
+        // A member rejoins without a token. The configured token was for its first join.
         return;
     }
 

@@ -41,10 +41,10 @@ pub struct Declared {
     pub vaults: Settings,
     pub has_storage: bool,
     pub is_in_memory: bool,
-    /// Why the storage is refused, unless the node runs in development mode.
+    /// The error for an unsupported storage type. It is ignored in development mode.
     pub other_storage: Option<ConfigError>,
-    /// Why a listener was left out. This is an error if there is no other listener, because the node would
-    /// then listen on all addresses.
+    /// The error for an unsupported listener, which was left out. It is raised only if there is no other
+    /// listener, because the node would then listen on all addresses.
     pub other_listener: Option<ConfigError>,
     pub listeners: Vec<ListenerSettings>,
     pub seals: Vec<Block>,

@@ -234,7 +234,8 @@ impl Config {
 
         if declared.is_in_memory {
             settings.data_dir = Some(temporary().map_err(ConfigError)?);
-            // No other node ever calls, and servers on neighbouring ports must not collide.
+            // No other node ever calls an in-memory node. Let the system choose its cluster port, so that it
+            // does not collide with a server on a neighbouring port.
             settings.cluster_listen.get_or_insert(SocketAddr::from(([127, 0, 0, 1], 0)));
         }
 
@@ -450,7 +451,7 @@ fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// A listening address as others can dial it: an unspecified one becomes the host's name.
+/// Returns a listening address in a form that others can dial: an unspecified IP address is replaced by `host`.
 fn reachable(listen: SocketAddr, host: &str) -> String {
     if listen.ip().is_unspecified() { format!("{host}:{}", listen.port()) } else { listen.to_string() }
 }

@@ -34,7 +34,7 @@ pub struct ServerArgs {
     pub dev: DevArgs,
     #[command(flatten)]
     pub(super) unused: UnusedFlags,
-    /// Refused, with what to do instead.
+    /// Vault's recovery mode. It is not supported, and the error says what to do instead.
     #[arg(long, hide = true)]
     pub(super) recovery: bool,
 }
@@ -42,7 +42,8 @@ pub struct ServerArgs {
 /// The heading of the flags of development mode.
 const DEV: &str = "Development";
 
-// Without `--dev` or `--dev-tls` these have no effect: the entry scripts of Vault's images always pass some.
+// These flags are accepted without `--dev` or `--dev-tls`, and then have no effect. The entry scripts of
+// Vault's images always pass some of them.
 #[derive(clap::Args, Clone, Default)]
 pub struct DevArgs {
     /// Run one unsealed node that keeps nothing, with a key-value engine at secret/. Never use it in production.
@@ -92,7 +93,7 @@ pub fn with_two_dashes(argument: &OsStr) -> OsString {
     respelt
 }
 
-/// Named as for the other commands.
+/// The output formats of `--check`. They have the same names as in the other commands.
 #[derive(Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum CheckFormat {
     #[default]

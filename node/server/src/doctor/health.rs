@@ -28,7 +28,7 @@ pub enum Problem {
     NotInitialized,
     /// The node is a member but does not take part yet.
     Starting,
-    /// The node has lost its stored data. The message says what it waits for.
+    /// The node has lost its stored data, or must not use it. The message says why, and what the node waits for.
     Rejoining(String),
     Removed,
     Sealed,
@@ -136,8 +136,8 @@ impl Problem {
 /// serves.
 pub fn problems(node: &Node) -> Vec<Problem> {
     let mut problems = own_problems(node);
-    // The reason dates from the last look at the other nodes and may be outdated, so it only explains other
-    // problems.
+    // What the node waits for was found at its last contact with the other nodes, and may be outdated. So it
+    // is reported only together with another problem.
     if !problems.is_empty() {
         problems.extend(node.formation.waiting().map(Problem::Waiting));
         problems.extend(advice(node).map(|advice| Problem::Waiting(advice.waits_for)));
@@ -153,8 +153,8 @@ pub fn commands(node: &Node) -> Vec<String> {
     advice(node).map(|advice| advice.commands).unwrap_or_default()
 }
 
-/// Returns the advice from the last comparison with the other nodes, unless the node has a leader since, or
-/// the promotion of its site is the better way.
+/// Returns the advice from the last comparison of data with the other nodes. Returns `None` if the node has
+/// found a leader since, or if it should wait for the promotion of its site instead.
 fn advice(node: &Node) -> Option<Advice> {
     if let Some(cluster) = node.cluster()
         && without_leader(&cluster).is_none_or(|problem| awaited_promotion(&cluster, &problem).is_some())

@@ -40,7 +40,7 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
     let mut seen = BTreeSet::new();
     let mut health_at = Instant::now();
     let mut scan_at = Instant::now();
-    // When an outage is announced next. `None` once the current outage was announced.
+    // When to try next to announce an outage. `None` once the current outage has been announced.
     let mut outage_at = Some(Instant::now() + INTERVAL);
     loop {
         tick(&cluster, PERIOD).await;

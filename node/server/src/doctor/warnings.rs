@@ -15,7 +15,7 @@ use crate::node::Node;
 /// This many recent logins from one address at one mount are a flood. The count halves every ten minutes, so
 /// it is reached by one burst, or by about 3.5 logins a second for an hour.
 const LOGINS_MAX: f64 = 3_000.0;
-/// How far the cluster's time may be ahead of the clocks.
+/// How far the cluster's time may be ahead of the clocks without a warning.
 const AHEAD_MS_MAX: u64 = 10 * 60 * 1_000;
 /// How long an early deletion of audit files is reported.
 const AUDIT_DROPPED_TIME: Duration = Duration::from_secs(24 * 60 * 60);

@@ -34,7 +34,7 @@ pub enum Failure {
     /// disabled. The response does not say which, so that a client that found a token does not learn where it
     /// could be used.
     TokenNotValid,
-    /// The token does not work without a leader, and no other token can be obtained until there is one.
+    /// The node has no leader and does not accept the token. No other token can be obtained until there is a leader.
     NoTokenForOutage,
     /// The token's policies do not allow it. The message must not depend on whether anything exists at the
     /// path.
@@ -60,17 +60,17 @@ pub enum Failure {
     },
     UnsupportedMediaType(String),
     NotInitialized,
-    /// This member has just started, and asks the others what they know of it.
+    /// This member has just started and does not take part yet. It is still checking its data with the other members.
     Starting,
     AlreadyInitialized,
     Sealed,
-    /// This node has joined, and has nothing to unseal yet.
+    /// This node has joined, but has not received the cluster's state yet, so there is nothing to unseal.
     AwaitingState,
     /// A snapshot is being restored, or a restore was interrupted.
     Restoring,
     /// This node is not a member any more.
     Fenced,
-    /// This member has lost its data or sets it aside, and is waiting to be readmitted; the message says why.
+    /// This member has lost its data or must not use it, and does not take part. The message says why.
     Rejoining(String),
     /// No leader was found within the time a request waits.
     NoLeader {
@@ -98,7 +98,7 @@ pub enum Failure {
         path: String,
         retry_after: Duration,
     },
-    /// The node is saturated with such requests, and this caller has sent most of them.
+    /// Too many requests of the kind that `requests` describes are waiting, and this caller has sent most of them.
     Throttled {
         requests: &'static str,
     },
@@ -189,8 +189,9 @@ impl Failure {
             Self::NoRoute { .. } => ErrorCode::NoRoute,
             Self::Sealed | Self::AwaitingState => ErrorCode::Sealed,
             Self::NoLeader { .. } | Self::NoQuorum { .. } => ErrorCode::NoLeader,
-            // A rule runs only for a valid token. Its message may repeat a name that the caller has chosen, and
-            // must not make a client give up its token.
+            // A rule runs only for a valid token. Its message may repeat a name that the caller has chosen,
+            // and so look like a token error. Report a plain denial then, so that the client does not give up
+            // its token.
             Self::Rule(Error::Refused(_)) => match by_message() {
                 ErrorCode::InvalidToken | ErrorCode::NoToken => ErrorCode::Denied,
                 code => code,
@@ -342,7 +343,7 @@ impl Failure {
                               X-Vault-Token (VAULT_TOKEN)"
                 .to_owned(),
             Self::TokenNotValid => {
-                // Vault Agent logs in again only when it finds the first two words.
+                // Vault Agent logs in again only if the message contains "invalid token".
                 "invalid token: it has expired, was revoked, or is not valid here: log in again".to_owned()
             }
             Self::NoTokenForOutage => "nobody can log in without a leader: set VAULT_TOKEN to a token that was valid when this \
@@ -352,7 +353,7 @@ impl Failure {
             Self::NotAllowed { operation, path, advice: None } => {
                 let flag = match operation {
                     Operation::Read => "",
-                    // A flag that tells create from update would reveal whether there is a record.
+                    // Suggest `write`, because naming `create` or `update` would reveal whether the record exists.
                     Operation::Write => " -operation=write",
                     Operation::Patch => " -operation=patch",
                     Operation::Delete => " -operation=delete",

@@ -41,7 +41,7 @@ pub struct Caller {
     pub(super) path: Vec<u64>,
     /// Identifies the caller in all its requests, wherever those are placed in the tree.
     pub(super) key: u64,
-    /// Identifies the connection of a caller without a valid token.
+    /// Identifies the connection, if the caller has no valid token.
     connection: Option<u64>,
     /// A label for logs and metrics. It contains no name and no accessor.
     pub label: String,

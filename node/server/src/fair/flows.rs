@@ -28,8 +28,7 @@ pub struct Flow {
     since: u64,
     /// How much the flow has received, on its parent's virtual clock.
     served: u64,
-    /// The virtual time at which a child starts if it had nothing waiting, so that an idle child saves up no
-    /// credit.
+    /// The virtual time at which a child flow starts if it had nothing waiting. So an idle child saves up no credit.
     clock: u64,
     /// The cost that is granted and not yet released. Like the next two fields, this includes all flows
     /// below.

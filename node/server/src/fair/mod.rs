@@ -83,19 +83,21 @@ impl Resource {
     }
 
     fn limits(self) -> Limits {
-        // Work that has begun cannot be interrupted, so there is one turn more than one caller gets.
+        // The capacity is one turn more than one caller's share. Work that has begun cannot be interrupted,
+        // so this keeps a turn free for other callers.
         let turns = |share, waiting| Limits { share, capacity: share + 1, waiting };
         match self {
             Self::Bodies => Limits { share: 4 * MIB, capacity: 16 * MIB, waiting: 128 * MIB },
-            // The capacity is small, because everything under way precedes the next write in the log. The
-            // queue's bytes need no limit, because waiting writes have dropped their plans.
+            // The capacity is small, because each new write must wait in the log behind all proposals under
+            // way. The waiting bytes need no limit, because waiting writes have dropped their plans and take
+            // little memory.
             Self::Proposals => Limits { share: MIB, capacity: 2 * MIB, waiting: usize::MAX },
             // The queue is long, because hundreds of people log in at once when the working day begins.
             Self::PasswordHashes => turns(spare_processors().min(HASHES_MAX), 1_024),
             Self::RsaKeys => turns(spare_processors(), 256),
             Self::LongReads => turns(spare_processors(), usize::MAX),
-            // Use all processors, because signing may be a node's whole job. The scheduler still prefers the
-            // request threads, because those have slept.
+            // Use all processors, because signing may be a node's whole job. The operating system still
+            // prefers the threads that answer requests, because they sleep often.
             Self::Computations => turns(processors(), usize::MAX),
         }
     }

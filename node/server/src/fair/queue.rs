@@ -165,8 +165,8 @@ impl Turn {
         let state = self.queue.state.lock();
         let path = &self.caller.path;
 
-        // Many names at one address may be many people, so the address as a whole is blamed only once
-        // `PATIENCE` has passed anyway.
+        // Many login names at one address may be many people. So count only this name's requests at first,
+        // and those of the whole address once `PATIENCE` has passed.
         let blamed = if waited < PATIENCE { path } else { &path[..path.len().min(2)] };
         if state.flows.waiting_at(blamed) < HEAVY_WAITING {
             return None;

@@ -23,7 +23,7 @@ pub struct Activity {
     running: AtomicUsize,
     /// Counts each begin and end of a request, and each part of an answer that the client has taken.
     steps: AtomicU64,
-    /// Whether bytes have arrived since the last request that are not a complete request yet.
+    /// Whether the first bytes of the next request have arrived, but not yet its whole head.
     has_partial_head: AtomicBool,
     /// Notified when the client of an HTTP/2 connection should go to another node.
     pub dismissed: Notify,

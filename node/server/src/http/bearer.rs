@@ -123,7 +123,7 @@ pub async fn perform(
     answer(exchange, &mut call, request.body).await
 }
 
-/// Gives a call its body, and has the service answer it.
+/// Attaches `body` to a call, and passes the call to the service.
 pub async fn answer(exchange: &Exchange, call: &mut Call, body: Vec<u8>) -> Result<Reply, Refused> {
     if !body.is_empty() {
         call.body = Body::received(body.into(), exchange.service.body_budget())?;

@@ -27,8 +27,8 @@ const TURN_SLICE: Duration = Duration::from_millis(500);
 const FORM_BYTES_MAX: usize = 64 * 1024;
 const FORM_FIELDS_MAX: usize = 1_000;
 
-/// Reads a request's body, and counts it in the budget until it is answered. An upload is left to its handler,
-/// which reads it after the client has been authorized.
+/// Reads a request's body, and counts its memory in the budget until the request is answered. Does not read
+/// an upload: the handler reads that after the client has been authorized.
 pub async fn receive(call: &mut Call, bytes_max: usize, service: &Service) -> Result<(), Failure> {
     if TABLE.takes_upload(call.operation, &call.path) {
         return Ok(());
@@ -160,7 +160,8 @@ where
             None => Ok(body.frame().await),
         };
         let Ok(next) = next else {
-            // A slow sender must not hold up others. From here on, only the budget bounds its body.
+            // A slow sender must not hold up others, so it loses its turn if another caller waits. From then
+            // on, only the memory budget limits its body.
             turn = turn.filter(|turn: &Turn| !turn.is_contended());
             slice_end = turn.as_ref().map(|_| Instant::now() + TURN_SLICE);
             continue;

@@ -91,8 +91,8 @@ fn choose<B>(files: Option<&Files>, request: &Request<B>) -> Response<Bytes> {
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
 
-    // Behind a load balancer, the page may have come from a node of another release. This script works with
-    // that page, but must not be cached under the hash of the other script.
+    // Let the script be cached only if the path has its own hash. Behind a load balancer, the page may have
+    // come from a node of another release, and name another hash. This script works with that page too.
     if path == files.script_path {
         headers.insert(CACHE_CONTROL, HeaderValue::from_static(FOR_EVER));
     }

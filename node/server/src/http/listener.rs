@@ -28,7 +28,7 @@ use crate::pipeline::{Answer, AnswerBody, RejectedRequest, Service};
 
 /// How long a client may take for its TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause after an accept that failed for want of descriptors or memory.
+/// The pause after a failed accept, so that a lack of descriptors causes no busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long requests under way may take to finish when the node stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,7 +71,8 @@ impl Listener {
                 accepted = self.tcp.accept() => match accepted {
                     Ok(accepted) => accepted,
                     Err(error) => {
-                        // Out of descriptors, or a client that left already: neither may end the server.
+                        // The process may be out of descriptors, or the client may have left already. No such
+                        // error may end the server.
                         tracing::warn!(%error, "accepting a connection failed");
                         tokio::time::sleep(ACCEPT_PAUSE).await;
                         continue;
@@ -121,13 +122,13 @@ struct Connection {
     stop: watch::Receiver<bool>,
     client: SocketAddr,
     activity: Arc<Activity>,
-    /// A listener that stops waits until all of these are dropped.
+    /// Keeps a stopping listener waiting until this connection has ended.
     _serving: watch::Receiver<()>,
 }
 
 impl Connection {
-    /// Performs the TLS handshake, and then serves in a new task. Connections last long, and this task holds
-    /// the memory for the handshake.
+    /// Performs the TLS handshake, and then serves the connection in a new task. Ending this task frees the
+    /// handshake's memory, which a long-lived connection would otherwise keep.
     async fn handshake_and_serve(self, stream: Socket, tls: TlsAcceptor) {
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
             Ok(Ok(stream)) => {

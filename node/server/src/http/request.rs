@@ -107,8 +107,9 @@ pub fn parse_head(
     let mut query = parse_query(uri.query().unwrap_or_default())?;
 
     let cloud = Call::take_cloud(&mut query)?;
-    // Only `conclave import` may name an action here, because it has no other way. Other actions must be
-    // refused and not just ignored, since the leader would read them from the forwarded URI.
+    // At Vault's API, only the actions of `conclave import` are accepted, because that command has no API of
+    // its own. The actions of the clouds must be refused and not just ignored, because the leader would read
+    // them from the forwarded URI.
     if let Some(cloud) = cloud.filter(|cloud| cloud.api != Api::Import) {
         return Err(Failure::invalid(format!(
             "{cloud} is not served at Vault's API: remove the parameter action, or use that cloud's client"

@@ -107,7 +107,8 @@ impl Exchange {
         Ok(call)
     }
 
-    /// Has the service answer a call. If that answer is stale, or was read with timed access, the response will say so.
+    /// Passes a call to the service, and returns the reply. Notes whether the answer is stale or was read
+    /// with time-limited access, so that the response can say so.
     pub async fn answer(&self, call: &mut Call) -> Result<Reply, Failure> {
         let answer = self.service.answer(call).await;
         let mut oldest = self.stale_for.lock();
@@ -125,8 +126,9 @@ impl Exchange {
         *self.access_ttl_ms.lock()
     }
 
-    /// Counts a request that does not become a call for the rate limits, and writes its audit records with
-    /// `path` as its path. Returns a failure if the client must get that one instead.
+    /// Counts a request for the rate limits and audits it under `path`, if it is refused before it becomes a
+    /// call. Returns a failure if the rate limits or the audit log refuse the request. The client must then
+    /// get that failure instead.
     pub async fn record_refusal(
         &self,
         operation: Operation,
@@ -165,7 +167,8 @@ impl Exchange {
         self.read_state(read)
     }
 
-    /// Reads a state that is as new as the answers to this request's calls, also if those were relayed.
+    /// Reads a state that is at least as new as the answers to this request's calls. While this node is
+    /// behind, the leader has given those answers, so a current state is read.
     pub async fn read_recent<T>(
         &self,
         read: impl Fn(&mut Context<'_>) -> Result<T, Error>,

@@ -50,8 +50,9 @@ impl Settings {
         cluster.plan(&unsealed, |ctx| Self::load(ctx))
     }
 
-    /// Returns the settings for a leader that cannot read the stored ones. Such a leader may need a new voter
-    /// to hand over to, but it replaces and removes no voter.
+    /// Returns the settings for a leader that cannot read the stored ones, such as a sealed leader. With them
+    /// it still gives votes to new nodes, because it may need a voter to hand over to. It replaces and
+    /// removes no voter.
     pub fn unread() -> Self {
         Self { spare_after_s: u64::MAX, ..Self::default() }
     }

@@ -20,7 +20,7 @@ use crate::membership::config::Target;
 const ENTRY_FILE: &str = "listed-as";
 
 pub struct OwnEntry {
-    /// Whether this node takes its addresses from its entry, as it does if it has the file.
+    /// Whether this node takes its addresses from its `retry_join` entry. It does so if `ENTRY_FILE` exists.
     follows_list: bool,
     entry: Mutex<Option<Target>>,
     pub changed: Notify,

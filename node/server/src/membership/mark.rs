@@ -1,4 +1,5 @@
-//! The mark outside the volumes: a ConfigMap with the cluster's id, which forbids founding another one.
+//! The *mark*: a Kubernetes ConfigMap with the cluster's ID. It outlives the nodes' volumes, and forbids
+//! founding another cluster.
 //!
 //! It also gives clients the cluster's CA certificate.
 

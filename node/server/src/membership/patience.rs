@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
-/// For a new connection, or an answer that waits for one sync at most.
+/// The timeout for a new connection, or for an answer that needs little work, such as a status or a read index.
 pub const ANSWER: Duration = Duration::from_secs(5);
-/// For a few commits, or for calls to a KMS.
+/// The timeout for a few commits, or for calls to a KMS.
 pub const STEP: Duration = Duration::from_secs(20);
-/// For the leader to admit a node: four commits, perhaps after those for another node.
+/// How long the leader may take to admit a node. That takes four commits, and may have to wait for another
+/// node's admission.
 pub const ADMISSION: Duration = Duration::from_secs(60);

@@ -32,11 +32,12 @@ const PERIOD: Duration = Duration::from_secs(5);
 const UNWRAPS_PER_PERIOD_MAX: usize = 16;
 /// How many results of unwrapping are kept, for callers and for callees each.
 const KEPT_MAX: usize = 64;
-/// How long a nonce is valid: the caller may have to ask its KMS twice.
+/// How long a nonce is valid. This leaves the caller time to ask its KMS twice.
 const NONCE_LIFE: Duration = Duration::from_secs(30);
 
 type Key = Secret<[u8; 32]>;
-/// Locked while the seal wraps, so that callers share one call.
+/// The cached offer for one seal. It stays locked while the seal wraps the secret, so that concurrent callers
+/// share one call to the seal.
 type OfferSlot = tokio::sync::Mutex<Option<Attempt<Offer>>>;
 
 /// A node's secret, wrapped by one of its seals.

@@ -75,14 +75,14 @@ struct Admission {
 #[derive(Serialize, Deserialize)]
 struct Succession {
     from: u64,
-    /// The node's present ID. The successions of all its former IDs have the same value here.
+    /// The node's present ID. If a node has lost its data several times, all of its successions name this same ID.
     to: u64,
     name: String,
     /// Identifies the loss of data for which `to` was given.
     attempt_id: String,
 }
 
-/// A node that shows the join token may take the name of a member.
+/// A join token whose holder may take the place of the member `name`.
 #[derive(Serialize, Deserialize)]
 struct Replacement {
     #[serde(alias = "token_sha256")]
@@ -156,7 +156,8 @@ impl Registry {
         Ok(if is_barred { self.barred.insert(name.to_owned()) } else { self.barred.remove(name) })
     }
 
-    /// Forgets everything by which the node `name` could come in without a new token. Returns whether there was anything.
+    /// Forgets the admissions and former IDs of the node `name`, so that it cannot come back without a new
+    /// token. Returns whether there were any.
     pub fn forget(&mut self, name: &str) -> bool {
         let known = self.admissions.len() + self.successions.len();
         self.admissions.retain(|admission| admission.name != name);

@@ -20,7 +20,7 @@ pub async fn merge_after_earlier_release(cluster: &Cluster) -> Result<(), Failur
     let marker = cluster.marker()?;
     let spare = marker.slot.other();
     let stamp = |slot, kind| cluster.view_slot(slot, |view| view.stamp(&plain_key(kind)));
-    // Deletion goes in key order, so the old state is whole while it has its mount table.
+    // The spare slot is deleted in key order, so the old state is still complete as long as its mount table exists.
     let is_whole = stamp(spare, Kind::Mounts)?.is_some_and(|stamp| stamp.revision <= marker.revision);
     let is_merged = stamp(spare, Kind::Lineage)?.or(stamp(marker.slot, Kind::Lineage)?).is_some();
     if is_merged || !is_whole || !marker.is_whole() {

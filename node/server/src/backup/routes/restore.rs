@@ -102,7 +102,7 @@ pub async fn restore(
     let was_allowed = is_still_authorized(cluster, call);
     let (file, contents) = upload::take(service, call).await?;
     promoted::settle(cluster).await?;
-    // The upload may have taken hours.
+    // Catch up again, because the upload may have taken hours.
     service.read_index(cluster).await?;
     if was_allowed && !is_still_authorized(cluster, call) {
         return Err(Failure::TokenNotValid);
@@ -112,8 +112,8 @@ pub async fn restore(
     let is_own = is_own(&contents, &unsealed);
     if !is_own {
         check_other_keys(&contents, is_forced)?;
-        // In strict mode, nodes that restart before the restored cluster is unsealed could not open the CA's
-        // key, and so none would reach another.
+        // In strict mode, a node needs the CA's key to reach the others after a restart. Until the restored
+        // cluster is unsealed, no node could decrypt that key.
         if KeySettings::load(cluster)?.is_strict {
             return Err(Failure::invalid(
                 "a backup with other keys cannot be restored in strict mode. Turn strict mode off until \
@@ -213,8 +213,8 @@ pub fn drop_kept_state(ctx: &Context<'_>) -> Result<Plan<KeptStateDeletion>, Err
     Ok(Plan { txn, reply: Reply::of(&KeptStateDeletion { dropped: kept.is_some() }) })
 }
 
-/// Returns the record which shows that the spare slot holds the state from before the last restore, unless
-/// that record has expired.
+/// Returns the record that marks the *kept state*: the state from before the last restore, which stays in the
+/// spare slot for an undo. Returns `None` if there is no such record, or if it has expired.
 fn kept_state(view: &dyn View, now_ms: u64) -> Result<Option<Record>, Error> {
     Ok(view.get(&kept_state_key())?.filter(|kept| kept.expires_at_ms > now_ms))
 }
@@ -228,8 +228,8 @@ fn requested_mode(options: &RestoreOptions) -> Mode {
     Mode { is_exact: options.exact, is_dry_run: options.dry_run, ..Mode::default() }
 }
 
-/// Requires the right to write to the restore's path. Undo and dry run have paths of their own, but they do
-/// or show what a restore does.
+/// Requires the right to write to the path of restores. An undo and a dry run have paths of their own, but
+/// need this right too: an undo acts like a restore, and a dry run shows what a restore would do.
 async fn check_may_restore(cluster: &Cluster, call: &Call) -> Result<(), Failure> {
     plan::as_caller(&TABLE, cluster, call, |_, caller, _| {
         caller.identity.acl().require(&Right::new(Operation::Write, PATH))
@@ -254,7 +254,7 @@ struct Job {
     /// first.
     marker: RestoreMarker,
     mode: Mode,
-    /// The lineage of the present state.
+    /// The record of which backups the present state descends from.
     lineage: Lineage,
     warnings: Vec<&'static str>,
 }
@@ -327,8 +327,8 @@ impl Job {
         let meta = &contents.meta;
         let is_apart = self.is_apart(ctx, contents)?;
 
-        // A superseded site may have gone on making backups after the promotion. Their times do not show that
-        // they are outside this history, so compare their epoch and index with the cuts.
+        // After another site was promoted, the old site may have gone on making backups. Their times do not
+        // show that they are outside this history, so compare the backup's epoch and index with the cuts.
         let is_cut_off =
             !self.is_foreign(contents) && Cuts::load(ctx.view)?.exclude(meta.epoch.unwrap_or(0), meta.index);
         if is_cut_off || !self.marker.is_whole() {
@@ -351,9 +351,9 @@ impl Job {
             return Ok(true);
         }
 
-        // The seal count is the record that counts encryptions. If it is no newer than the backup but differs
-        // from the backup's, the nodes were started from older copies of their disks, which leaves no other
-        // trace.
+        // The seal count is the record that counts encryptions. If this cluster's record was written before
+        // the backup's index, it should equal the backup's. A difference means that the nodes were started
+        // from older copies of their disks, which leaves no other trace.
         let Some(count) = ctx.view.get(&plain_key(Kind::SealCount))? else { return Ok(false) };
         let differs = contents.seal_count.as_ref().is_some_and(|theirs| count.sealed != *theirs);
         Ok(count.revision <= meta.index && differs)
@@ -480,8 +480,8 @@ impl Job {
     }
 }
 
-/// Returns whether the caller's token and policies still allow the request. A token whose last use was this
-/// request is no longer valid.
+/// Returns whether the caller's token and policies still allow the request. Returns `false` if this very
+/// request has taken the token's last use.
 fn is_still_authorized(cluster: &Cluster, call: &Call) -> bool {
     plan::authorize(&TABLE, cluster, call).is_ok_and(|(_, verdict)| verdict.is_ok())
 }
@@ -523,8 +523,9 @@ async fn check_reversible(cluster: &Cluster, contents: &Contents) -> Result<(), 
     })
 }
 
-/// Refuses a restore while a member may run a release that would not find the restored records. Once the data
-/// directory has the needed format, no member does.
+/// Refuses a restore if a member may run a release that would not find the restored records. The members need
+/// not be asked once this node's data directory has the needed format, because all of them then read that
+/// format.
 async fn check_members(cluster: &Cluster, data_dir: &Path) -> Result<(), Failure> {
     let needed = conclave_kernel::format::HISTORY;
     if format::of(data_dir).is_ok_and(|format| format >= Some(needed)) {

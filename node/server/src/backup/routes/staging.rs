@@ -1,7 +1,8 @@
 //! The steps of a restore: fill the spare slot, merge it with the state in use, and switch slots by a single write.
 //!
-//! The cluster serves meanwhile, so the merge follows the keys that change. For the last of them, writes are paused: the switch
-//! requires that the pause has lasted, so no acknowledged write is left out of the merge.
+//! The cluster serves meanwhile, so the merge is repeated for the keys that change. Writes are paused while
+//! the last changes are merged. The switch applies only if that pause is still in force, so the merge misses
+//! no acknowledged write.\n
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -38,28 +39,29 @@ const PIECE_BYTES: usize = 256 * 1024;
 const PIECE_DELETES: usize = 4000;
 /// The maximum number of pieces that were read from the file and wait to be written.
 const PIECES_WAITING_MAX: usize = 2;
-/// How long after its last piece a restore counts as given up.
+/// A restore that has written nothing for this long counts as abandoned.
 const GIVEN_UP_MS: u64 = 10 * 60 * 1000;
 /// Maximum number of attempts for a piece whose outcome is not known.
 const TRIES_MAX: usize = 20;
-/// How often the switch is planned anew when the keys or the nodes change at that moment, or the pause runs out.
+/// The most attempts at the switch. An attempt fails if the keys or the nodes change at that moment, or if
+/// the pause of writes runs out.
 const SWITCHES_MAX: usize = 10;
 /// The maximum number of log entries that are made to drop records which expired during the restore. Each
 /// entry drops up to 256 records.
 const EXPIRED_PIECES_MAX: usize = 64;
-/// The note is renewed this often while there is nothing to write.
+/// How often the restore's note is renewed while there is nothing else to write. See [`Staging`].
 const RENEWAL: Duration = Duration::from_secs(60);
 /// Writes are paused once a round of the merge has had at most this many keys, or after `ROUNDS_MAX` rounds.
 const FEW_KEYS: usize = 500;
 const ROUNDS_MAX: usize = 8;
-/// The deadline of the first pause. It doubles with each attempt, for slow clusters.
+/// How long writes are paused at the first attempt to switch. The time doubles with each attempt, for slow clusters.
 const PAUSE_MS: u64 = 2_000;
 const PAUSE_MS_MAX: u64 = 32_000;
 /// How long a failed restore tries to remove its note.
 const CLEANUP: Duration = Duration::from_secs(2);
 
-/// A restore in progress. It leaves a note in the state, which each piece requires and renews, so that of two
-/// concurrent restores the later one wins.
+/// A restore in progress. It writes a record with its ID, the *note*. Each of its transactions requires that
+/// the note is unchanged, and renews it. So of two concurrent restores, the later one wins.
 pub(super) struct Staging<'a> {
     cluster: &'a Cluster,
     marker: RestoreMarker,
@@ -74,9 +76,8 @@ pub(super) struct Staging<'a> {
 }
 
 impl<'a> Staging<'a> {
-    /// Begins a restore by writing its note. Each piece requires `marker`, because after a switch of slots it
-    /// would delete the records being served. `kept` is the revision of the kept state's record, if that
-    /// state is to be restored. Otherwise the kept state is given up.
+    /// Begins a restore by writing its note. Each transaction requires that `marker` is unchanged, because
+    /// after another switch of slots it would delete the records being served.\n
     pub(super) async fn begin(
         cluster: &'a Cluster,
         marker: RestoreMarker,
@@ -103,7 +104,7 @@ impl<'a> Staging<'a> {
             txn.require(kept_state_key(), revision);
         } else {
             txn.delete(kept_state_key());
-            // Without a mount table, the sweep never takes a half-filled slot for a state.
+            // Delete the spare slot's mount table, so that the half-filled slot is never taken for a complete state.
             txn.delete(plain_key(Kind::Mounts));
         }
         staging.write(staging.target().place(txn)).await?;
@@ -208,8 +209,8 @@ impl<'a> Staging<'a> {
         Err(kept_changing())
     }
 
-    /// Commits the switch together with the new lineage. Returns `false` if it conflicted while this restore
-    /// still owns the note, so that it can be planned again.
+    /// Commits the switch together with the new lineage. Returns `false` if the switch conflicted and can be
+    /// planned again, because no other restore has taken over.
     async fn try_switch(&mut self, mut txn: Txn, lineage: &Lineage) -> Result<bool, Failure> {
         let mut put_lineage = Txn::default();
         lineage.put(&mut put_lineage);
@@ -278,8 +279,8 @@ impl<'a> Staging<'a> {
         self.cluster.optimistic_now(|_, now_ms| now_ms)
     }
 
-    /// Drops the records that expired during the restore, which are behind the leader's cursor for expiry.
-    /// Applying any log entry drops some of them.
+    /// Drops the records that expired during the restore. The leader's search for expired records has already
+    /// passed their times. Each applied log entry drops some of them, so this proposes empty transactions.
     async fn drop_expired(&self) {
         for _ in 0..EXPIRED_PIECES_MAX {
             let now_ms = self.now_ms();
@@ -313,7 +314,8 @@ impl<'a> Staging<'a> {
             let [old, new] = [self.marker.slot, self.target()].map(|slot| slot.stored_key(&key).into_owned());
             let found = ctx.view.get(&key)?;
             txn.require(old.clone(), found.as_ref().map_or(0, |record| record.revision));
-            // Moved, not copied: key shares that are replaced later must not open a seal in the kept state.
+            // Move the record instead of copying it. Otherwise key shares that are replaced later would still
+            // open the seal in the spare slot.
             txn.delete(old);
             match found {
                 Some(record) => txn.put(new, record.sealed),
@@ -412,7 +414,8 @@ impl<'a> Staging<'a> {
     }
 }
 
-/// Returns until when a restore at this moment would keep the state that it replaces.
+/// Returns until when the replaced state would be kept for an undo if a restore happened now, or `None` if it
+/// would not be kept.
 pub(super) fn kept_until_ms(ctx: &Context<'_>) -> Result<Option<u64>, Error> {
     let retention_s = MountTable::load(ctx.view, ctx.barrier)?.trash_retention_s;
     Ok((retention_s > 0).then(|| ctx.now_ms + retention_s * 1_000))

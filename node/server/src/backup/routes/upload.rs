@@ -65,8 +65,8 @@ pub(super) fn newest_keys(cluster: &Cluster) -> Result<Arc<Unsealed>, Failure> {
     cluster.seal.unsealed().ok_or(Failure::Sealed)
 }
 
-/// Returns whether this cluster's keys made the backup and open all of it. After another cluster's backup was
-/// restored here, that cluster may have continued and made keys that this one has never had.
+/// Returns whether this cluster's keys have signed the backup and can decrypt all of it. The two can differ:
+/// this cluster may be a restored copy of another one, which has added keys since.
 pub(super) fn is_own(contents: &Contents, unsealed: &Unsealed) -> bool {
     unsealed.backup_barrier(contents.keyring.as_deref()).is_some_and(|barrier| contents.is_by(&barrier))
 }

@@ -1,4 +1,5 @@
-//! Makes backups when they are due: claims one, has a thread of its own make it, and notes the result in the replicated state.
+//! Makes backups when they are due. A node claims a backup in the replicated state, so that no other node
+//! makes it. It then makes the backup on a separate thread, and records the result in the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +29,7 @@ const AT_ONCE_MAX: usize = 2;
 const CLAIM: Duration = Duration::from_millis(CLAIM_MS);
 /// How often a claim is renewed.
 const RENEWAL: Duration = Duration::from_secs(15);
-/// How long before its claim expires a node gives up, if it cannot renew the claim.
+/// If a node cannot renew its claim, it gives up the backup this long before the claim expires.
 const RESERVE: Duration = Duration::from_secs(10);
 /// How long one backup may take.
 const RUN_MAX: Duration = Duration::from_secs(6 * 3600);

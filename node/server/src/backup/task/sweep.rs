@@ -71,7 +71,7 @@ impl Sweep {
         let guards = [slot::note_key(), kept_state_key()];
         for key in &guards {
             if !marker.is_whole() || cluster.optimistic_now(|view, _| view.stamp(key))?.is_some() {
-                // A restore is filling the spare slot, or may be undone with it.
+                // The spare slot is still needed: a restore is filling it, or it holds the state for an undo.
                 self.from.clear();
                 self.found_empty = None;
                 return Ok(None);

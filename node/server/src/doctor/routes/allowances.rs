@@ -23,7 +23,7 @@ use crate::pipeline::plan;
 
 const SUGGESTED_FILES: u64 = 10;
 const SUGGESTED_FILE_BYTES_MAX: u64 = 1 << 30;
-/// A suggestion takes the room divided by this number, and leaves the rest to data and other logs.
+/// Suggested limits use the disk's room divided by this number. The rest is left for data and other logs.
 const SUGGESTED_PART: u64 = 3;
 
 /// Limits the threads that wait for a disk, since a folder of backups may be on a network share that hangs.
@@ -36,7 +36,7 @@ struct Allowance {
     owner: Owner,
     folder: PathBuf,
     bytes: u64,
-    /// How many of the bytes are taken already.
+    /// How many of the allowed bytes are in use already.
     used: u64,
 }
 
@@ -240,7 +240,7 @@ fn fitting_limits(room: u64, bytes: Option<u64>, files: Option<u64>) -> (u64, u6
     let files_max = (budget / ROTATE_BYTES_MIN).saturating_sub(1).max(1);
     let files = files.unwrap_or(SUGGESTED_FILES).min(files_max);
 
-    // A power of two, so that all members suggest the same, and go on doing so while their disks fill a little.
+    // Round down to a power of two, so that all members suggest the same size, even while their disks fill a little.
     let bytes_max: u64 = 1 << (budget / (files + 1)).max(ROTATE_BYTES_MIN).ilog2();
     (bytes.unwrap_or(SUGGESTED_FILE_BYTES_MAX).min(bytes_max), files)
 }
@@ -255,7 +255,7 @@ fn file_path(options: &Options) -> Option<&str> {
     options.get("file_path").or(options.get("path")).map(String::as_str)
 }
 
-/// Returns the number in an option. The number 0 is the same as no option.
+/// Parses a numeric option. Returns `None` if the option is missing, malformed or 0.
 fn number(options: &Options, name: &str) -> Option<u64> {
     options.get(name)?.parse().ok().filter(|number| *number > 0)
 }

@@ -12,7 +12,7 @@ use crate::pipeline::question::Question;
 use crate::routes::questions::ask_members;
 use crate::telemetry::jobs::{JobFailure, JobStatus};
 
-/// Stands for the node in the label of a leader's job, so that an election does not make it another job.
+/// Replaces the node's name in the label of a leader's job, so that the job keeps its label after an election.
 const LEADER: &str = "the leader";
 
 /// What the members know of their jobs. A job's label is its node and its name, such as "n1: making backups".
@@ -20,7 +20,7 @@ const LEADER: &str = "the leader";
 pub struct JobSurvey {
     /// The findings, by the labels of their jobs.
     pub failing: BTreeMap<String, Finding>,
-    /// The labels of the jobs that are neither reported nor known to work.
+    /// The labels of the jobs that have no finding, but are not known to work either.
     unproven: BTreeSet<String>,
     /// The nodes that have not answered.
     silent: Vec<String>,

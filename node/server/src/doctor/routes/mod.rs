@@ -167,7 +167,8 @@ async fn check_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
                 all.add_for_node(&name, silent_member_finding(service.node(), cluster, member, &reason).await)
             }
         }
-        // These warnings are not taken from the member's own examination, because that may need its disk.
+        // Take these warnings from what this node knows of the member. The member's own examination may hang
+        // on its slow disk.
         for warning in cluster.warnings_of(member.node_id) {
             let problem = format!("The node has a {}", warning.message);
             all.add_for_node(&name, Finding::new(&warning.code.replace('_', "-"), problem, warning.remedy));

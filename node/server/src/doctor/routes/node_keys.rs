@@ -107,7 +107,7 @@ fn remedy(cluster: &Cluster, member: &Member) -> &'static str {
     }
 }
 
-/// Takes the advice to enter key shares out of the findings about sealed members that may be copies.
+/// Removes the advice to enter key shares from the findings about sealed members that may be copies of a member.
 pub fn withhold_key_shares(cluster: &Cluster, settings: &KeySettings, findings: &mut [Finding]) {
     for finding in findings.iter_mut().filter(|finding| finding.code == "node-sealed") {
         let mut members = finding.nodes.iter().filter_map(|name| cluster.find_member(name));

@@ -31,8 +31,9 @@ pub fn examine(cluster: &Cluster) -> Vec<Finding> {
     findings
 }
 
-/// Reports a zone whose loss the cluster would not survive. A layout with two sites is a choice, so it has a
-/// code of its own: ignoring that code hides no problem of another layout.
+/// Reports a zone whose loss the cluster would not survive. Operators choose a layout with two sites on
+/// purpose, so that case has a finding code of its own. They can ignore that code without hiding the problems
+/// of other layouts.
 fn check_zone_loss(zone: &Zone, all: &[Zone]) -> Option<Finding> {
     if zone.survives_loss {
         return None;

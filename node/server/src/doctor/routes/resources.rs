@@ -48,7 +48,7 @@ fn check_measurable(setting: &str, disk: &Disk, folder: &Path) -> Option<Finding
     Some(Finding::new("incomplete", problem, "Check that folder and its disk on the node's machine"))
 }
 
-/// Reports the first supply of a disk that is short. `content` describes what takes the disk's bytes.
+/// Reports a disk that is short of bytes or, failing that, of inodes. `content` describes what takes the disk's bytes.
 fn check_disk(setting: &str, disk: &Disk, content: impl Fn() -> String) -> Option<Finding> {
     let time_left = |supply: Supply| disk.trend(supply.unit).time_until_full();
     disk.supplies().find_map(|supply| check_supply(setting, supply, time_left(supply), &content))

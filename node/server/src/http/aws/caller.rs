@@ -19,7 +19,7 @@ use crate::pipeline::{Call, single_use_key};
 
 const SESSION_TOKEN: &str = "x-amz-security-token";
 
-/// The holder of a key whose signature is right. Whether the key still works is decided with each call.
+/// A caller whose signature is correct, or an agent with a token. Each call checks whether the key or token still works.
 pub struct Caller {
     signer: Signer,
     signature: [u8; 32],
@@ -66,8 +66,8 @@ impl Headers for SentHeaders<'_> {
 }
 
 impl Caller {
-    /// Creates the agent's caller from a token. This caller must make no change, since it has no signature
-    /// that could stop a replay.
+    /// Creates the caller for an agent's request, from its token. This caller must make no change, because it
+    /// has no signature by which a replay could be recognized.
     pub async fn from_token(exchange: &Exchange, token: &str) -> Result<Self, Failure> {
         let signer = Signer::Agent(token.to_owned().into());
         Ok(Self { signer, signature: [0; 32], region: String::new(), settings: exchange.settings().await? })

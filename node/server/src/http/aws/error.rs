@@ -12,7 +12,7 @@ use crate::pipeline::REPLAYED;
 const UNKNOWN_OUTCOME: &str = "The change may or may not have been made: read it back, or repeat the request with \
                                the same ClientRequestToken.";
 
-/// Why a request is refused, where both services have a code for it.
+/// The reasons for a refusal for which both Secrets Manager and STS have an error code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     NotSigned,

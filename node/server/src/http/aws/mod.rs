@@ -19,9 +19,9 @@ use super::wire_api::{Exchange, Responding};
 use crate::pipeline::REPLAYED;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
-/// The pause before a replay is refused. Signatures have their time in seconds, so an SDK gives equal
-/// requests within one second the same signature. It retries the refused request, which after this pause gets
-/// another signature.
+/// The pause before a replayed signature is refused. Signatures state their time in seconds, so an SDK gives
+/// the same signature to equal requests within one second. After this pause, the SDK's retry gets a new
+/// signature.
 const REPLAY_PAUSE: Duration = Duration::from_secs(1);
 
 pub fn is_requested<B>(request: &Request<B>) -> bool {

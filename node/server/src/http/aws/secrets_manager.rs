@@ -86,14 +86,13 @@ impl<'a> Signed<'a> {
         outcome.map_err(|error| self.explain_denial(error, action, fields))
     }
 
-    /// Calls one of the two readings of an ARN. An ARN may lack its suffix, and then the end of its name
-    /// looks like one. Only the secret that is meant is asked for, so that no refusal of another is recorded.
-    /// A denial is always that of the first reading, because it must not reveal which secrets exist.
+    /// Performs an action for an ambiguous ARN. The end of the ARN may be its suffix (`target`), or part of
+    /// the secret's name (`fallback`).\n
     async fn call_either(&mut self, target: &Target, fallback: &Target) -> Result<Vec<u8>, AwsError> {
         let is_elsewhere = |error: &AwsError| error.reason == Reason::Denied || error.has_code(NOT_FOUND);
 
-        // This node's state may lag before a call but not after one, so the reading is checked again
-        // afterwards.
+        // This node's state may lag before a call, but is current after one. So if a call finds nothing,
+        // check again which reading is meant.
         if self.means_fallback(target).await? {
             return match self.call_at_mount(fallback).await {
                 Err(error) if error.reason == Reason::Denied => self.call_at_mount(target).await,
@@ -105,7 +104,8 @@ impl<'a> Signed<'a> {
         }
 
         let outcome = self.call_at_mount(target).await;
-        // A forced deletion succeeds once both readings have found nothing.
+        // Try the second reading if it is meant after all. A deletion always tries it, because a forced
+        // deletion succeeds only once both readings have found nothing.
         if outcome.as_ref().is_err_and(is_elsewhere)
             && (target.cloud.name == "DeleteSecret" || self.means_fallback(target).await?)
         {
@@ -121,7 +121,7 @@ impl<'a> Signed<'a> {
         self.look_up(target, Target::means_fallback).await
     }
 
-    /// Asks the state about a target, with the mount table of the last decision unless this node is behind.
+    /// Runs `ask` for a target on a recent state. Uses the cached mount table, unless this node is behind.
     pub async fn look_up<T>(
         &self,
         target: &Target,
@@ -154,9 +154,9 @@ impl<'a> Signed<'a> {
         settings.mount_of(region).unwrap_or(&settings.aws_mount)
     }
 
-    /// Calls a target in the mount of its region. The region may have been given another mount a moment ago,
-    /// at another node. So a change waits for the current settings. A read has its read barrier anyway, and
-    /// is repeated if it went to the wrong mount.
+    /// Calls a target in the mount of its region. Another node may have just given the region another mount.
+    /// So a change first waits for the current settings. A read catches up anyway, and is repeated if the
+    /// settings turn out to have changed.
     async fn call_at_mount(&mut self, target: &Target) -> Result<Vec<u8>, AwsError> {
         self.caller.settings = if target.operation.changes() {
             self.exchange.current_settings().await?

@@ -37,9 +37,9 @@ pub struct Bounds {
     /// How often an HTTP/2 client is pinged. `ping_timeout` is how long it may take to respond.
     pub ping_interval: Duration,
     pub ping_timeout: Duration,
-    /// The time until the client's next request, or for taking the next part of an answer. Pings do not count
-    /// as activity. It is long because load balancers keep idle connections for a minute or more, and could
-    /// send a request on one just as it is closed here.
+    /// How long a client may take to send its next request, or to take the next part of an answer. Pings do
+    /// not count as activity. The time is long because load balancers keep idle connections for a minute or
+    /// more, and could send a request just as this node closes the connection.
     pub idle: Duration,
     /// The time for closing the connection, once it has been idle for too long.
     pub close: Duration,

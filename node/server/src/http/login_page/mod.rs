@@ -56,8 +56,8 @@ pub fn is_requested(method: &Method, path: &str) -> bool {
     names_provider && matches!(*method, Method::GET | Method::POST)
 }
 
-/// Returns whether a browser is coming back from single sign-on. If the console is enabled, it serves that
-/// address and leads back to the page.
+/// Returns whether a browser is coming back from single sign-on. If the console is enabled, the console
+/// serves this callback, and sends the browser back to the login page.
 pub fn is_callback(method: &Method, path: &str) -> bool {
     method == Method::GET && path.starts_with("/ui/vault/auth/") && path.ends_with("/oidc/callback")
 }

@@ -12,7 +12,8 @@ use crate::config::block::{Block, ConfigError};
 
 const OPERATIONS: &str = "operation must be create, update, patch, read, list, scan or delete";
 
-/// One request. Its fields may hold sources, which are read just before the request is made.
+/// One request. Its fields may refer to *sources* (variables, files or earlier responses), which are read
+/// just before the request is made.
 #[derive(Clone)]
 pub struct Step {
     /// The step's name, as `BLOCK.REQUEST`.

@@ -157,7 +157,7 @@ fn read_founding(mut block: Block, formation: &mut Formation) -> Result<(), Conf
         formation.admitted.push(pattern);
     }
 
-    // A mistyped key would switch off the guard against a second cluster.
+    // Refuse unknown keys, because a mistyped key would switch off the guard against founding a second cluster.
     refuse_the_rest(&block)
 }
 

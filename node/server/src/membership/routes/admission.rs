@@ -203,8 +203,8 @@ pub async fn admit(
     let node_id = response.node_id;
     hit(Point::AdmitCommitted);
 
-    // A removal that came first must stay in force. A removal that comes later finds the node in the
-    // membership.
+    // Hold off removals. If the node was removed before, it must stay removed. If it is removed later, that
+    // removal must find it in the membership.
     let _no_removal_meanwhile = cluster.admitting.lock().await;
     if !cluster.plan(&unsealed, |ctx| Ok::<_, Error>(Registry::load(ctx)?.0.has(node_id)))? {
         return Err(Failure::Denied.into());
@@ -227,7 +227,7 @@ pub(crate) async fn seat(
     former_ids: &[u64],
 ) -> Result<(), AttemptError> {
     if !address.zone.is_empty() && !cluster.all_support_format(PLACEMENT_SINCE_FORMAT).await {
-        // The node reports it after the upgrade.
+        // Earlier releases would drop the zone. The node reports it again after the upgrade.
         address.zone.clear();
     }
 
@@ -270,7 +270,7 @@ pub(super) async fn forget_excluded(
     data_dir: &Path,
 ) -> Result<(), AttemptError> {
     let mut excluded = crate::recovery::record::excluded_ids(data_dir);
-    // A recovery is noted before it is done, and may have failed.
+    // A recovery is recorded before it is carried out, and may have failed. So skip the nodes that are still members.
     excluded.retain(|node_id| cluster.node(*node_id).is_none());
     if excluded.is_empty() {
         return Ok(());

@@ -79,7 +79,8 @@ pub async fn restore_part(
             "the backup has no mount at {path}, and no policy, group or role has such a path"
         )));
     }
-    // The keys of due work do not show their mount, and a group is read with its members.
+    // For a mount, extract all due work, because its keys do not show which mount it belongs to. For the
+    // cluster's own objects, extract the members of groups, because a group is read together with them.
     wanted.push(plain_key(if realm.mount.is_some() { Kind::Due } else { Kind::GroupMember }));
     // A project comes back with the groups of its roles.
     if wanted.contains(&plain_key(Kind::Project)) {
@@ -150,9 +151,9 @@ enum Method {
     Objects(String),
     /// Secret by secret, into a mount that exists.
     Secrets,
-    /// Secret by secret, into a new mount at this path: the cluster still has the records of the original.
+    /// Secret by secret, into a new mount at this path. Used if the original mount is still mounted or in the trash.
     NewMount(String),
-    /// Record by record, as the same mount, at this path.
+    /// Record by record, as the original mount with its UUID, at this path. Used if the original is gone.
     SameMount(String),
 }
 
@@ -270,8 +271,8 @@ impl Part<'_> {
 
                 let mut txn = std::mem::take(&mut batch.txn);
                 let gate_report = self.pass_gate(ctx, &mut txn, caller, table, &realm.full_path(below))?;
-                // A project's approvals are brought back by the gate alone, so the batch has no path for
-                // them.
+                // The gate, not the batch, restores a project's approvals. The transaction then has writes
+                // although the batch lists no path, so list the requested path.
                 if batch.paths.is_empty() && !txn.is_empty() {
                     batch.paths.push(realm.full_path(below));
                     batch.skipped = 0;

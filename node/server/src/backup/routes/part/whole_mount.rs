@@ -1,5 +1,4 @@
-//! A mount that is gone comes back record by record, whatever its engine. It waits in the trash as "incomplete" until one write
-//! mounts it, so that an interrupted restore shows nothing, and nothing revoked works even for a moment.
+//! Restores a mount that no longer exists, record by record, whatever its engine.\n
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -296,7 +295,7 @@ impl Part<'_> {
             let piece = self.commit(|ctx, _, table| {
                 let mut txn = self.guard(ctx, table, begun_ms)?;
 
-                // Read the backup as at the end of time, so that all of its work counts as due.
+                // Read the backup with the latest possible time, so that all of its work counts as due.
                 let view: &dyn View = &self.records;
                 let Context { barrier, agreed_ms, .. } = *ctx;
                 let backup = Context { view, barrier, now_ms: u64::MAX, agreed_ms, rng: &mut *ctx.rng };

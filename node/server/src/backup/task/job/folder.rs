@@ -17,7 +17,7 @@ const PART: &str = ".part";
 pub struct Folder {
     path: PathBuf,
     series: Series,
-    /// The limit on the total size of all files with the series' prefix, or 0 for no limit.
+    /// The limit on the total size of all files with this schedule's file prefix, or 0 for no limit.
     max_bytes: u64,
     /// The unfinished file and its final name. Dropping it removes the file.
     part: Option<(NamedTempFile, String)>,
@@ -45,7 +45,7 @@ impl Folder {
     }
 
     /// Removes the unfinished files of this schedule that a crashed node left. Returns the total size of the
-    /// other files with the series' prefix.
+    /// other files with the schedule's file prefix.
     fn tidy(&self) -> io::Result<u64> {
         let mut bytes = 0;
         for (name, length) in self.files()? {

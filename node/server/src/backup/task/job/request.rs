@@ -17,7 +17,7 @@ const SERVICE: &str = "s3";
 const LIMIT: Duration = Duration::from_secs(90);
 /// The limit for slow requests: joining the parts of a large object takes minutes.
 const SLOW_LIMIT: Duration = Duration::from_secs(30 * 60);
-/// How often a request is retried, and the pause before the first retry.
+/// The number of retries of a request, and the pause before the first retry.
 const RETRIES: u32 = 2;
 const PAUSE: Duration = Duration::from_secs(1);
 

@@ -108,7 +108,7 @@ impl Job {
         }
         store.keep()?;
 
-        // Check again, because the first backup may only now have created the folder.
+        // Check for a shared disk again, because the first backup may have only just created the folder.
         if self.shares_disk() {
             tracing::warn!(
                 folder = self.schedule.path_prefix.as_str(),
