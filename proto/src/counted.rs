@@ -18,9 +18,10 @@ const KIND_BYTES: usize = 1;
 const SEGMENT_BYTES: usize = 16;
 /// Maximum number of segments of a prefix that is counted.
 pub const LEVELS_MAX: usize = 4;
-/// The marker that precedes the segments of records in the second slot. A restore fills one slot while the
-/// other is in use. The second slot has counts of its own, at `[kind + 2][marker][segments]`, and its records
-/// are not counted at `[kind + 2]`. No real segment has this value.
+/// The marker that precedes the segments of records in the second slot. The state has two *slots*, or sets of
+/// keys, so that a restore can fill one while the other is in use. The second slot has counts of its own, at
+/// `[kind + 2][marker][segments]`, and its records are not counted at `[kind + 2]`. No real segment has this
+/// value.
 pub const SECOND_SLOT: [u8; SEGMENT_BYTES] = [0xff; SEGMENT_BYTES];
 
 /// Whether records at this key are counted.

@@ -25,7 +25,8 @@ impl Standing {
 impl EpochRecord {
     /// The latest epoch that the node knows to be committed. The node must never go back to an earlier epoch.
     pub fn last_committed(&self) -> Epoch {
-        // A node that has departed may rejoin only the epoch that its departure names, or a later one.
+        // A node that had to set its data aside has a `departure`. It may rejoin only the epoch that is named
+        // there, or a later one.
         if let Some(next) = self.departure.as_ref().and_then(|departure| departure.epoch) {
             return next;
         }
@@ -42,7 +43,7 @@ impl EpochRecord {
 }
 
 impl Departure {
-    /// Why the node has departed, for a message.
+    /// Why the node must set its data aside, as a part of a message.
     pub fn reason(&self) -> String {
         match &self.promotion {
             Some(promotion) => format!("the zone {} was promoted without it", promotion.zone),

@@ -25,7 +25,7 @@ pub const HEADER_MAX_STALE: &str = "x-conclave-max-stale";
 pub const HEADER_STALE_FOR: &str = "x-conclave-stale-for";
 /// Begins the warning of a stale response. The maximum age in milliseconds and ` ms old` follow.
 pub const WARNING_STALE: &str = "this answer is stale: it may be up to ";
-/// The status with which a node responds that is no longer part of its cluster. The node has not acted on the
+/// The status of a response from a node that is no longer part of its cluster. The node has not acted on the
 /// request.
 pub const STATUS_REMOVED: u16 = 530;
 /// Identifies a change, so that a retry is safe: it is applied once, and a retry gets the first response.
@@ -81,7 +81,7 @@ pub const HEADER_REQUEST_ID: &str = "x-request-id";
 
 /// Maximum size of a request body, in bytes.
 pub const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Maximum size of an encrypted record, in bytes: one version of a secret, with its path.
+/// Maximum size of any encrypted record, in bytes. For a secret, that is one version with its path.
 pub const RECORD_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum length of an idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;

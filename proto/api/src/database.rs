@@ -6,7 +6,7 @@ use conclave_schema::{Request, Response};
 pub struct LastRotation {
     #[api(omit_empty)]
     pub last_vault_rotation: Option<String>,
-    /// With `confirmed_by_consumers`: what consumers report for the present password.
+    /// With `confirmed_by_consumers`: the version that consumers report once they use the present password.
     #[api(omit_empty)]
     pub version: Option<u64>,
 }
@@ -14,17 +14,17 @@ pub struct LastRotation {
 #[derive(Request)]
 #[api(client)]
 pub struct ReconcileRequest {
-    /// Drop the users too, up to 100 in one request.
+    /// Also drop the orphaned users, up to 100 in one request.
     #[api(default = false)]
     pub revoke: bool,
 }
 
 #[derive(Response)]
 pub struct DatabaseReconciliation {
-    /// Users that the cluster has made and no lease knows: the first 1000.
+    /// The first 1000 users that the cluster has created and that have no lease.
     pub orphans: Vec<String>,
     pub orphan_count: usize,
-    /// Users without a lease that others may have made: the first 1000.
+    /// The first 1000 users that have no lease and that somebody else may have created.
     pub unknown: Vec<String>,
     pub unknown_count: usize,
     /// Users that this request has dropped.

@@ -18,7 +18,7 @@ use crate::retry::Ending;
 /// Maximum size of a response, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// A failed attempt: how it ended, which decides about a retry, and the error to return if there is no retry.
+/// A failed attempt. `ending` decides whether the request is retried, and `error` is returned if it is not.
 pub(crate) struct Failure {
     pub ending: Ending,
     pub error: Error,
@@ -88,7 +88,8 @@ impl Attempt<'_> {
         if is_answer { Ok(answer) } else { Err(self.api_failure(answer, headers)) }
     }
 
-    /// Whether the body shows that the API has sent a response that has none of a node's headers.
+    /// Whether the body shows that a response comes from the API. It is used for responses without any of a
+    /// node's headers.
     fn is_api_body(&self, is_answer: bool, status: u16, body: &Value) -> bool {
         if !is_answer {
             origin::is_api_error(status, body)

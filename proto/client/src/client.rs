@@ -51,7 +51,7 @@ pub struct Client {
     pub(crate) is_offline: bool,
     pub(crate) has_fast_failover: bool,
     pub(crate) requires_proof: bool,
-    /// Whether a stale refusal counts as an outage. See `with_stale_fallback`.
+    /// Whether a refusal that is based on stale state counts as an outage. See `with_stale_fallback`.
     pub(crate) doubts_stale_refusals: bool,
 }
 
@@ -294,7 +294,8 @@ impl Client {
             answer = Box::pin(self.send_hedged(changes, key, send)).await;
         }
 
-        // The token or the secret may be newer than the state of a node that is cut off.
+        // The refusing node is cut off, and may not know the token or the secret yet. So its refusal counts as
+        // an outage.
         if let Err(error @ Error::Refused(refusal)) = &answer
             && self.doubts_stale_refusals
             && self.fallback_age(&answer).is_some()

@@ -35,7 +35,8 @@ pub enum Error {
     /// The path is invalid; nothing was sent.
     #[error(transparent)]
     Path(#[from] PathError),
-    /// No node responded, and nothing was changed: either nothing was sent, or the request was a read.
+    /// No node could be reached or could serve, and nothing was changed: either nothing was sent, or the
+    /// request was a read.
     #[error("no node could be reached: {}", join_failures(.failures))]
     Unreachable {
         /// The last failure at each node that was tried.
@@ -50,7 +51,8 @@ pub enum Error {
         /// The request's idempotency key, if it had one.
         idempotency_key: Option<String>,
     },
-    /// A node refused the request.
+    /// The API has responded with an error. That is a refusal, or a failure of the node: [`Error::outcome`]
+    /// tells which.
     #[error(transparent)]
     Refused(Box<Refusal>),
     /// Something in front of the nodes has responded instead of the API, such as a proxy without a route to them.
@@ -84,7 +86,7 @@ impl Error {
         }
     }
 
-    /// The reason that the API has given, be it for a refusal or for an outage.
+    /// The code of the error that the API has sent, whether for a refusal or for an outage.
     pub fn code(&self) -> Option<ErrorCode> {
         self.refusal().map(Refusal::code)
     }
@@ -119,7 +121,7 @@ impl Error {
         self.kind() == Some(ErrorKind::TooLarge) || matches!(self, Self::Intercepted { status: 413, .. })
     }
 
-    /// The HTTP status, if a node refused the request.
+    /// The HTTP status, if the API has responded with an error.
     pub fn status(&self) -> Option<u16> {
         self.refusal().map(Refusal::status)
     }
@@ -180,7 +182,7 @@ fn join_failures(failures: &[NodeFailure]) -> String {
     all.join("; ")
 }
 
-/// A node's refusal: its code, its status and its error messages.
+/// An error that the API has sent: its code, its status and its messages.
 #[derive(Debug)]
 pub struct Refusal {
     pub(crate) address: String,

@@ -72,8 +72,8 @@ impl Client {
                 match self.forward_to(node, &attempt, method.clone(), target, headers, body.clone()).await {
                     Ok(answer) => {
                         round_robin.record_success(node);
-                        // If an earlier attempt may have made the change, the other client must not be told that it was
-                        // refused.
+                        // If an earlier attempt may have made the change, the client whose request is forwarded
+                        // must not be told that it was refused.
                         return match round_robin.into_unknown() {
                             Some(unknown) if answer.status().is_client_error() => Err(unknown),
                             _ => Ok(answer),
@@ -86,7 +86,8 @@ impl Client {
 
         let answer = self.send_hedged(changes, key, send).await?;
 
-        // After a stale answer that the other client did not ask for, try a node that is not cut off.
+        // If the answer is stale although the forwarded request did not ask for that, try a node that is not
+        // cut off.
         let is_fallback =
             answer.headers().contains_key(HEADER_STALE_FOR) && !headers.contains_key(HEADER_CONSISTENCY);
         if self.leave_cut_off_node(is_fallback).await {
@@ -95,7 +96,7 @@ impl Client {
         Ok(answer)
     }
 
-    /// Sends the other client's request once to `node`.
+    /// Forwards the request once to `node`.
     async fn forward_to(
         &self,
         node: usize,

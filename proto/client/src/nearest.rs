@@ -19,8 +19,8 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 const QUERIES: usize = 3;
 /// A node that answers within this time is near, and no other is looked for.
 const NEAR: Duration = Duration::from_millis(10);
-/// How long a stale answer is held back while the client looks for a node that serves. This is less than the
-/// agent's proxy waits in an outage.
+/// How long a stale answer is held back while the client looks for a node that serves. It is shorter than the
+/// time for which the agent's proxy waits in an outage.
 const SEARCH_TIMEOUT: Duration = Duration::from_millis(800);
 
 impl Client {

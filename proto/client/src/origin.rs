@@ -49,7 +49,8 @@ pub(crate) fn is_api_error(status: u16, body: &Value) -> bool {
     }
 
     let has_messages = body["errors"].as_array().is_some_and(|errors| errors.iter().all(Value::is_string));
-    // A gateway's error may have a list of that name too, but has other members beside it.
+    // A gateway's error may have a list called `errors` too, but then has members that Vault's errors never
+    // have.
     let mut members = body.as_object().into_iter().flat_map(|body| body.keys());
     let has_only_vault_members = members.all(|name| matches!(name.as_str(), "errors" | "data" | "warnings"));
 

@@ -94,7 +94,8 @@ impl<'c> RoundRobin<'c> {
     /// # Errors
     /// The request's final error, if no other attempt can help.
     pub fn record_failure(&mut self, node: usize, failure: Failure) -> Result<(), Error> {
-        // An idempotency key does not cover what another system has done.
+        // If another system may have acted, a retry is not safe: an idempotency key only prevents a second
+        // change in the cluster.
         let may_have_acted = failure.error.code() == Some(ErrorCode::UpstreamUnknown);
 
         match retry::classify(&failure.ending, self.repeatable && !may_have_acted) {
@@ -134,7 +135,8 @@ impl History {
                     self.unreachable.push(failure);
                 }
             }
-            // A node that reports the failure of another system has committed nothing that a retry would miss.
+            // The failure of another system does not count as an unknown outcome. The node has then committed
+            // nothing that a retry would miss.
             error if error.may_have_been_done() && error.code() != Some(ErrorCode::Upstream) => {
                 self.unknown = Some(error);
             }

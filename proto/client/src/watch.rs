@@ -14,7 +14,8 @@ use crate::error::{Error, NodeFailure};
 use crate::origin;
 use crate::retry::{self, Verdict};
 
-/// A node sends a heartbeat every 15 seconds. After this long without one it counts as failed.
+/// How long a stream may be silent before its node counts as failed. A node sends heartbeats more often than
+/// this.
 const SILENCE_MAX: Duration = Duration::from_secs(40);
 /// How long a stream may last; then it is resumed.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -33,7 +34,8 @@ const LIST_AGAIN: &str = "conclave/list-again";
 #[non_exhaustive]
 pub enum Event {
     Changed(Changed),
-    /// Changes were missed, because they are older than what nodes keep, or a backup was restored: read the secrets again.
+    /// Changes may have been missed, so the caller must read the secrets again. The nodes no longer keep the
+    /// events, or a backup was restored.
     ListAgain,
 }
 

@@ -31,7 +31,7 @@ checkers! {
     Linearizability "linearizability",
     /// No acknowledged write is lost.
     LostWrites "lost-writes",
-    /// Of writes that expect the same version at most one wins.
+    /// Of several writes that expect the same version, at most one succeeds.
     CasOnce "cas-once",
     /// A request that is repeated with an idempotency key is applied once.
     IdempotentOnce "idempotent-once",
@@ -71,7 +71,7 @@ checkers! {
     ExternalUsers "external-users",
     /// Certificates are as their roles allow, and revoked ones stay revoked.
     Certificates "certificates",
-    /// Each change of a watched secret is told once, in order.
+    /// Each change of a watched secret is reported once, in order.
     Events "events",
     /// The hash chains of audit logs are intact.
     Trail "audit-log",
@@ -79,7 +79,7 @@ checkers! {
     OneCluster "one-cluster",
     /// A credential that was withdrawn never works again, also after a restore.
     NeverRevived "never-revived",
-    /// No key is lost, and no credential that nobody has withdrawn, also by a restore.
+    /// No key is lost, and no credential is lost unless it was revoked. That also holds after a restore.
     NeverLost "never-lost",
     /// Memory, disk, open files and latency do not grow without a cause.
     Growth "growth",

@@ -37,14 +37,14 @@ pub fn find(name: &str) -> Result<Bug, UnknownBug> {
     found.map(|found| found.bug).ok_or_else(|| UnknownBug(name.to_owned()))
 }
 
-/// Whether this bug is on.
+/// Whether this bug is on. Always false in builds without planted bugs.
 #[cfg(not(feature = "planted-bugs"))]
 #[must_use]
 pub const fn is(_bug: Bug) -> bool {
     false
 }
 
-/// The bug that is on.
+/// Returns the bug that is on. There is none in builds without planted bugs.
 ///
 /// # Errors
 /// [`UnknownBug`]: a server must not start with it, or a harness would test it for nothing.

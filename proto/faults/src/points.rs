@@ -14,8 +14,8 @@ pub struct PointRow {
     pub proves: &'static str,
 }
 
-/// The part of a step that is on disk after a power cut. If only the process ends, all that it has written
-/// remains.
+/// How much of a step is on disk after a power cut at the fail point. If only the process ends, and not the
+/// machine, everything that it has written remains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leaves {
     /// The step has not begun, or has no effect yet.

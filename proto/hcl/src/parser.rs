@@ -25,7 +25,7 @@ enum Context {
     Document,
     /// The body of a block with labels.
     Block,
-    /// Any other braces. In a policy, a quoted name may be arbitrary text only here.
+    /// Any other braces. Only here may a policy use any text as a quoted name.
     Map,
 }
 

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Above the well-known ports, and below the ephemeral ports of Linux (`net.ipv4.ip_local_port_range`
-/// begins at 32768): no outgoing connection takes a port before the server opens it, or while the server
-/// restarts.
+/// The ports to choose from. They lie above the well-known ports, and below the ephemeral ports of Linux
+/// (`net.ipv4.ip_local_port_range` begins at 32768). So no outgoing connection takes a port before the server
+/// opens it, or while the server restarts.
 const RANGE: Range<u16> = 10_000..32_768;
 /// Distance between the first ports of two processes with consecutive process IDs.
 const STRIDE: u32 = 12;

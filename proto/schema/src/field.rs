@@ -186,9 +186,10 @@ pub const fn object(name: &'static str, help: &'static str) -> Field {
     Field::new(name, Type::Object, help)
 }
 
-/// Declares fields that Vault's or OpenBao's clients send and that set nothing here: copies of the path's
-/// parameters, and settings of missing features, which a handler may refuse to turn on. `names` is separated
-/// by spaces. These fields cause no warning and have no description.
+/// Declares fields that Vault's or OpenBao's clients send, and that set nothing here. They are copies of the
+/// path's parameters, or settings of features that this server lacks. A handler may still refuse a request that
+/// turns such a feature on. `names` is separated by spaces. These fields cause no warning and have no
+/// description.
 pub const fn ignored(names: &'static str) -> Field {
     Field::new(names, Type::Ignored, "")
 }

@@ -196,7 +196,8 @@ pub fn filled_texts(body: &Object, name: &str) -> Result<Option<Vec<String>>, In
 fn items(body: &Object, name: &str) -> Result<Option<Vec<String>>, Invalid> {
     let refuse = || conversion_error(name, "expected a list of strings");
     let item = |value: &Value| match value {
-        // Vault stores `false` as "0". In a list it comes from an unquoted word in YAML, such as the country NO.
+        // A boolean in a list is refused. It comes from an unquoted word in YAML, such as the country NO, which
+        // Vault would store as "0".
         Value::Bool(_) => None,
         Value::String(text) => Some(text.trim().to_owned()),
         other => text_of(other),

@@ -6,7 +6,7 @@ use crate::Response;
 
 #[derive(Response)]
 pub struct Keys {
-    /// The names. That of a folder ends in a slash.
+    /// The names. The name of a folder ends in a slash.
     pub keys: Vec<String>,
 }
 

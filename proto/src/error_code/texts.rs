@@ -53,7 +53,7 @@ const ROWS: &[(ErrorCode, &[ErrorKind], &[&str])] = &[
     (ErrorCode::LoginSlowDown, &[Invalid], &["slow_down"]),
     (ErrorCode::BatchToken, &[Invalid], &["batch tokens cannot"]),
     (ErrorCode::PublicKeyOnly, &[Invalid, Internal], &["does not contain a private part"]),
-    // A name that the caller may not list can exist.
+    // This refusal must not count as `UnknownItem`: an item that the caller may not list can still exist.
     (ErrorCode::Invalid, &[Invalid], &[" that you may list"]),
     (ErrorCode::UnknownItem, &[Invalid], ABSENT),
     (ErrorCode::Unresolved, &[Internal], ABSENT),

@@ -68,7 +68,8 @@ pub fn find_issuer<'a>(
     let mut paths: VecDeque<_> = roots.map(|root| vec![root]).collect();
     let mut signatures = 0;
     let mut budget = Budget::new();
-    // Why the first path with valid signatures was refused, and the error to report if there is no such path.
+    // `path_error` says why the first path with valid signatures was refused. If there is no such path,
+    // `no_path_error` is reported.
     let mut path_error = None;
     let mut no_path_error = CertificateError::UnknownIssuer;
     while let Some(path) = paths.pop_front() {
@@ -127,8 +128,8 @@ fn parse_whole(der: &[u8]) -> Result<Certificate<'_>, CertificateError> {
 }
 
 /// Whether the path uses, for each authority, the first of that authority's certificates that is valid now.
-/// OpenSSL tries no other, so a path that Go cannot validate must not be accepted thanks to Go's wider
-/// search.
+/// OpenSSL tries no other certificate, whereas Go tries all. A path whose names Go cannot validate is accepted
+/// only on OpenSSL's terms, and so must pass this check.
 fn is_first_choice(
     path: &[&Certificate<'_>],
     trusted: &[Certificate<'_>],

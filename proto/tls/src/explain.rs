@@ -65,7 +65,7 @@ fn explain_alert(alert: Alert) -> String {
 pub fn is_certificate_refused(error: &(dyn Error + 'static)) -> bool {
     match tls_cause(error) {
         Some(rustls::Error::InvalidCertificate(_)) => true,
-        // The verifier reports trusted authorities that cannot be loaded in this way.
+        // This is the form in which the verifier reports that the trusted authorities cannot be loaded.
         Some(rustls::Error::General(message)) => message.starts_with(UNTRUSTED),
         _ => false,
     }

@@ -171,7 +171,8 @@ impl<'a> Constraints<'a> {
     /// Checks one name against the constraints of its kind. It must match no excluded subtree, and one of the
     /// permitted subtrees if there are any.
     fn check(&self, name: &Name<'_>) -> Result<(), CertificateError> {
-        // Returns for each base of the name's kind whether it covers the name, or `None` if one cannot tell.
+        // Returns, for each base of the name's kind, whether it covers the name. Returns `None` if any of them
+        // cannot be compared with the name.
         let covering = |bases: &[Name<'_>], excludes| -> Option<Vec<bool>> {
             bases
                 .iter()

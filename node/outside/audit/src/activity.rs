@@ -21,11 +21,12 @@ const SHARDS: usize = 16;
 const CLIENTS_MAX: usize = 1_024;
 /// Maximum number of read paths that are kept for one client. Further reads are counted without their paths.
 const PATHS_MAX: usize = 256;
-/// Maximum number of read paths that are kept for all clients of one shard together.
+/// Maximum number of paths that are kept for all clients of one shard together.
 const SHARD_PATHS_MAX: usize = 4_096;
 /// Maximum number of networks that are kept for one client.
 const NETWORKS_MAX: usize = 16;
-/// Maximum number of refused requests, and of audit changes, whose paths are reported for one client.
+/// Maximum number of refused requests whose paths are reported for one client. Changes to the audit settings
+/// have the same limit.
 const REFUSED_MAX: usize = 4;
 /// Longer paths are truncated, because they only serve as examples, and a client can send any path.
 const PATH_BYTES_MAX: usize = 1_024;
@@ -98,7 +99,7 @@ pub struct Activities {
 #[derive(Default)]
 struct Shard {
     clients: HashMap<u64, ClientActivity>,
-    /// How many read paths the clients of this shard have asked to keep.
+    /// How many paths of reads this shard was asked to keep, including those for which there was no room.
     paths: usize,
 }
 
@@ -107,9 +108,9 @@ impl Activities {
     pub fn count(&self, observed: &Observed<'_>) {
         let network = observed.from.map(client_network);
         let key = match &observed.sender {
-            // A service token's entry is the same object from one request to the next, so its memory address
-            // serves as the key. The counters keep the entry alive, so no other entry can get that address
-            // meanwhile.
+            // The memory address of a service token's entry serves as the key, because the entry is the same
+            // object from one request to the next. The counters keep the entry alive, so no other entry can get
+            // that address meanwhile.
             Sender::Known { entry, .. } if entry.kind == TokenKind::Service && entry.uses_left == 0 => {
                 Arc::as_ptr(entry).addr() as u64
             }

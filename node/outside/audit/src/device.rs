@@ -35,7 +35,7 @@ pub struct LimitedLog {
     pub device: String,
     /// The current file.
     pub path: PathBuf,
-    /// The size that the settings allow all files together, or `None` if they rotate only by age.
+    /// The size that the settings allow for all files together, or `None` if the files rotate only by age.
     pub bytes_max: Option<u64>,
     /// When files were last deleted early, for lack of disk space.
     pub gave_way_at: Option<Instant>,
@@ -67,18 +67,20 @@ pub struct Device {
     may_write_in_place: bool,
     queue: Arc<Queue>,
     state: Arc<State>,
-    /// A random number that identifies this opening of the audit log.
+    /// A random number that is drawn each time that the device is opened.
     opening: u64,
 }
 
 impl Device {
-    /// Locks the device's head file, opens its sink, and starts its writer.
+    /// Opens a device: locks its head file, opens its sink, and starts its writer. The *head* is the newest
+    /// link of the log's hash chain.
     pub fn open(settings: &DeviceSettings, all: &Settings, node: &str) -> Result<Self, OpenError> {
         let folder = settings.target.extra_folder().unwrap_or(&all.folder);
         let fault = |error: io::Error| OpenError { device: settings.name.clone(), reason: error.to_string() };
 
         let heads = make_folder(folder).and_then(|()| HeadFile::open(folder, &settings.name));
-        // If the folder is not writable, report that instead, because that message says how to fix it.
+        // If the folder is not writable, report that instead of the original error, because its message says
+        // how to fix the problem.
         let heads = heads.map_err(|error| match writable_folder(folder) {
             Ok(()) => fault(error),
             Err(message) => fault(io::Error::other(message)),
@@ -186,8 +188,9 @@ impl Device {
         self.filter.is_some()
     }
 
-    /// Whether the device's filter selects the request that these records are about, as it was sent or at
-    /// one of `paths`. An alert's record is not about a request, and is always selected.
+    /// Whether the device's filter selects the request that these records are about. The filter is tried with
+    /// the request's own path, and with each of `paths`. An alert's record is not about a request, and is
+    /// always selected.
     pub fn wants(&self, records: &Records, paths: &[ResolvedPath<'_>]) -> bool {
         let Some(filter) = &self.filter else { return true };
         let Some(request) = records.iter().next().and_then(|record| members(record, ["request"])[0]) else {

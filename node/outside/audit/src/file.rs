@@ -30,7 +30,8 @@ pub const NO_LINKS: i32 = OFlags::NOFOLLOW.bits() as i32;
 const END_BYTES: u64 = 16 * 1024 * 1024;
 /// The page cache of a file is released in parts of this size. Each release interrupts all processors.
 const RELEASED_BYTES: u64 = 8 * 1024 * 1024;
-/// How often each part is released. While a part is not on disk yet, releasing it only starts its write-back.
+/// How many times each part is released. Once is not enough: releasing a part that is not on disk yet only
+/// starts its write-back.
 const RELEASES: u64 = 3;
 /// How long a file goes on growing after its rotation has failed.
 const ROTATION_RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -42,7 +43,7 @@ pub struct FileSink {
     rotation: Rotation,
     file: File,
     length: u64,
-    /// When the first line was written, in Unix nanoseconds.
+    /// When the file's first line was written, in Unix nanoseconds.
     begun_ns: Option<i128>,
     rotation_failed_at: Option<Instant>,
     /// The length of the complete lines, if a failed write left an incomplete line after them that could not
@@ -137,7 +138,8 @@ impl FileSink {
         if self.sync
             && let Err(error) = self.file.sync_data()
         {
-            // The lines may be on disk or not, so their numbers are not used again.
+            // It is unknown whether the lines are on disk, so their numbers in the hash chain are not used
+            // again.
             self.lost = true;
             self.undone = false;
             return Err(error);

@@ -1,5 +1,5 @@
-//! The head of an audit log, saved beside the log, so that its hash chain continues after a restart even if
-//! its lines were sent elsewhere.
+//! Saves the *head* of an audit log, which is the newest link of its hash chain, in a file. So the chain
+//! continues after a restart, even if the log's lines were sent to another machine.
 
 use std::fs::File;
 use std::io;

@@ -77,9 +77,9 @@ pub struct AuditLog {
     enabled: Mutex<Vec<(String, Arc<Device>)>>,
     /// The revision of the device table from which the `enabled` devices were opened.
     revision: AtomicU64,
-    /// The Raft log index at which the state was last found to have no newer device table.
+    /// The Raft log index at which the state was last checked for a newer device table, and had none.
     checked_at: AtomicU64,
-    /// The last argument of [`AuditLog::give_way`], for the devices that are opened before its next call.
+    /// The last argument of [`AuditLog::give_way`]. It is kept for the devices that are opened later.
     data_reserve: AtomicU64,
     /// All devices in use, or `None` if there are none.
     devices: ArcSwapOption<Devices>,
@@ -88,7 +88,7 @@ pub struct AuditLog {
 /// All devices of one node at one moment. A request writes all its records to the same devices.
 pub struct Devices {
     list: Vec<Arc<Device>>,
-    /// The request headers that records contain.
+    /// The request headers that are written into the audit records.
     headers: AuditedHeaders,
     /// Whether a required device is enabled but cannot be opened on this node.
     lacking: bool,
@@ -97,7 +97,8 @@ pub struct Devices {
 /// Records that devices may not have written yet.
 #[must_use]
 pub struct Offered<'d> {
-    /// The required devices, each with the receiver of its result if there is one to wait for.
+    /// The required devices. Each comes with the receiver of its result, or with `None` if there is no result
+    /// to wait for.
     waits: Vec<(&'d Device, Option<oneshot::Receiver<bool>>)>,
     /// Whether the request needs at least one required device to accept its records.
     is_required: bool,
@@ -137,7 +138,7 @@ impl AuditLog {
         self.settings.devices.iter().any(|device| device.name == name)
     }
 
-    /// Whether the state at this log index is known to have no newer device table than the adopted one.
+    /// Whether the state at this log index is known to have no newer device table than the one in use.
     pub fn is_checked_at(&self, index: u64) -> bool {
         self.checked_at.load(Ordering::Acquire) == index
     }
@@ -146,7 +147,7 @@ impl AuditLog {
         self.checked_at.store(index, Ordering::Release);
     }
 
-    /// The revision of the adopted device table.
+    /// The revision of the device table that is in use.
     pub fn revision(&self) -> u64 {
         self.revision.load(Ordering::Acquire)
     }
@@ -267,7 +268,8 @@ impl AuditLog {
         let mut list = self.configured.clone();
         list.extend(enabled.iter().map(|(_, device)| Arc::clone(device)));
 
-        // A required device that could not be opened must block requests, so it counts even without any device.
+        // Without any device, `None` turns auditing off. That must not happen if a required device could not be
+        // opened, because requests must then be blocked.
         if list.is_empty() && !lacking {
             self.devices.store(None);
         } else {
@@ -286,8 +288,8 @@ impl AuditLog {
         self.devices.load().as_ref().is_some_and(|devices| devices.are_blocked())
     }
 
-    /// Offers a test record to each failing required device. Load balancers send this node no clients
-    /// meanwhile, so no other record would show that a device works again.
+    /// Offers a test record to each failing required device. Load balancers may have stopped sending clients to
+    /// this node, and then no other record would show that a device works again.
     pub fn probe_failing(&self) {
         self.for_each_device(|device| {
             if device.is_required() && device.is_failing() {
@@ -410,7 +412,8 @@ impl Devices {
         self.list.iter().any(|device| device.has_filter())
     }
 
-    /// Like [`Devices::offer`], for a request that has reached `paths`. Filters match every name of each.
+    /// Like [`Devices::offer`], for a request that has reached `paths`. Filters are also tried with every name
+    /// of these paths.
     pub fn offer_about(
         &self,
         paths: &[ResolvedPath<'_>],

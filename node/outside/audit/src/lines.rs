@@ -11,7 +11,7 @@ use rustix::fs::OFlags;
 use serde::Deserialize;
 
 const GZIP: [u8; 2] = [0x1f, 0x8b];
-/// Longest line that is read as one, in bytes: twice the limit of a record.
+/// Maximum length of a line, in bytes: twice the limit of a record. A longer line is read in several pieces.
 pub const LINE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 const BUFFER_BYTES: usize = 64 * 1024;
 /// How many lines are searched for the first record of a file.

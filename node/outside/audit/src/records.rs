@@ -1,4 +1,4 @@
-//! The records of a request that a device gets at once.
+//! The audit records of one request that are handed to a device together.
 
 use conclave_system::audit::{Memory, shortened};
 

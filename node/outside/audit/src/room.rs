@@ -17,7 +17,7 @@ const SMALL_LOG_BYTES_MAX: u64 = 16 * MIB;
 const SMALL_LOG_BYTES_MIN: u64 = MIB / 8;
 /// With less free space than this, the next write may fail.
 const FULL_BELOW_BYTES: u64 = MIB;
-/// The disk is measured at most once for so many written bytes.
+/// Writes cause a measurement of the disk at most once for this many written bytes.
 const UNMEASURED_BYTES_MIN: u64 = MIB / 16;
 /// How long a file system such as ZFS may take to report the space of a deleted file as free.
 const FREEING_TIME: Duration = Duration::from_secs(10);
@@ -29,10 +29,10 @@ pub fn reserve_bytes(disk_bytes: u64) -> u64 {
 
 /// What an audit log must do next to stay within its disk.
 pub(super) enum Step {
-    /// Begin a new file early. The only file takes more than half of the room, and could otherwise be deleted
-    /// only together with the newest records.
+    /// Begin a new file early. The log's only file has grown large, and deleting it would also delete the
+    /// newest records.
     Rotate,
-    /// Delete the oldest files. If `is_disk_full`, there may be no space to record that beforehand.
+    /// Delete the oldest files. If `is_disk_full`, there may be no space to record the deletion beforehand.
     Delete { surplus: Surplus, is_disk_full: bool },
 }
 

@@ -16,7 +16,7 @@ const SUFFIX: &str = "%Y%m%dT%H%M%S%.3fZ";
 /// Rotated files that are to be deleted.
 pub struct Surplus {
     files: Vec<PathBuf>,
-    /// The oldest file that is kept, or `None` if only the log's current file is kept, and that is empty.
+    /// The oldest file that is kept. `None` if only the log's current file is kept, and that file is empty.
     oldest_kept: Option<PathBuf>,
 }
 

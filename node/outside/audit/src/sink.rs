@@ -12,7 +12,7 @@ pub fn split_lines(lines: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// A destination that accepts whole lines, in order.
 pub trait Sink: Send {
-    /// Writes all lines, each with its newline, so that they survive the failures that the sink is set to survive.
+    /// Writes all lines, each with its newline. On success, they are as durable as the sink's settings demand.
     ///
     /// # Errors
     /// The system's error. [`Sink::undoes`] and [`Sink::may_take_later`] then say how to go on.

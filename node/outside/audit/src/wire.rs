@@ -19,8 +19,8 @@ use rustls_pki_types::ServerName;
 
 use crate::settings::Endpoint;
 
-/// If the other side had closed the connection before the last write, its reset would have arrived within
-/// this time.
+/// How long to wait for a reset after a write. If the other side had closed the connection before the write,
+/// its reset would arrive within this time.
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(1);
 /// The interval at which a closing stream is polled for whether the connection has ended.
 const CLOSING_POLL: Duration = Duration::from_millis(1);
@@ -76,7 +76,7 @@ pub struct Framed<'l> {
 #[derive(Debug, PartialEq, Eq)]
 enum StreamState {
     Open,
-    /// The other side has read all that was written, and closed it.
+    /// The other side has read all that was written, and has closed the stream.
     Closed,
     /// Something may have been lost.
     Broken,

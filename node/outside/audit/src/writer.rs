@@ -31,7 +31,8 @@ const WRITTEN_MAX: usize = 64;
 /// A device counts as busy if one write has had the records of this many requests. A single client never reaches
 /// this number.
 const BUSY_REQUESTS: usize = 4;
-/// At most, a log deletes its rotated files, rotates its current file, and deletes that too.
+/// Maximum number of steps to free disk space at one time: deleting the rotated files, rotating the current
+/// file, and deleting that file too.
 const GIVING_WAY_STEPS_MAX: usize = 3;
 
 /// The device's state, as its writer reports it.
@@ -236,7 +237,8 @@ impl Writer {
         self.write_lines(before)
     }
 
-    /// Writes the lines that were linked since the chain was `before`. Returns whether the device took them.
+    /// Writes the lines that were added to the hash chain since its state was `before`. Returns whether the
+    /// device accepted them.
     fn write_lines(&mut self, before: Chain) -> bool {
         let mut lines = std::mem::take(&mut self.lines);
         let count = self.chain.number() - before.number();
@@ -329,7 +331,8 @@ impl Writer {
         let first_kept = surplus.first_kept(self.chain.number() + 1);
         let mut unrecorded = first_kept.map(|first_kept| Retention { first_kept, lacks_space: true });
 
-        // The record comes first, unless only the deletion can make room for it.
+        // Record the deletion before it happens. On a full disk that may fail, and it is then recorded
+        // afterwards.
         if let Some(retention) = unrecorded
             && self.record_deletion(retention)
         {

@@ -97,8 +97,8 @@ impl Chain {
         let url = below(&service, ["v1", "projects", "-", "serviceAccounts", &format!("{account}:signJwt")]);
         let mut body = json!({ "payload": claims.to_string() });
         let token = match &file {
-            // The source credentials have the right to sign as the account, which the account itself seldom
-            // has.
+            // Ask with the source credentials, because they have the right to sign as the impersonated account.
+            // The account itself seldom has that right.
             Some(file) if impersonated == Some(account) => {
                 body["delegates"] = file.delegates();
                 file.source().token().await?.0

@@ -1,4 +1,5 @@
-//! The HTTP client for other servers, and the credentials of AWS, Google Cloud and Azure, found where their own libraries look for them.
+//! The HTTP client for other servers, and the credentials of AWS, Google Cloud and Azure. Credentials are
+//! looked for in the same places as by the clouds' own libraries.
 //!
 //! ```text
 //! aws, google, azure:  a `Chain` each: the first source that is configured gives the credentials, or the error

@@ -1,5 +1,5 @@
-//! A connection that fails when the other side sends more than any valid response has. Database libraries
-//! buffer a message up to the length that its sender announces, which may be gigabytes.
+//! A connection that fails when the other side sends more bytes than any valid response needs. Without it,
+//! database libraries would buffer a message of any length that its sender announces, which may be gigabytes.
 
 use std::io;
 use std::pin::Pin;

@@ -39,7 +39,8 @@ pub trait ExternalExecutor: Send + Sync {
         self.change(change, deadline)
     }
 
-    /// Lists the users of the system that `question` names, up to `USERS_MAX + 1`.
+    /// Lists the users of the system that `question` names. Returns at most `USERS_MAX + 1`, so that the caller
+    /// can tell that there are too many.
     fn users<'a>(
         &'a self,
         question: &'a ExternalChange,
@@ -111,7 +112,7 @@ impl ChangeError {
     pub fn from_answer(message: String, answer: &Answer) -> Self {
         // After a server error, a gateway may have given up while the system continues with the change.
         let is_unanswered = answer.follows_unknown || answer.is_success() || answer.status >= 500;
-        // After a 401, the next session may have a newer token.
+        // A 401 is not final, because the next session may have a newer token.
         let is_refused = !is_unanswered && !answer.is_transient() && answer.status != 401;
         Self { is_refused, ..Self::new(message, is_unanswered) }
     }

@@ -18,7 +18,7 @@ const HOST_MAX: Duration = Duration::from_secs(3);
 pub enum Login {
     /// The cluster's own user, as it is configured.
     Own,
-    /// The cluster's own user, with the password that was to replace the configured one.
+    /// The cluster's own user, with the new password of a rotation that may have been carried out.
     Next,
     /// Another user, whose password is only tested: see
     /// [`conclave_kernel::external_change::ExternalChange::is_trial`].
@@ -97,7 +97,7 @@ pub async fn log_in_at_first_host<'a, Host: Sync, Session>(
             error.message
         });
 
-        // One host that accepts the password outweighs all hosts that refuse it.
+        // If any host has accepted the password, the verdict stays `Accepted`, even if other hosts refuse it.
         if verdict != Verdict::Accepted && error.verdict != Verdict::Unknown {
             verdict = error.verdict;
         }

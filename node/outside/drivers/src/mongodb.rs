@@ -107,7 +107,8 @@ impl MongoDb {
                 Ok(error) => not_replicated(error.get_str("errmsg").unwrap_or_default()),
                 Err(_) => Ok(WriteOutcome::Made),
             },
-            // An earlier attempt may have made the change at the primary alone.
+            // An earlier attempt may have made the change only at the primary, so it does not count as made
+            // yet.
             Err(error) if is_not_replicated(&error) => not_replicated(&describe(&error)),
             Err(error) if has_code(&error, USER_NOT_FOUND) => Ok(WriteOutcome::NoSuchUser),
             Err(error) if has_code(&error, UNAUTHORIZED) => {
@@ -165,7 +166,8 @@ impl MongoDb {
             }
         }
 
-        // Without a list of all databases, only a drop shows that the user was looked for in the right one.
+        // If not all databases could be listed, the user may be in one that was not tried. Only a successful
+        // `dropUser` then shows that the user was found and is gone.
         match refusal {
             Some(error) if is_certain || !is_dropped => Err(error),
             _ if is_certain || is_dropped => Ok(()),
@@ -254,7 +256,8 @@ fn set_tls(options: &mut ClientOptions, settings: &TlsSettings) -> Result<Vec<Ow
         Ok::<_, String>(Some(path))
     };
 
-    // If a certificate is named, no option in the URL can turn verification off.
+    // If the settings have certificates or demand verification, the URL's TLS options are dropped, so that none
+    // of them can turn verification off.
     let mut tls = if has_own || settings.demands_verification { TlsOptions::default() } else { named };
     tls.ca_file_path = to_file(&authorities(&settings)?)?;
     tls.cert_key_file_path = to_file(&settings.certificate)?;

@@ -82,7 +82,7 @@ fn is_administrator(user: &Value) -> bool {
 /// Describes why a request was refused, in the broker's own words if it gives any.
 fn refusal(response: &Answer) -> String {
     let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-    // Some reasons are Erlang terms, whose first part names them.
+    // Some reasons are Erlang terms, which arrive as a list. Its first item is the reason's name.
     let reason = body["reason"].as_str().or_else(|| body["reason"][0].as_str());
     match reason.or_else(|| body["error"].as_str()) {
         // Since version 4, brokers say no more than this about a wrong password.

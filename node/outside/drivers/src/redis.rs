@@ -24,8 +24,8 @@ use crate::trust::{Check, client_config, explain};
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// The code of a command that the cluster's user may not use.
 const NOT_PERMITTED: &str = "NOPERM";
-/// The code of a refused login. The library's kind of error does not tell it from "max number of clients
-/// reached".
+/// The code of a refused login. The code is needed because the library has the same kind of error for "max
+/// number of clients reached".
 const WRONG_PASSWORD: &str = "WRONGPASS";
 
 pub struct Redis {

@@ -50,7 +50,8 @@ pub trait Session: Send {
         Box::pin(async { Err("it needs statements to set a password".into()) })
     }
 
-    /// Lists the system's users, up to `USERS_MAX + 1`.
+    /// Lists the system's users. Returns at most `USERS_MAX + 1`, so that the caller can tell that there are
+    /// too many.
     fn users(&mut self) -> BoxFuture<'_, Result<Vec<ExternalUser>, String>> {
         Box::pin(async { Err("its users cannot be listed".to_owned()) })
     }

@@ -15,8 +15,8 @@ use zeroize::Zeroizing;
 /// The largest file that is read. A bundle of all public CA certificates is a quarter of this size.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Returns the settings, with what they lack read from files: the CA certificates from `authorities`, and the
-/// client certificate and its key from `own`.
+/// Fills in what the settings lack from files: the CA certificates from `authorities`, and the client
+/// certificate and its key from `own`.
 ///
 /// # Errors
 /// Returns an error message if a file cannot be read or lacks the expected content.

@@ -43,7 +43,8 @@ impl AwsKms {
                 Some(Credentials { key_id: id.expose().clone(), secret_key, session_token: token })
             }
             (None, None) if token.is_none() => None,
-            // The environment must not supply another identity.
+            // Half of a key pair is refused. Otherwise the credentials of another identity would be taken from
+            // the environment.
             _ => return Err(SettingError::new("access_key", "and secret_key must be set together")),
         };
 
@@ -73,8 +74,8 @@ impl AwsKms {
         self.key_id.clone()
     }
 
-    /// Returns the region. The default region is not cached, because the instance may name its region the
-    /// next time.
+    /// Returns the region. If none is found, the default is returned but not cached, because the instance's
+    /// metadata service may answer the next time.
     async fn region(&self) -> Result<String, KmsError> {
         let find = async || match self.chain.region().await {
             Some(region) => Ok(region),

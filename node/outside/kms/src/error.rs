@@ -5,7 +5,8 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use conclave_cloud::http::{Answer, code};
 use zeroize::Zeroizing;
 
-/// A setting that is missing or invalid. The message follows the key, and never has the value.
+/// A setting that is missing or invalid. `message` is printed after the setting's `key`, and never contains its
+/// value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{key} {message}")]
 pub struct SettingError {

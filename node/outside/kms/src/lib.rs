@@ -118,7 +118,8 @@ impl Kms {
         }
     }
 
-    /// Returns the setting that names a CA and the remedy, if the service is not verified in spite of that CA.
+    /// If a setting names a CA but the service is not verified against it, returns the name of that setting and
+    /// the remedy.
     pub fn ignored_ca(&self) -> Option<(&'static str, &'static str)> {
         let Service::Transit(service) = &*self.service else { return None };
         service.ignored_ca()

@@ -106,7 +106,8 @@ impl Transit {
         })
     }
 
-    /// Returns the setting that names a CA and the remedy, if the server is not verified in spite of that CA.
+    /// If a setting names a CA but the server is not verified against it, returns the name of that setting and
+    /// the remedy.
     pub fn ignored_ca(&self) -> Option<(&'static str, &'static str)> {
         let (setting, _) = self.tls.authorities.as_ref()?;
         if self.address.scheme() != "https" {
@@ -216,8 +217,9 @@ fn seconds(number: &Value) -> Option<Duration> {
     number.as_u64().filter(|seconds| *seconds > 0).map(Duration::from_secs)
 }
 
-/// Returns when the token may expire in spite of renewals. Only a periodic token outlives its server's
-/// maximum lifetime, which a lookup does not show. So any other token is trusted only for its current TTL.
+/// Returns when the token may expire in spite of renewals. Only a periodic token can outlive the server's
+/// maximum lifetime. A lookup does not show that maximum, so any other token is trusted only for its current
+/// TTL.
 fn token_expiry(token: &Value, is_renewed: bool, now: SystemTime) -> Option<SystemTime> {
     if is_renewed && seconds(&token["period"]).is_some() {
         let created = UNIX_EPOCH.checked_add(seconds(&token["creation_time"])?)?;

@@ -101,13 +101,13 @@ pub struct AwsSignedRequest {
     /// Method of the signed `GetCallerIdentity` request.
     #[api(required)]
     pub iam_http_request_method: OneOf<AwsRequestMethod>,
-    /// Its URL, in base64.
+    /// The URL of the signed request, in base64.
     #[api(required)]
     pub iam_request_url: String,
-    /// Its body, in base64.
+    /// The body of the signed request, in base64.
     #[api(required)]
     pub iam_request_body: String,
-    /// Its headers: a JSON object, in base64.
+    /// The headers of the signed request: a JSON object, in base64.
     #[api(required, secret, with = object_or_text)]
     pub iam_request_headers: Either<Object, String>,
 }

@@ -20,7 +20,7 @@ pub struct OidcAuthUrlRequest {
 pub struct OidcAuthUrl {
     /// Where the user logs in. Empty if `redirect_uri` is not allowed, or the provider cannot be used.
     pub auth_url: String,
-    /// In the device flow: what `oidc/poll` needs.
+    /// In the device flow: the value to send to `oidc/poll`.
     #[api(omit_empty)]
     pub state: Option<String>,
     /// In the device flow: the seconds between polls.
@@ -34,10 +34,10 @@ pub struct OidcAuthUrl {
 #[derive(Default, Request)]
 #[api(client)]
 pub struct OidcPoll {
-    /// The one that `oidc/auth_url` has returned.
+    /// The `state` that `oidc/auth_url` has returned.
     #[api(required, secret, with = exact_text)]
     pub state: String,
-    /// The one that `oidc/auth_url` was given.
+    /// The `client_nonce` that was sent to `oidc/auth_url`.
     #[api(secret, with = exact_text)]
     pub client_nonce: String,
     #[api(hidden, with = exact_text)]

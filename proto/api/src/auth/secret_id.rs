@@ -7,8 +7,8 @@ use zeroize::Zeroizing;
 pub struct NewSecretId {
     pub secret_id: Zeroizing<String>,
     pub secret_id_accessor: String,
-    /// 0: any number.
+    /// How many logins the secret ID allows. 0 means no limit.
     pub secret_id_num_uses: u64,
-    /// In seconds. 0: no end.
+    /// The secret ID's lifetime in seconds. 0 means that it never expires.
     pub secret_id_ttl: u64,
 }

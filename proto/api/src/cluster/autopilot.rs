@@ -9,22 +9,22 @@ use conclave_schema::{Choice, Deferred, OneOf, Request, Response};
 pub struct AutopilotConfigRequest {
     /// Remove dead members automatically.
     pub cleanup_dead_servers: Option<bool>,
-    /// A member is dead after this silence. Default: 24h.
+    /// How long a member must be silent to count as dead. Default: 24h.
     #[api(duration)]
     pub dead_server_last_contact_threshold: Deferred<Option<u64>>,
-    /// A member is unhealthy after this silence. Default: 10s.
+    /// How long a member must be silent to count as unhealthy. Default: 10s.
     #[api(duration)]
     pub last_contact_threshold: Deferred<Option<u64>>,
-    /// A member that lacks more log entries is unhealthy. Default: 1000.
+    /// How many log entries a member may lag behind and still count as healthy. Default: 1000.
     pub max_trailing_logs: Option<u64>,
-    /// The voters that a cleanup must leave. At least 3 if it is on.
+    /// How many voters must remain when dead members are removed. At least 3 with `cleanup_dead_servers`.
     pub min_quorum: Option<u64>,
     /// How long a new node must be healthy before it votes.
     #[api(duration)]
     pub server_stabilization_time: Deferred<Option<u64>>,
-    /// The zone that leads while it has a fit voter. Empty: any.
+    /// The zone that has the leader, as long as one of its voters is able to lead. Empty means any zone.
     pub leader_zone: Option<String>,
-    /// A spare replaces a voter after this silence. Default: 30s.
+    /// How long a voter must be silent before a spare replaces it. Default: 30s.
     #[api(duration)]
     pub spare_promotion_threshold: Deferred<Option<u64>>,
 }
@@ -64,9 +64,9 @@ pub struct AutopilotServer {
     pub address: String,
     /// `alive` or `failed`.
     pub node_status: OneOf<NodeStatus>,
-    /// Null: the node does not answer.
+    /// Whether the node is sealed. Null if it does not answer.
     pub sealed: Option<bool>,
-    /// How long ago, such as `12ms`.
+    /// The time since the last contact with the node, such as `12ms`.
     pub last_contact: Option<String>,
     pub last_term: u64,
     pub last_index: u64,

@@ -7,7 +7,7 @@ use conclave_schema::{Request, Response};
 /// The status of a backup schedule. It has the members that Vault sends, and further ones for operators.
 #[derive(Response)]
 pub struct BackupScheduleStatus {
-    /// Empty: no backup is being made.
+    /// When the running backup began. Empty if none is being made.
     pub snapshot_start: String,
     pub snapshot_url: String,
     pub snapshot_node: String,
@@ -15,7 +15,7 @@ pub struct BackupScheduleStatus {
     pub last_snapshot_end: String,
     pub last_snapshot_url: String,
     pub last_snapshot_node: String,
-    /// In bytes.
+    /// The size of the last backup, in bytes.
     pub last_snapshot_size: u64,
     pub last_snapshot_index: u64,
     pub last_snapshot_error: String,
@@ -24,7 +24,7 @@ pub struct BackupScheduleStatus {
     pub consecutive_errors: u32,
     /// Why older backups were not deleted.
     pub last_rotation_error: String,
-    /// Empty while a backup is being made.
+    /// When the next backup begins. Empty while a backup is being made.
     pub next_snapshot_start: String,
     /// Seconds since the last good backup began, or else since the schedule was created.
     pub age: u64,
@@ -64,27 +64,27 @@ pub struct RestoreReport {
     pub merge: MergeReport,
     pub dry_run: bool,
     pub exact: bool,
-    /// False: the backup has other keys, so nothing of the present state is kept.
+    /// Whether the backup is merged with the present state. If it has other keys, it is not, and nothing of the present state is kept.
     pub merged: bool,
-    /// Null: the replaced state is not kept.
+    /// Until when the restore can be undone. Null if the replaced state is not kept.
     pub undo_until: Option<String>,
 }
 
 /// How a restore combines the backup with the present state.
 #[derive(Response)]
 pub struct MergeReport {
-    /// What was revoked, replaced or deleted since the backup, and does not come back: counts by type.
+    /// Counts by type of what was revoked, replaced or deleted since the backup, and does not come back.
     pub stay_ended: BTreeMap<String, u64>,
-    /// What had ended, and an exact restore brings back.
+    /// Counts by type of what had ended since the backup, and comes back in an exact restore.
     pub revived: BTreeMap<String, u64>,
-    /// What comes back, and is not known to be still valid.
+    /// Counts by type of what comes back, although it is not known to be still valid.
     pub unverified: BTreeMap<String, u64>,
-    /// What is newer than the backup, and stays.
+    /// Counts by type of what is newer than the backup, and stays.
     pub kept: BTreeMap<String, u64>,
     pub kept_mounts: Vec<String>,
-    /// What stays so that an administrator remains.
+    /// What is kept from the present state, so that an administrator remains.
     pub kept_for_administrator: Vec<String>,
-    /// What is newer than the backup, and is removed.
+    /// Counts by type of what is newer than the backup, and is removed.
     pub removed: BTreeMap<String, u64>,
     pub removed_mounts: Vec<String>,
     pub warnings: Vec<String>,
@@ -93,14 +93,14 @@ pub struct MergeReport {
 /// The response to deleting the state that was kept for undoing a restore.
 #[derive(Response)]
 pub struct KeptStateDeletion {
-    /// False: no state was kept.
+    /// Whether there was a kept state to delete.
     pub dropped: bool,
 }
 
 #[derive(Request)]
 #[api(client)]
 pub struct PartRestoreQuery {
-    /// Where to restore it. Default: at the same path.
+    /// Where to restore the data. Default: at the same path.
     pub to: String,
     /// Report what would be restored, and change nothing.
     pub dry_run: bool,
@@ -116,16 +116,16 @@ pub struct RestoredPart {
     pub secrets: u64,
     pub versions: u64,
     pub objects: usize,
-    /// Of the first objects.
+    /// The paths of the first objects that are restored.
     pub paths: Vec<String>,
-    /// Secrets and objects that were there already.
+    /// The number of secrets and objects that were there already.
     pub unchanged: u64,
-    /// Credentials of a mount that do not come back, by their type.
+    /// Counts by type of a mount's credentials that do not come back.
     pub stay_ended: BTreeMap<String, usize>,
-    /// The mount itself comes back.
+    /// Whether the mount itself is restored.
     #[api(rename = "mount")]
     pub is_mount: bool,
-    /// For the envelope.
+    /// The warnings to send in the response's envelope.
     #[api(skip)]
     pub warnings: Vec<String>,
 }

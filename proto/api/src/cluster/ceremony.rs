@@ -67,7 +67,7 @@ pub struct RekeyRequest {
     /// The number of new shares.
     #[api(required)]
     pub secret_shares: i64,
-    /// How many of them are a quorum.
+    /// How many of the new shares are a quorum.
     #[api(required)]
     pub secret_threshold: i64,
     /// One public PGP key for each share, to encrypt it with.
@@ -75,7 +75,7 @@ pub struct RekeyRequest {
     /// Keep a copy of the PGP-encrypted shares in the cluster.
     #[api(with = backup)]
     pub backup: bool,
-    /// The old shares stay valid until a quorum of the new ones is shown.
+    /// Keep the old shares valid until a quorum of the new ones is submitted.
     pub require_verification: bool,
     #[api(hidden)]
     pub stored_shares: i64,
@@ -119,9 +119,9 @@ pub struct RekeyAttempt {
 
 #[derive(Default, Response)]
 pub struct KeyShareEncryption {
-    /// Null: the shares are not encrypted.
+    /// The fingerprints of the PGP keys that encrypt the shares. Null if the shares are not encrypted.
     pub pgp_fingerprints: Option<Vec<String>>,
-    /// The cluster keeps a copy of the encrypted shares.
+    /// Whether the cluster keeps a copy of the encrypted shares.
     pub backup: bool,
 }
 
@@ -129,7 +129,7 @@ pub struct KeyShareEncryption {
 pub struct NewKeyShares {
     pub nonce: String,
     pub complete: bool,
-    /// In hex.
+    /// The new key shares, in hex.
     pub keys: Vec<String>,
     pub keys_base64: Vec<String>,
     #[api(flatten)]
@@ -163,7 +163,7 @@ pub struct RekeyVerificationStatus {
     /// The number of new shares.
     #[api(rename = "n")]
     pub shares: u8,
-    /// How many of them were submitted.
+    /// How many of the new shares were submitted.
     pub progress: u8,
     #[api(omit_empty)]
     pub warnings: Vec<String>,

@@ -34,7 +34,7 @@ pub struct InitRequest {
     pub recovery_pgp_keys: Deferred<Vec<String>>,
     /// A public PGP key to encrypt the root token with.
     pub root_token_pgp_key: Deferred<String>,
-    /// Unsealed members unseal those that restart. Default: true.
+    /// Whether unsealed members unseal the members that restart. Default: true.
     #[api(with = true_or_false)]
     pub peer_unseal: Option<bool>,
 }
@@ -73,7 +73,7 @@ pub struct InitResult {
     /// The key shares, in hex. Empty with an automatic seal.
     pub keys: Vec<String>,
     pub keys_base64: Vec<String>,
-    /// In hex. Only with an automatic seal.
+    /// The recovery keys, in hex. Only with an automatic seal.
     #[api(omit_empty)]
     pub recovery_keys: Option<Vec<String>>,
     #[api(omit_empty)]
@@ -109,7 +109,7 @@ pub struct SealStatus {
     /// How many key shares this node has got.
     pub progress: usize,
     pub nonce: String,
-    /// The cluster has an automatic seal.
+    /// Whether the cluster has an automatic seal.
     pub recovery_seal: bool,
     #[api(omit_empty)]
     pub recovery_seal_type: Option<String>,
@@ -147,7 +147,7 @@ pub struct CheckShareRequest {
 
 #[derive(Response)]
 pub struct CheckedShare {
-    /// Which of the shares it is.
+    /// The number of the share among the cluster's key shares.
     pub number: u8,
     pub shares: u8,
     pub threshold: u8,

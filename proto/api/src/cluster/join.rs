@@ -12,7 +12,7 @@ pub struct RaftJoinRequest {
     /// The API address of any member.
     #[api(required, with = strict::string_or_empty)]
     pub leader_api_addr: String,
-    /// A join token. Without one, the node proves the seal or waits for key shares.
+    /// A join token. Without one, the node proves that it can use the cluster's seal, or waits for key shares.
     #[api(with = strict::string_or_empty)]
     pub token: Zeroizing<String>,
     /// Without a token: the CA of the member's certificate, as PEM.
@@ -24,7 +24,7 @@ pub struct RaftJoinRequest {
     /// Without a token: a client certificate to show the member, as PEM.
     #[api(with = strict::string_or_empty)]
     pub leader_client_cert: String,
-    /// The key of that certificate, as PEM.
+    /// The private key of `leader_client_cert`, as PEM.
     #[api(with = strict::string_or_empty)]
     pub leader_client_key: Zeroizing<String>,
     /// Without a token: keep trying in the background if this attempt fails.
@@ -38,7 +38,7 @@ pub struct RaftJoinRequest {
 
 #[derive(Response)]
 pub struct RaftJoinResult {
-    /// False: the node keeps trying in the background.
+    /// Whether the node has joined. If false, it keeps trying in the background.
     #[api(omit_empty)]
     pub joined: Option<bool>,
 }
@@ -83,7 +83,7 @@ fn member_name(body: &Object, name: &str) -> Result<Option<String>, Invalid> {
 #[derive(Response)]
 pub struct NewJoinToken {
     pub token: Zeroizing<String>,
-    /// In seconds.
+    /// How long the token can be used, in seconds.
     pub ttl: u64,
     pub expire_time: String,
     pub ca_sha256: String,

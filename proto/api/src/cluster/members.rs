@@ -20,10 +20,10 @@ pub struct ClusterMember {
     pub raft_id: u64,
     pub api_addr: String,
     pub cluster_addr: String,
-    /// What it does now: `leader`, `voter` or `learner`.
+    /// What the member does now: `leader`, `voter` or `learner`.
     pub role: OneOf<MemberRole>,
     pub zone: String,
-    /// What it is meant to be: `voter`, `non-voter` or `spare`.
+    /// What the member is meant to be: `voter`, `non-voter` or `spare`.
     pub suffrage: OneOf<MemberSuffrage>,
     pub lag_entries: Option<u64>,
     pub lag_ms: Option<u64>,
@@ -31,18 +31,18 @@ pub struct ClusterMember {
     /// `alive` or `dead`.
     pub status: OneOf<MemberStatus>,
     pub dead_since: Option<String>,
-    /// Null: not known.
+    /// Whether the member is sealed. Null if that is not known.
     pub sealed: Option<bool>,
-    /// Null: not known.
+    /// Whether the member serves requests. Null if that is not known.
     pub serving: Option<bool>,
-    /// Why it does not serve.
+    /// Why the member does not serve.
     pub reasons: Vec<NodeProblem>,
     pub warnings: Vec<NodeProblem>,
-    /// A change of its membership that is not complete.
+    /// A change of this member's membership that is not complete.
     pub pending: Option<String>,
-    /// How long a sync of its disk takes.
+    /// How long a sync of the member's disk takes, in milliseconds.
     pub sync_ms: Option<f64>,
-    /// To the other members, by name.
+    /// The round-trip times to the other members in milliseconds, by their names.
     pub round_trip_ms: BTreeMap<String, f64>,
 }
 
@@ -84,9 +84,9 @@ pub struct Zone {
     pub name: String,
     pub voters: Vec<String>,
     pub non_voters: Vec<String>,
-    /// The voters elsewhere that work now are a majority. Spares do not count: it takes a majority to give them a vote.
+    /// Whether the working voters in other zones are a majority. Spares do not count, because it takes a majority to give them a vote.
     pub survives_loss: bool,
-    /// How many of its members work now.
+    /// How many of the zone's members work now.
     #[api(skip)]
     pub working: usize,
 }

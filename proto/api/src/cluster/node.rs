@@ -6,7 +6,7 @@ use conclave_schema::{Choice, OneOf, Request, Response};
 #[derive(Response)]
 pub struct Readiness {
     pub serving: bool,
-    /// Why it does not serve, the worst first.
+    /// Why the node does not serve, the worst reason first.
     #[api(omit_empty)]
     pub reasons: Vec<NodeProblem>,
     /// The commands that end an outage, if the missing nodes cannot be started.
@@ -63,13 +63,13 @@ pub struct DoctorReport {
 
 #[derive(Response)]
 pub struct DoctorFinding {
-    /// Stays the same, so that scripts can ignore it.
+    /// A stable identifier, by which scripts can filter out this finding.
     pub code: String,
     pub problem: String,
-    /// The nodes that it concerns. Empty: the cluster.
+    /// The nodes that the finding concerns. Empty if it concerns the whole cluster.
     pub nodes: Vec<String>,
     pub remedy: String,
-    /// The remedy for a shell. A word in capitals stands for the operator's choice.
+    /// The shell commands that fix the problem. A word in capitals is a placeholder to fill in.
     pub commands: Vec<String>,
 }
 

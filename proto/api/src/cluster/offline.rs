@@ -18,7 +18,7 @@ pub struct QuorumRecovery {
     pub last_index: u64,
     pub applied_index: u64,
     pub excluded: Vec<ExcludedMember>,
-    /// The folder of data that the node had set aside.
+    /// The folder that the data was taken from, if the node had set that data aside.
     pub from: Option<String>,
     pub damage: Option<String>,
     pub recovered: bool,
@@ -29,7 +29,7 @@ pub struct ExcludedMember {
     pub node_id: u64,
     pub node: String,
     pub cluster_addr: String,
-    /// Names the member's key at that time.
+    /// Identifies the key that the member had at that time.
     pub key_pin: String,
 }
 
@@ -37,9 +37,9 @@ pub struct ExcludedMember {
 pub struct DataInventory {
     pub findings: Vec<DoctorFinding>,
     pub data: Vec<DataSet>,
-    /// Whether the nodes should be started, because they then go on with the newest data by themselves.
+    /// Whether the nodes should simply be started, because they will go on with the newest data by themselves.
     pub can_start: bool,
-    /// `None`: the nodes can start, or no recovery can use any of the data.
+    /// How to recover. `None` if the nodes can start, or if no recovery can use any of the data.
     pub recovery: Option<RecoveryAdvice>,
 }
 
@@ -48,9 +48,9 @@ pub struct DataInventory {
 pub struct DataSet {
     pub node: String,
     pub data_dir: String,
-    /// `None`: the data that the node starts with.
+    /// The folder in which the data was set aside. `None` for the data that the node starts with.
     pub folder: Option<String>,
-    /// `None`: no recovery can use it.
+    /// How far the data reaches. `None` if no recovery can use it.
     #[api(flatten)]
     pub extent: Option<DataExtent>,
     pub problem: Option<String>,
@@ -75,23 +75,23 @@ pub struct RecoveryAdvice {
 pub struct RecoveredRootToken {
     pub token: String,
     pub accessor: String,
-    /// In seconds.
+    /// The token's lifetime, in seconds.
     pub ttl: u64,
 }
 
 #[derive(Response)]
 pub struct VerifiedBackup {
     pub format: u32,
-    /// The release.
+    /// The release that has made the backup.
     pub made_by: Option<String>,
     pub made_at: String,
     pub cluster_id: String,
     pub index: u64,
-    /// Counts by kind.
+    /// The number of records of each kind.
     pub records: BTreeMap<String, u64>,
     pub seal: Option<BackupSealConfig>,
     pub restores_anywhere: bool,
-    /// The configured seal that has opened it.
+    /// The configured seal that has opened the backup.
     #[api(omit_empty)]
     pub opened_by: Option<String>,
 }

@@ -29,23 +29,23 @@ pub enum SealAction {
 #[derive(Request)]
 #[api(client)]
 pub struct SealChangeRequest {
-    /// The name of the seal. Without one in its block, that is its type.
+    /// The name of the seal. If its `seal` block has no name, give its type.
     #[api(required, with = strict::string)]
     pub name: Option<String>,
 }
 
 #[derive(Default, Response)]
 pub struct SealChangeStatus {
-    /// A key file unseals the cluster.
+    /// Whether a key file unseals the cluster.
     pub static_key: bool,
     pub key_shares: u8,
     pub key_threshold: u8,
     #[api(omit_empty)]
     pub complete: bool,
-    /// `add` or `remove`. Empty: no change is in progress.
+    /// `add` or `remove`. Empty if no change is in progress.
     #[api(omit_empty)]
     pub action: Option<OneOf<SealAction>>,
-    /// The seal. A change that `sys/static-seal` has started has none.
+    /// The name of the seal. A change that `sys/static-seal` has started has none.
     #[api(omit_empty)]
     pub name: Option<String>,
     #[api(omit_empty)]
@@ -69,7 +69,7 @@ pub struct SealList {
     pub not_added: BTreeMap<String, String>,
     pub key_shares: u8,
     pub key_threshold: u8,
-    /// After a restart of all nodes, one would unseal by itself.
+    /// Whether a node could unseal by itself after a restart of all nodes.
     pub cold_start: bool,
 }
 
@@ -87,7 +87,7 @@ pub struct TestedSeal {
     pub seal: SealVersion,
     pub key_name: String,
     pub works_at: Vec<String>,
-    /// Why it does not work, by node.
+    /// Why the seal does not work, by node.
     pub failures: BTreeMap<String, String>,
 }
 
@@ -103,7 +103,7 @@ pub struct EncryptionKeyStatus {
 #[derive(Request)]
 #[api(client)]
 pub struct RootKeyRotationRequest {
-    /// Batch tokens and STS sessions stay valid. Not after a leak: the old root key can forge them.
+    /// Keep batch tokens and STS sessions valid. Do not use this after a leak, because the old root key can forge them.
     pub keep_batch_tokens: bool,
     /// Also replace the CA of the nodes. All members must be unsealed.
     pub replace_ca: bool,
@@ -134,7 +134,7 @@ pub struct RootKeyRotation {
 pub struct ClusterCaStatus {
     /// The CAs that clients should trust, as PEM.
     pub certificate: String,
-    /// `announced`, `issuing` or `overlap`. Null: the CA is not being replaced.
+    /// `announced`, `issuing` or `overlap`. Null if the CA is not being replaced.
     pub stage: Option<OneOf<CaStage>>,
     pub overlap_until: Option<String>,
 }

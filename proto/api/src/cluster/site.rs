@@ -28,7 +28,7 @@ pub struct ZonePromotionRequest {
     /// The zone of this node. Its members become the voters.
     #[api(required)]
     pub zone: String,
-    /// Only check whether it is possible, and report what may be lost.
+    /// Only check whether the promotion is possible, and report what may be lost.
     pub dry_run: bool,
 }
 
@@ -40,7 +40,7 @@ pub struct ZonePromotionCredential<'a> {
     /// As many key shares or recovery keys as the threshold, separated by commas.
     #[api(secret)]
     pub keys: Option<&'a Value>,
-    /// In their place: the proof of `conclave operator site promote -config`.
+    /// Instead of `keys`: the proof that `conclave operator site promote -config` sends.
     pub proof: Option<&'a Value>,
 }
 
@@ -54,7 +54,7 @@ pub struct ZonePromotion {
     pub voters: Vec<String>,
     /// The members in other zones.
     pub left_out: Vec<String>,
-    /// The last log entry that the zone has of the old site.
+    /// The index of the last log entry that the zone has received from the old site.
     pub cut_index: u64,
     pub complete_until: String,
     pub may_be_lost: Vec<String>,
@@ -92,7 +92,7 @@ pub struct RemainingData {
 
 #[derive(Response)]
 pub struct LostFolders {
-    /// The most advanced first.
+    /// The folders, beginning with the one whose data reaches furthest.
     pub folders: Vec<LostFolder>,
     pub unanswered: Vec<UnansweredMember>,
 }
@@ -142,11 +142,11 @@ pub struct LostFolderQuery {
 #[derive(Response)]
 pub struct LostChanges {
     pub changes: Vec<LostChange>,
-    /// Of all pages.
+    /// The number of changes on all pages.
     pub total: u64,
-    /// The value of `after` for the next page. Null: this is the last.
+    /// The value of `after` for the next page. Null on the last page.
     pub next: Option<String>,
-    /// Of all pages, by class.
+    /// The number of changes on all pages, by class.
     pub counts: BTreeMap<String, u64>,
     /// How many changes the caller may not see.
     pub hidden: u64,
@@ -157,13 +157,13 @@ pub struct LostChange {
     pub class: String,
     #[api(rename = "type")]
     pub kind: String,
-    /// For a credential, its ID.
+    /// The path of what was changed, or the ID of a credential.
     pub path: String,
     pub change: String,
-    /// Null: not known.
+    /// When the change was made. Null if that is not known.
     pub time: Option<String>,
     pub by: Option<String>,
-    /// The promoted site has written the same record since.
+    /// Whether the promoted site has written the same record since.
     pub changed_here: bool,
     pub advice: String,
 }

@@ -9,7 +9,7 @@ use super::lookup::non_empty;
 #[derive(Default, Request)]
 #[api(client)]
 pub struct EntityAliasRequest {
-    /// Update the alias with this ID, unless the path names it.
+    /// The ID of the alias to update, if the path does not name one.
     #[api(with = non_empty)]
     pub id: Option<String>,
     /// The name by which the login method knows the entity. A new alias needs it.
@@ -33,7 +33,7 @@ pub struct EntityAliasRequest {
 pub struct NameAtMount {
     pub name: String,
     pub mount_accessor: String,
-    /// Empty: the mount is gone.
+    /// The path of the auth mount. Empty if the mount is gone.
     pub mount_path: String,
     pub mount_type: String,
 }

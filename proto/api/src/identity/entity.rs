@@ -47,7 +47,7 @@ pub struct EntityResponse {
     pub metadata: Option<BTreeMap<String, String>>,
     pub direct_group_ids: Vec<String>,
     pub inherited_group_ids: Vec<String>,
-    /// The direct and the inherited ones.
+    /// The IDs of the entity's groups, both direct and inherited.
     pub group_ids: Vec<String>,
     pub merged_entity_ids: Option<Vec<String>>,
     pub namespace_id: String,

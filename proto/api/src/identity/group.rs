@@ -32,7 +32,7 @@ pub struct GroupRequest {
 #[derive(Default, Request)]
 #[api(client)]
 pub struct GroupSettings {
-    /// Logins set the members of an external group. Default: `internal`.
+    /// The type of the group. The members of an external group are set by logins. Default: `internal`.
     #[api(rename = "type")]
     pub kind: OneOf<GroupKind>,
     /// Notes, which policy templates can use.
@@ -63,14 +63,14 @@ pub struct GroupResponse {
     pub name: String,
     #[api(rename = "type")]
     pub kind: OneOf<GroupKind>,
-    /// Empty if the group has none.
+    /// The group's alias. Empty if it has none.
     pub alias: GroupAlias,
     pub policies: Option<Vec<String>>,
     pub metadata: Option<BTreeMap<String, String>>,
     pub member_entity_ids: Option<Vec<String>>,
     pub member_group_ids: Option<Vec<String>>,
     pub parent_group_ids: Option<Vec<String>>,
-    /// How often it was written.
+    /// How often the group was written.
     pub modify_index: u64,
     pub namespace_id: String,
     pub creation_time: String,

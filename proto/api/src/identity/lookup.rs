@@ -11,10 +11,10 @@ pub fn non_empty(body: &Object, name: &str) -> Result<Option<String>, Invalid> {
 #[derive(Default, Request)]
 #[api(client)]
 pub struct WriteTarget {
-    /// Update the object with this ID, unless the path names it.
+    /// The ID of the entity or group to update, if the path does not name one.
     #[api(with = non_empty)]
     pub id: Option<String>,
-    /// A unique name. Default: that of the path, or a generated one.
+    /// A unique name. Default: the name in the path, or a generated one.
     #[api(with = non_empty)]
     pub name: Option<String>,
 }
@@ -34,7 +34,7 @@ pub struct IdentityLookupRequest {
     /// Look up by the name of an alias, together with `alias_mount_accessor`.
     #[api(with = non_empty)]
     pub alias_name: Option<String>,
-    /// The accessor of that alias's auth mount.
+    /// The accessor of the auth mount that has the alias `alias_name`.
     #[api(with = non_empty)]
     pub alias_mount_accessor: Option<String>,
 }
@@ -53,6 +53,6 @@ pub struct PersonRequest {
 pub struct PersonEntity {
     pub id: String,
     pub name: String,
-    /// This request has created the entity.
+    /// Whether this request has created the entity.
     pub created: bool,
 }

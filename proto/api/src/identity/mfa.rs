@@ -13,11 +13,11 @@ pub struct TotpMethodRequest {
     pub name: MfaMethodName,
     #[api(flatten)]
     pub scheme: TotpScheme,
-    /// The bytes of a secret. Default: 20.
+    /// The size of a secret in bytes. Default: 20.
     pub key_size: Option<i64>,
     /// The width of the QR code in pixels. Default: 200.
     pub qr_size: Option<i64>,
-    /// Wrong passcodes after which an entity must wait. Default: 5.
+    /// The number of wrong passcodes after which an entity must wait. Default: 5.
     pub max_validation_attempts: i64,
 }
 
@@ -41,7 +41,7 @@ pub struct TotpScheme {
     /// How often the passcode changes. Default: 30s.
     #[api(duration)]
     pub period: Option<i64>,
-    /// The periods by which a device's clock may be off, 0 or 1. Default: 1.
+    /// By how many periods a device's clock may be off, 0 or 1. Default: 1.
     pub skew: Option<i64>,
 }
 
@@ -110,7 +110,7 @@ pub struct TotpOffer {
     pub url: Zeroizing<String>,
     /// The QR code of `url`, as PNG in base64. Empty if the method's `qr_size` is 0.
     pub barcode: Zeroizing<String>,
-    /// In base32. It is not stored until it comes back as `totp_secret`.
+    /// The secret, in base32. It is stored only when a request sends it back as `totp_secret`.
     pub secret: Zeroizing<String>,
 }
 
@@ -120,7 +120,7 @@ pub struct EnrolmentRequest {
     /// The secret that was offered, which the authenticator app now has.
     #[api(required)]
     pub totp_secret: Option<Zeroizing<String>>,
-    /// The code that the app shows for it.
+    /// The code that the app shows for that secret.
     #[api(required)]
     pub passcode: Deferred<Zeroizing<String>>,
 }
@@ -131,13 +131,13 @@ pub struct LoginEnforcementRequest {
     /// The methods of which a login must pass one.
     #[api(required)]
     pub mfa_method_ids: Option<Vec<String>>,
-    /// Enforce it at the auth mounts with these accessors.
+    /// Require a second factor at the auth mounts with these accessors.
     pub auth_method_accessors: Option<Vec<String>>,
-    /// Enforce it at all auth mounts of these types.
+    /// Require a second factor at all auth mounts of these types.
     pub auth_method_types: Option<Vec<String>>,
-    /// Enforce it for these entities.
+    /// Require a second factor of these entities.
     pub identity_entity_ids: Option<Vec<String>>,
-    /// Enforce it for the members of these groups.
+    /// Require a second factor of the members of these groups.
     pub identity_group_ids: Option<Vec<String>>,
 }
 

@@ -5,16 +5,16 @@ use conclave_schema::{Deferred, Request, Response};
 #[derive(Default, Request)]
 #[api(client)]
 pub struct SecretDiffRequest {
-    /// Another secret or folder. Default: two versions of this secret are compared.
+    /// The secret or folder to compare with. Default: two versions of this secret are compared.
     pub with: Option<String>,
-    /// The first version. Default: the one before the second, or with `with` the newest.
+    /// The first version. Default: the newest if `with` is given, else the one before `with_version`.
     pub version: Deferred<Option<u64>>,
     /// The second version. Default: the newest.
     pub with_version: Deferred<Option<u64>>,
     /// Compare two folders.
     #[api(default = false)]
     pub recursive: bool,
-    /// With `recursive`: also list equal secrets and fields, secrets that may not be read, and the one at the path itself.
+    /// With `recursive`: also list equal secrets and fields, secrets that may not be read, and a secret that has the folder's own path.
     pub all: Deferred<bool>,
     /// Compare the values that readers get, with references and inherited keys.
     pub expand: bool,
@@ -25,42 +25,42 @@ pub struct SecretDiffRequest {
 #[derive(Response)]
 pub struct SecretDiff {
     pub differences: Vec<SecretDifference>,
-    /// The rows of all pages.
+    /// The number of differences on all pages.
     pub total: u64,
     /// The value of `after` for the next page; null on the last.
     pub next: Option<String>,
     /// The key whose history this is.
     #[api(omit_empty)]
     pub key: Option<String>,
-    /// The history lacks versions that are deleted, destroyed or no longer kept.
+    /// Whether the history lacks versions that are deleted, destroyed or no longer kept.
     #[api(omit_empty)]
     pub incomplete: bool,
 }
 
 #[derive(Default, Response)]
 pub struct SecretDifference {
-    /// Null: this side has no such secret, or it may not be read.
+    /// The secret on the first side. Null if that side has no such secret, or it may not be read.
     pub from: Option<ComparedSecret>,
     pub to: Option<ComparedSecret>,
     #[api(flatten)]
     pub fields: Option<ChangedFields>,
-    /// What the clouds' clients get at each side, if only that differs.
+    /// The form in which the clouds' APIs return each side's value, if only that differs.
     #[api(omit_empty)]
     pub forms: Vec<String>,
-    /// With `all`: its path below the folders.
+    /// With `all`: the secret's path below the two folders.
     #[api(omit_empty)]
     pub name: Option<String>,
     #[api(omit_empty)]
     pub same: Option<bool>,
     #[api(omit_empty)]
     pub unchanged: Option<Vec<String>>,
-    /// With `expand`: the unchanged texts that are long enough to be credentials.
+    /// With `expand`: the names of unchanged fields whose values are long enough to be credentials.
     #[api(omit_empty)]
     pub unchanged_long: Vec<String>,
-    /// With `expand`: a reference could not be resolved, so the secrets were compared as they are written.
+    /// With `expand`: whether the secrets were compared as they are written, because a reference could not be resolved.
     #[api(omit_empty)]
     pub unexpanded: bool,
-    /// For each side, whether it may not be read. Then no fields are named.
+    /// For each side, whether the caller may not read it. If so, no fields are named.
     #[api(omit_empty)]
     pub no_access: Vec<bool>,
 }
@@ -68,10 +68,10 @@ pub struct SecretDifference {
 #[derive(Response)]
 pub struct ComparedSecret {
     pub path: String,
-    /// Null in a mount without versions.
+    /// The version that was compared. Null in a mount without versions.
     pub version: Option<u64>,
     pub written_by: Option<String>,
-    /// In the history of a key. Time and author are unknown if the version before is gone.
+    /// When the version was written. Only in a key's history. It and `written_by` are unknown if the version before is gone.
     #[api(omit_empty)]
     pub written_time: Option<String>,
 }

@@ -15,24 +15,24 @@ pub struct ObjectHistory {
     pub path: String,
     #[api(rename = "type")]
     pub kind: String,
-    /// Null if it is in the trash.
+    /// The object's current version. Null if the object is in the trash.
     pub current_version: Option<u64>,
-    /// Null unless it is in the trash.
+    /// Who has deleted the object, and when. Null unless it is in the trash.
     pub deleted: Option<ObjectAuthorship>,
-    /// The oldest first.
+    /// The versions that are kept, the oldest first.
     pub versions: Vec<ObjectVersion>,
 }
 
 #[derive(Response)]
 pub struct ObjectVersion {
     pub version: u64,
-    /// Writes that changed nothing have counted up to this number.
+    /// The highest version number with this content. Writes that change nothing still raise the number.
     pub last_version: u64,
-    /// The names of the fields that it has changed.
+    /// The names of the fields that this version has changed.
     pub changed: Vec<String>,
     #[api(flatten)]
     pub authorship: ObjectAuthorship,
-    /// What a read showed. A list leaves it out.
+    /// The object as a read of this version showed it. A list of versions leaves it out.
     #[api(omit_empty)]
     pub data: Option<Value>,
 }
@@ -105,7 +105,7 @@ pub struct HistoryRollback {
     pub kind: String,
     /// The newest version before the rollback.
     pub replaces: u64,
-    /// The newest version after it.
+    /// The newest version after the rollback.
     pub version: u64,
     pub changes: Vec<FieldChange>,
     pub dry_run: bool,
@@ -114,6 +114,6 @@ pub struct HistoryRollback {
 #[derive(Response)]
 pub struct HistoryPurge {
     pub path: String,
-    /// The number of versions.
+    /// The number of versions that were purged.
     pub purged: u64,
 }

@@ -12,9 +12,9 @@ use super::VersionState;
 pub struct KvSettingsRequest {
     /// Versions to keep, up to 10000. Default: 10, or what the mount says.
     pub max_versions: Option<i64>,
-    /// Each write of data needs `options.cas`.
+    /// Whether each write of data needs `options.cas`.
     pub cas_required: Option<bool>,
-    /// Each change of metadata needs `metadata_cas`.
+    /// Whether each change of metadata needs `metadata_cas`.
     pub metadata_cas_required: Option<bool>,
     /// New versions are deleted at this age. Default: never.
     #[api(duration)]
@@ -27,7 +27,7 @@ pub struct SecretMetadataRequest<'a> {
     /// Up to 64 labels. A write replaces them, and a patch merges them in.
     #[api(kind = Pairs)]
     pub custom_metadata: Option<&'a Value>,
-    /// Change it only if this is the current version of the metadata.
+    /// Change the metadata only if this is its current version.
     pub metadata_cas: Option<i64>,
     #[api(flatten)]
     pub settings: KvSettingsRequest,
@@ -35,11 +35,11 @@ pub struct SecretMetadataRequest<'a> {
 
 #[derive(Response)]
 pub struct KvSettings {
-    /// 0: the default.
+    /// How many versions are kept. 0 means the default.
     pub max_versions: u32,
     pub cas_required: bool,
     pub metadata_cas_required: bool,
-    /// A duration; `0s`: none is set.
+    /// The age at which new versions are deleted. `0s` if none is set.
     pub delete_version_after: String,
 }
 
@@ -53,23 +53,23 @@ pub struct SecretMetadata {
     pub updated_time: String,
     pub current_metadata_version: u64,
     pub current_version: u64,
-    /// 0 until a version has been dropped.
+    /// The oldest version that is kept. 0 until a version has been dropped.
     pub oldest_version: u64,
     pub custom_metadata: Option<BTreeMap<String, String>>,
-    /// By their numbers.
+    /// The versions, by their numbers.
     pub versions: BTreeMap<String, VersionMetadata>,
     #[api(omit_empty)]
     pub has_resource_policy: bool,
     /// When the whole secret will be removed.
     #[api(omit_empty)]
     pub removal_time: Option<String>,
-    /// When a cloud's API has scheduled its deletion.
+    /// When the secret's deletion was requested through a cloud's API.
     #[api(omit_empty)]
     pub deleted_time: Option<String>,
-    /// Their paths by their regions; null: the mount is gone.
+    /// The paths of the secret's replicas, by region. A path is null if its mount is gone.
     #[api(omit_empty)]
     pub replicas: BTreeMap<String, Option<String>>,
-    /// The path of its primary, by that one's region.
+    /// For a replica: the path of its primary, by the primary's region.
     #[api(omit_empty)]
     pub replica_of: BTreeMap<String, Option<String>>,
 }
@@ -80,10 +80,10 @@ pub struct VersionMetadata {
     pub state: VersionState,
     #[api(omit_empty)]
     pub created_by: Option<VersionAuthor>,
-    /// Its staging labels and aliases at the clouds' APIs.
+    /// The version's staging labels and aliases at the clouds' APIs.
     #[api(omit_empty)]
     pub stages: Vec<String>,
-    /// What the clouds' clients get: `text`, `json` or `binary`.
+    /// The form in which the clouds' APIs return the value: `text`, `json` or `binary`.
     #[api(omit_empty)]
     pub form: Option<String>,
     /// `base64`, if the field `value` stands for bytes.

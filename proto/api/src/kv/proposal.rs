@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 /// The change of one secret, without values.
 #[derive(Clone, Response)]
 pub struct ProposedEdit {
-    /// Its name below the environment's folder.
+    /// The secret's name below the environment's folder.
     pub secret: String,
     pub path: String,
     pub data_path: String,
     pub action: OneOf<EditAction>,
-    /// The version that the change was made for; 0: the secret is new.
+    /// The version that the change was made for, or 0 if the secret is new.
     pub base_version: u64,
     /// The secret that is promoted.
     pub from: Option<String>,
@@ -24,13 +24,13 @@ pub struct ProposedEdit {
     pub changed: Vec<String>,
     pub removed: Vec<String>,
     pub references: bool,
-    /// The secrets that it refers to, and that can change without approval.
+    /// The secrets that this secret refers to, and that can change without approval.
     pub unguarded_targets: Vec<String>,
-    /// If false, `changed` also has keys that keep their values.
+    /// Whether the new values were compared with the old. If not, `changed` also has keys that keep their values.
     pub compared: bool,
-    /// It conflicts with a later change, and cannot be written.
+    /// Whether the change conflicts with a later one, so that it cannot be written.
     pub stale: bool,
-    /// The keys that make it stale. Empty: the secret as a whole.
+    /// The keys that make the change stale. Empty if the conflict concerns the whole secret.
     #[api(omit_empty)]
     pub conflicts: Vec<String>,
     #[api(omit_empty)]

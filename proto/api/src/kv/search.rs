@@ -30,7 +30,7 @@ pub struct SecretSearchRequest {
 #[derive(Response)]
 pub struct SecretMatches {
     pub secrets: Vec<SecretMatch>,
-    /// The rows of all pages.
+    /// The number of matches on all pages.
     pub total: u64,
     /// The value of `after` for the next page; null on the last.
     pub next: Option<String>,
@@ -64,7 +64,7 @@ pub struct SecretReportRequest {
 pub struct SecretReport {
     pub secrets: Vec<SecretUsage>,
     pub reads_noted_since: String,
-    /// The rows of all pages.
+    /// The number of secrets on all pages.
     pub total: u64,
     /// The value of `after` for the next page; null on the last.
     pub next: Option<String>,
@@ -73,12 +73,12 @@ pub struct SecretReport {
 #[derive(Response)]
 pub struct SecretUsage {
     pub path: String,
-    /// Null in a mount without versions, as are the time and the author.
+    /// The current version. It, the time and the author are null in a mount without versions.
     pub version: Option<u64>,
     pub deleted: bool,
     pub written_time: Option<String>,
     pub written_by: Option<String>,
-    /// Null: no read is noted.
+    /// The hour of the last read. Null if no read is recorded.
     pub last_read_hour: Option<String>,
 }
 
@@ -95,7 +95,7 @@ pub struct FindValueRequest {
 #[derive(Response)]
 pub struct ValueMatches {
     pub versions: Vec<ValueMatch>,
-    /// The rows of all pages.
+    /// The number of matches on all pages.
     pub total: u64,
     /// The value of `after` for the next page; null on the last.
     pub next: Option<String>,
@@ -109,10 +109,10 @@ pub struct ValueMatch {
     pub fields: Vec<String>,
     /// `current`, `older`, `deleted`, `in the trash`, `in use` or `revoked`.
     pub state: OneOf<ValueState>,
-    /// Of a stored password or a credential: what it belongs to, or is.
+    /// For a stored password: what it belongs to. For a credential: its type.
     #[api(rename = "type", omit_empty)]
     pub kind: Option<String>,
-    /// Of a credential.
+    /// For a credential: its ID.
     #[api(omit_empty)]
     pub id: Option<String>,
 }
@@ -144,7 +144,7 @@ pub struct SecretReferences {
     pub referrers: Vec<Referrer>,
     /// The number of further references, from or to secrets that the caller may not know.
     pub hidden: u64,
-    /// The rows of all pages.
+    /// The number of references on all pages.
     pub total: u64,
     /// The value of `after` for the next page; null on the last.
     pub next: Option<String>,

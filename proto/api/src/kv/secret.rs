@@ -37,9 +37,9 @@ pub struct WriteOptions {
     /// The version that the caller believes to be the current one.
     #[api(with = check_and_set)]
     pub cas: Option<i64>,
-    /// The version that the client has read to make the fields.
+    /// The version that the client has read, and from which it has derived the new fields.
     pub from_version: Deferred<Option<u64>>,
-    /// Whether the fields have references, if the client says.
+    /// Whether the fields have references. `None` if the client does not say.
     pub references: Deferred<Option<bool>>,
 }
 
@@ -77,10 +77,10 @@ pub struct SecretVersion {
 #[derive(Response)]
 pub struct VersionState {
     pub created_time: String,
-    /// When it was or will be deleted; empty: never.
+    /// When the version was or will be deleted. Empty if no deletion is set.
     pub deletion_time: String,
     pub destroyed: bool,
-    /// It was written with references.
+    /// Whether the version was written with references.
     #[api(omit_empty)]
     pub references: bool,
 }
@@ -88,7 +88,7 @@ pub struct VersionState {
 /// The members that are added to a [`VersionedSecret`] if it is read with `templates`.
 #[derive(Response)]
 pub struct SecretTemplates {
-    /// For each text that uses other keys of its secret: literal text and the names of these keys, in turn.
+    /// For each value that refers to other keys of its secret: a list in which literal text alternates with the names of these keys.
     #[api(omit_empty)]
     pub templates: BTreeMap<String, Vec<String>>,
 }
@@ -99,7 +99,7 @@ pub struct KeyOrigins {
     /// The keys that have references.
     #[api(omit_empty)]
     pub references: Vec<String>,
-    /// What each of these keys refers to, as `PATH#KEY` or `#KEY`.
+    /// What each key in `references` refers to, as `PATH#KEY` or `#KEY`.
     #[api(omit_empty)]
     pub targets: BTreeMap<String, Vec<String>>,
     /// The secret that this one inherits from.

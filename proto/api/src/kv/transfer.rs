@@ -6,7 +6,7 @@ use conclave_schema::{Deferred, Request, Response};
 #[derive(Request)]
 #[api(client)]
 pub struct BatchRequest {
-    /// Take all secrets below the path.
+    /// Include all secrets below the path.
     #[api(default = false)]
     pub recursive: bool,
     /// Report what would be done, and change nothing.
@@ -34,10 +34,10 @@ pub struct TransferRequest {
 #[derive(Response)]
 pub struct TransferResponse {
     pub to: String,
-    /// Only for the first batch.
+    /// What the whole transfer would do. Only in the response to the first batch.
     #[api(flatten)]
     pub survey: Option<TransferSurvey>,
-    /// Not in a dry run.
+    /// What this batch has done. Absent in a dry run.
     #[api(flatten)]
     pub batch: Option<TransferBatch>,
 }
@@ -45,22 +45,22 @@ pub struct TransferResponse {
 /// What a transfer would do.
 #[derive(Default, Response)]
 pub struct TransferSurvey {
-    /// Secrets to write.
+    /// The number of secrets to write.
     pub total: u64,
-    /// Their versions that are not destroyed.
+    /// The number of their versions that are not destroyed.
     pub versions: u64,
-    /// Secrets that the target has already, with the same versions, labels and settings.
+    /// The number of secrets that the target has already, with the same versions, labels and settings.
     pub unchanged: u64,
-    /// The first of the secrets to write, by their new paths.
+    /// The new paths of the first secrets to write.
     pub paths: Vec<String>,
-    /// What the target does not get, or should not have.
+    /// Warnings about what is not transferred, or should not be.
     #[api(skip)]
     pub warnings: Vec<String>,
 }
 
 #[derive(Default, Response)]
 pub struct TransferBatch {
-    /// The secrets of this batch.
+    /// The number of secrets that this batch has written.
     pub written: u64,
     /// The value of `after` for the next batch; null after the last.
     pub next: Option<String>,

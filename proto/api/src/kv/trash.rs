@@ -7,23 +7,23 @@ use super::BatchRequest;
 #[derive(Request)]
 #[api(client)]
 pub struct TrashConfigRequest {
-    /// At most 366 days. 0 turns the trash off.
+    /// How long the trash keeps what is deleted, at most 366 days. 0 turns the trash off.
     #[api(duration, required)]
     pub retention: Option<i64>,
 }
 
 #[derive(Response)]
 pub struct TrashConfig {
-    /// In seconds; 0: the trash is off.
+    /// How long the trash keeps what is deleted, in seconds. 0 if the trash is off.
     pub retention: u64,
 }
 
 #[derive(Response)]
 pub struct TrashList {
     pub entries: Vec<TrashEntry>,
-    /// In seconds; 0: the trash is off.
+    /// How long the trash keeps what is deleted, in seconds. 0 if the trash is off.
     pub retention: u64,
-    /// The rows of all pages.
+    /// The number of entries on all pages.
     pub total: u64,
     /// The value of `after` for the next page; null on the last.
     pub next: Option<String>,
@@ -32,17 +32,17 @@ pub struct TrashList {
 #[derive(Default, Response)]
 pub struct TrashEntry {
     pub path: String,
-    /// `secret`, `mount`, `incomplete mount`, or that of an object, such as `role`.
+    /// `secret`, `mount`, `incomplete mount`, or the kind of an object, such as `role`.
     #[api(rename = "type")]
     pub kind: String,
     pub id: String,
     pub deleted_by: String,
     pub deleted_time: String,
     pub purge_time: Option<String>,
-    /// Of a secret: how many it has.
+    /// For a secret: the number of its versions.
     #[api(omit_empty)]
     pub versions: Option<usize>,
-    /// Of a mount.
+    /// For a mount: its type.
     #[api(omit_empty)]
     pub engine: Option<String>,
     #[api(flatten)]
@@ -52,17 +52,17 @@ pub struct TrashEntry {
 /// The members of a trash entry that is neither a mount nor a secret, such as a role or a key.
 #[derive(Response)]
 pub struct TrashedObject {
-    /// It is neither a mount nor a secret.
+    /// Whether the entry is an object, which is neither a mount nor a secret.
     pub object: bool,
-    /// Null if the path ends in it.
+    /// The object's name. Null if its path ends in that name.
     pub name: Option<String>,
-    /// Its other paths.
+    /// The object's other paths.
     pub aliases: Vec<String>,
-    /// The path of the request that has deleted it.
+    /// The path of the request that has deleted the object.
     pub request_path: String,
-    /// It has key material.
+    /// Whether the object has key material.
     pub key: bool,
-    /// The object has stayed, and has lost keys or a password.
+    /// Whether the object still exists, and the entry holds keys or a password that it has lost.
     pub overwritten: bool,
 }
 
@@ -79,7 +79,7 @@ pub struct TrashSelection {
 #[derive(Request)]
 #[api(client)]
 pub struct TrashRestoreRequest {
-    /// Where to restore it. Default: at its old path.
+    /// Where to restore the entry. Default: at its old path.
     pub to: Option<String>,
     /// Replace another key at the same path, which goes to the trash.
     pub force: Deferred<bool>,
@@ -91,21 +91,21 @@ pub struct TrashRestoreRequest {
 #[derive(Default, Response)]
 pub struct TrashBatch {
     pub secrets: u64,
-    /// How many stay in the trash, because their paths are in use.
+    /// How many entries stay in the trash, because their paths are in use.
     #[api(omit_empty)]
     pub in_use: Option<u64>,
-    /// The path is that of a mount.
+    /// Whether the request's path names a mount.
     #[api(omit_empty)]
     pub mount: bool,
-    /// Left out if a mount was restored.
+    /// The number of mounts. Absent if a mount was restored.
     #[api(omit_empty)]
     pub mounts: Option<u64>,
-    /// Where a mount is restored.
+    /// The path at which a mount is restored.
     #[api(omit_empty)]
     pub to: Option<String>,
     #[api(omit_empty)]
     pub objects: Option<usize>,
-    /// Those of the objects.
+    /// The paths of the objects.
     #[api(omit_empty)]
     pub paths: Option<Vec<String>>,
     /// The value of `after` for the next batch; null after the last.

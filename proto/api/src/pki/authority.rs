@@ -54,7 +54,7 @@ pub struct NewCsrRequest {
     pub key: AuthorityKey,
     #[api(flatten)]
     pub usage: UsageFields,
-    /// The CSR asks for `CA:TRUE`, which some signers need.
+    /// Whether the CSR asks for `CA:TRUE`, which some signers need.
     pub add_basic_constraints: bool,
     #[api(flatten)]
     pub encoding: KeyEncoding,
@@ -64,7 +64,7 @@ pub struct NewCsrRequest {
 
 #[derive(Response)]
 pub struct PkiCsr {
-    /// With the format `pem_bundle`, also the private key, if one is returned.
+    /// The CSR. With the format `pem_bundle`, it includes the private key, if one is returned.
     pub csr: Zeroizing<String>,
     pub key_id: String,
     #[api(flatten)]
@@ -84,7 +84,7 @@ pub struct SignIntermediateRequest {
     pub skid: String,
     /// Apply the issuer's `leaf_not_after_behavior` here too.
     pub enforce_leaf_not_after_behavior: Deferred<bool>,
-    /// The mount that imports it gets renewals by itself. Needs `sudo`.
+    /// Renew the certificate automatically for the mount that imports it. Needs `sudo`.
     pub auto_renew: bool,
     #[api(flatten)]
     pub names: NameFields,
@@ -104,7 +104,7 @@ pub struct SignIntermediateRequest {
 pub struct PkiIntermediate {
     #[api(flatten)]
     pub signed: SignedCertificate,
-    /// It begins with the new certificate.
+    /// The chain, which begins with the new certificate.
     pub ca_chain: Vec<String>,
 }
 
@@ -113,7 +113,7 @@ pub struct PkiIntermediate {
 pub struct AuthorityValidity {
     #[api(flatten)]
     pub period: ValidityFields,
-    /// How far the beginning is dated back. Default: 30s.
+    /// How far the start of the validity period is dated back. Default: 30s.
     #[api(duration)]
     pub not_before_duration: u64,
 }
@@ -135,26 +135,26 @@ pub struct AuthorityKey {
 #[derive(Default, Request)]
 #[api(client)]
 pub struct Constraints {
-    /// Levels of authorities below it. Default: as many as its signer allows.
+    /// How many levels of authorities may exist below this one. Default: as many as its signer allows.
     #[api(with = path_length)]
     pub max_path_length: Option<i64>,
-    /// It may certify only host names in these domains.
+    /// The authority may certify only host names in these domains.
     pub permitted_dns_domains: Vec<String>,
-    /// It must not certify host names in these domains.
+    /// The authority must not certify host names in these domains.
     pub excluded_dns_domains: Vec<String>,
-    /// It may certify only addresses in these networks.
+    /// The authority may certify only addresses in these networks.
     #[api(with = ip_ranges, kind = Texts)]
     pub permitted_ip_ranges: Vec<IpRange>,
-    /// It must not certify addresses in these networks.
+    /// The authority must not certify addresses in these networks.
     #[api(with = ip_ranges, kind = Texts)]
     pub excluded_ip_ranges: Vec<IpRange>,
-    /// It may certify only these mailboxes or mail domains.
+    /// The authority may certify only these mailboxes or mail domains.
     pub permitted_email_addresses: Vec<String>,
-    /// It must not certify these mailboxes or mail domains.
+    /// The authority must not certify these mailboxes or mail domains.
     pub excluded_email_addresses: Vec<String>,
-    /// It may certify only URIs in these domains.
+    /// The authority may certify only URIs in these domains.
     pub permitted_uri_domains: Vec<String>,
-    /// It must not certify URIs in these domains.
+    /// The authority must not certify URIs in these domains.
     pub excluded_uri_domains: Vec<String>,
 }
 

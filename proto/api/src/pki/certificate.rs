@@ -65,7 +65,7 @@ pub struct ValidityFields {
     /// When the certificate expires, in place of `ttl`.
     #[api(kind = Time)]
     pub not_after: String,
-    /// When it begins. Default: a moment ago.
+    /// When the certificate becomes valid. Default: a moment ago.
     #[api(kind = Time)]
     pub not_before: String,
 }
@@ -86,7 +86,7 @@ pub struct UsageFields {
     /// Size of the signature's hash: 256, 384 or 512. Default: what suits the key.
     #[api(null_is_default, duration, kind = Integer)]
     pub signature_bits: u64,
-    /// An RSA key signs with PSS.
+    /// Whether an RSA key signs with PSS.
     pub use_pss: bool,
 }
 
@@ -174,10 +174,10 @@ pub struct KeyEncoding {
 
 #[derive(Response)]
 pub struct SignedCertificate {
-    /// With the format `pem_bundle`, also the private key, if one is returned, and the chain.
+    /// The certificate. With the format `pem_bundle`, it includes the chain, and the private key if one is returned.
     pub certificate: Zeroizing<String>,
     pub serial_number: String,
-    /// Unix seconds.
+    /// When the certificate expires, in Unix seconds.
     pub expiration: i64,
     pub issuing_ca: String,
 }
@@ -193,7 +193,7 @@ pub struct ExportedKey {
 pub struct PkiLeaf {
     #[api(flatten)]
     pub signed: SignedCertificate,
-    /// Unix seconds.
+    /// When the certificate becomes valid, in Unix seconds.
     pub not_before: i64,
     #[api(omit_empty)]
     pub ca_chain: Vec<String>,
@@ -204,18 +204,18 @@ pub struct PkiLeaf {
 /// The response of the paths below `cert/`.
 #[derive(Default, Response)]
 pub struct PkiCertificate {
-    /// In PEM. At the path of a chain or a CRL, it is that.
+    /// The certificate in PEM. At the path of a chain or a CRL, this field holds the chain or the CRL.
     pub certificate: String,
-    /// Unix seconds; 0: it is not revoked.
+    /// When the certificate was revoked, in Unix seconds. 0 if it is not revoked.
     pub revocation_time: i64,
     pub revocation_time_rfc3339: String,
-    /// Only for a revoked certificate.
+    /// The ID of the issuer. Only for a revoked certificate.
     #[api(omit_empty)]
     pub issuer_id: Option<String>,
-    /// Its role gives certificates a lease, so it is revoked when the token that has requested it ends.
+    /// Whether the certificate's role gives it a lease, so that it is revoked when the token that has requested it ends.
     #[api(omit_empty)]
     pub leased: bool,
-    /// Only at `cert/ca_chain`.
+    /// The chain. Only at `cert/ca_chain`.
     #[api(omit_empty)]
     pub ca_chain: Option<String>,
 }

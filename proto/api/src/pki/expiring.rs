@@ -9,7 +9,7 @@ pub struct ExpiringRequest {
     /// How far to look ahead. Default: 30 days.
     #[api(duration)]
     pub within: Deferred<Option<u64>>,
-    /// Also certificates for whose names there is a later one.
+    /// Also list the certificates that a later one for the same names has replaced.
     pub include_replaced: Option<bool>,
     /// The value of `next` in the previous answer.
     pub after: String,
@@ -20,9 +20,9 @@ pub struct ExpiringRequest {
 #[derive(Response)]
 pub struct PkiExpiring {
     pub certificates: Vec<PkiExpiringCertificate>,
-    /// Certificates of all pages.
+    /// The number of certificates on all pages.
     pub total: u64,
-    /// The value of `after` for the next page; null: this is the last.
+    /// The value of `after` for the next page. Null on the last page.
     pub next: Option<String>,
     pub issuers: Vec<PkiExpiringIssuer>,
     pub roles: Vec<PkiFailingRole>,
@@ -44,7 +44,7 @@ pub struct PkiExpiringIssuer {
     pub issuer_name: String,
     pub common_name: String,
     pub not_after: String,
-    /// When its successor takes over; null: none will.
+    /// When the issuer's successor takes over. Null if none will.
     pub replaced_at: Option<String>,
 }
 
@@ -53,6 +53,6 @@ pub struct PkiFailingRole {
     pub name: String,
     pub issuer_id: String,
     pub fails_from: String,
-    /// Why no renewal prevents it.
+    /// Why no renewal of the issuer keeps the role working.
     pub reason: String,
 }

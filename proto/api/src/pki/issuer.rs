@@ -29,12 +29,12 @@ pub struct PkiPublicIssuer {
 pub struct PkiIssuer {
     #[api(flatten)]
     pub public: PkiPublicIssuer,
-    /// Empty: the mount does not have its key.
+    /// The ID of the issuer's key. Empty if the mount does not have that key.
     pub key_id: String,
-    /// Null: the chain is found automatically.
+    /// The chain that an operator has set. Null if the chain is found automatically.
     pub manual_chain: Option<Vec<String>>,
     pub leaf_not_after_behavior: OneOf<NotAfterBehavior>,
-    /// Separated by commas.
+    /// What the issuer may be used for, separated by commas.
     pub usage: String,
     pub revocation_signature_algorithm: String,
     #[api(flatten)]
@@ -44,7 +44,7 @@ pub struct PkiIssuer {
     #[api(omit_empty)]
     pub disable_name_constraint_checks: bool,
     pub revoked: bool,
-    /// Unix seconds.
+    /// When the issuer was revoked, in Unix seconds.
     #[api(omit_empty)]
     pub revocation_time: Option<u64>,
     #[api(omit_empty)]
@@ -63,7 +63,7 @@ pub struct PkiIssuerInfo {
     pub is_default: bool,
     pub key_id: String,
     pub serial_number: String,
-    /// In hex.
+    /// The subject key identifier, in hex.
     ///
     /// For the agent, which replaces the certificates of an issuer that is revoked or gone. Vault's list does not have it.
     #[api(omit_empty)]
@@ -73,7 +73,7 @@ pub struct PkiIssuerInfo {
 
 #[derive(Response)]
 pub struct PkiDefaultIssuer {
-    /// Its ID; empty: there is none.
+    /// The ID of the default issuer. Empty if there is none.
     pub default: String,
     pub default_follows_latest_issuer: bool,
 }
@@ -83,7 +83,7 @@ pub struct PkiDefaultIssuer {
 pub struct ImportIssuersRequest {
     /// Certificates in PEM, and unencrypted keys where the path imports keys.
     pub pem_bundle: Zeroizing<String>,
-    /// Or certificates only, in PEM.
+    /// Instead of `pem_bundle`: certificates without keys, in PEM.
     #[api(kind = Text)]
     pub certificate: Zeroizing<String>,
 }
@@ -141,6 +141,6 @@ impl PkiUrls {
 pub struct PkiCluster {
     /// The URL at which clients reach this mount. ACME needs it.
     pub path: String,
-    /// Another URL of it for certificates and CRLs, usually without TLS.
+    /// Another URL of this mount, for fetching certificates and CRLs. It is usually without TLS.
     pub aia_path: String,
 }

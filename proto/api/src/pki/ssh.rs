@@ -16,12 +16,12 @@ pub enum SshCertificateType {
 #[derive(Default, Request)]
 #[api(client)]
 pub struct SshCertificateFields {
-    /// Whose certificate it is. Default: `user`.
+    /// Whether the certificate is for a user or a host. Default: `user`.
     pub cert_type: OneOf<SshCertificateType>,
     /// User or host names. Default for users: `default_user` of the role.
     #[api(drop_blanks)]
     pub valid_principals: Deferred<Option<Vec<String>>>,
-    /// Its lifetime. Default: the role's.
+    /// The certificate's lifetime. Default: the role's.
     #[api(duration)]
     pub ttl: u64,
     /// The ID that sshd logs, if the role lets callers choose it.
@@ -44,12 +44,12 @@ pub struct SshSignRequest {
 
 #[derive(Response)]
 pub struct SshSignedKey {
-    /// In hex.
+    /// The certificate's serial number, in hex.
     pub serial_number: String,
     pub signed_key: String,
-    /// Unix seconds.
+    /// When the certificate expires, in Unix seconds.
     ///
-    /// By it the agent knows when to ask for another. Vault does not send it.
+    /// The agent uses it to know when to ask for a new certificate. Vault does not send it.
     #[api(omit_empty)]
     pub expiration: Option<u64>,
     pub issuer_id: String,

@@ -12,7 +12,7 @@ pub struct ExplainRequest<'a> {
     pub operation: String,
     /// The fields of the request, for rules that restrict them.
     pub parameters: Option<&'a Object>,
-    /// For how long the request would have its response wrapped.
+    /// The TTL with which the request would ask for response wrapping.
     #[api(duration)]
     pub wrap_ttl: i64,
     /// Explain for this token instead of the caller's. Needs `sudo`.
@@ -22,16 +22,16 @@ pub struct ExplainRequest<'a> {
 /// Why a request is allowed or denied.
 #[derive(Default, Response)]
 pub struct Explanation {
-    /// The path that was checked, if it differs from the requested one: rules must name this one.
+    /// The path that was checked, if it differs from the requested path. Rules must name the checked path.
     #[api(omit_empty)]
     pub path: Option<String>,
     pub allowed: bool,
     /// The capabilities that the operation needs.
     pub needed: Vec<String>,
-    /// The actions that statements in IAM's language must allow, if such statements have a say.
+    /// The actions that statements in IAM's language must allow, if such statements apply.
     #[api(omit_empty)]
     pub actions: Vec<String>,
-    /// The statements that deny it, or else those that allow it.
+    /// The statements that deny the request, or else those that allow it.
     #[api(omit_empty)]
     pub statements: Vec<ExplainedRule>,
     /// The reason, in one line.
@@ -39,7 +39,7 @@ pub struct Explanation {
     /// The rules for the pattern that decided, from all policies that have it.
     #[api(omit_empty)]
     pub decided_by: Option<ExplainedGrant>,
-    /// A rule to add to a policy of the caller; none if no rule can help, or none is needed.
+    /// A rule that would allow the request if it were added to one of the caller's policies. Absent if no rule can help, or none is needed.
     #[api(omit_empty)]
     pub would_allow: Option<String>,
     /// Less specific rules that match and would grant the request.
@@ -53,7 +53,7 @@ pub struct Explanation {
 /// All rules for one pattern.
 #[derive(Response)]
 pub struct ExplainedGrant {
-    /// With the values of templates.
+    /// The pattern, with the values of its templates filled in.
     pub path: String,
     pub capabilities: Vec<String>,
     pub rules: Vec<ExplainedRule>,
@@ -62,9 +62,9 @@ pub struct ExplainedGrant {
 #[derive(Response)]
 pub struct ExplainedRule {
     pub policy: String,
-    /// As written. Of a statement: its resources.
+    /// The rule's path as it is written, or the resources of a statement.
     pub path: String,
-    /// The number of a statement.
+    /// For a statement in IAM's language: its number in the policy.
     #[api(omit_empty)]
     pub statement: Option<usize>,
     #[api(omit_empty)]

@@ -40,11 +40,11 @@ pub type CapabilitiesByPath = BTreeMap<String, Vec<String>>;
 /// The rules of all of the caller's policies, merged by path.
 #[derive(Response)]
 pub struct ResultantAcl {
-    /// The caller may do everything, so no rules are listed.
+    /// Whether the caller may do everything. If so, no rules are listed.
     pub root: bool,
     #[api(omit_empty)]
     pub exact_paths: Option<BTreeMap<String, ResultantRule>>,
-    /// By the text before the `*`.
+    /// The rules whose paths end in `*`, by the text before the `*`.
     #[api(omit_empty)]
     pub glob_paths: Option<BTreeMap<String, ResultantRule>>,
 }

@@ -9,12 +9,12 @@ use crate::policy::ExplainedRule;
 pub struct PrincipalName {
     /// `user`, `role`, `token role`, `group`, `entity` or `token`.
     pub kind: OneOf<PrincipalKind>,
-    /// Of a token: its accessor.
+    /// The name, or the accessor of a token.
     pub name: String,
     /// The auth mount of a user, a role, or another system's group.
     #[api(omit_empty)]
     pub mount: Option<String>,
-    /// Who has a token, in words.
+    /// For a token: a description of who holds it.
     #[api(omit_empty)]
     pub holder: Option<String>,
 }
@@ -40,10 +40,10 @@ impl PrincipalKind {
 #[derive(Clone, Default, PartialEq, Eq, Response)]
 pub struct CitedRule {
     pub policy: String,
-    /// As written. Of a statement: its resources.
+    /// The rule's path as it is written, or the resources of a statement.
     #[api(omit_empty)]
     pub path: Option<String>,
-    /// The number of a statement.
+    /// For a statement in IAM's language: its number in the policy.
     #[api(omit_empty)]
     pub statement: Option<usize>,
     #[api(omit_empty)]
@@ -77,7 +77,7 @@ pub struct PathAccess {
 /// The members of a response that say how to get its next page.
 #[derive(Default, Response)]
 pub struct PagePosition {
-    /// The rows of all pages.
+    /// The number of rows on all pages.
     pub total: u64,
     /// The value of `after` for the next page. Null on the last one.
     pub next: Option<String>,
@@ -94,13 +94,13 @@ pub struct PrincipalAccess {
 /// What one principal may do at a path, and which rules decide that.
 #[derive(Clone, Response)]
 pub struct AccessVerdict {
-    /// Verbs, such as `read`.
+    /// What the principal may do, such as `read`.
     pub may: Vec<String>,
-    /// Verbs that depend on who logs in with the role, or is in the group.
+    /// What is allowed only for some of the people who log in with the role, or are in the group.
     pub may_if_template_fits: Vec<String>,
-    /// A rule denies at least one verb.
+    /// Whether a rule denies at least one operation.
     pub denied: bool,
-    /// Some of `may` holds only under conditions.
+    /// Whether some operations in `may` are allowed only under conditions.
     pub conditions: bool,
     pub rules: Vec<CitedRule>,
 }
@@ -110,7 +110,7 @@ pub struct AccessVerdict {
 pub struct ReachRequest {
     /// The user, role, group or entity. The query's `path` limits `secrets` to a folder.
     pub path: Deferred<String>,
-    /// Also list the secrets that they can read.
+    /// Also list the secrets that this user, role, group or entity can read.
     #[api(default = false)]
     pub secrets: bool,
 }
@@ -127,7 +127,7 @@ pub struct ReadableSecrets {
     pub secrets: Vec<String>,
     #[api(flatten)]
     pub page: PagePosition,
-    /// Those outside KV.
+    /// The readable secrets outside KV.
     pub other_secrets: Vec<SharedSecret>,
 }
 
@@ -137,7 +137,7 @@ pub struct SharedSecret {
     pub path: String,
     #[api(rename = "type")]
     pub kind: String,
-    /// How to rotate it.
+    /// How to rotate the secret.
     pub advice: Option<String>,
 }
 
@@ -147,7 +147,7 @@ pub struct PrincipalReach {
     pub principal: PrincipalName,
     pub disabled: bool,
     pub policies: Vec<String>,
-    /// Absent if the caller may not list groups.
+    /// The principal's groups. Absent if the caller may not list groups.
     #[api(omit_empty)]
     pub groups: Option<Vec<String>>,
     pub paths: Vec<ReachedPath>,
@@ -157,10 +157,10 @@ pub struct PrincipalReach {
 
 #[derive(Response)]
 pub struct ReachedPath {
-    /// Null if the caller may read none of its policies.
+    /// The path of the rules. Null if the caller may read none of the policies that have them.
     pub path: Option<String>,
     pub capabilities: Vec<String>,
-    /// The capabilities hold only under conditions.
+    /// Whether the capabilities hold only under conditions.
     pub conditions: bool,
     pub rules: Vec<CitedRule>,
 }
@@ -175,11 +175,11 @@ pub struct PolicyDryRunRequest {
 
 #[derive(Response)]
 pub struct PolicyDryRun {
-    /// Those whose rights would change.
+    /// The principals whose rights would change.
     pub principals: Vec<PrincipalChanges>,
     #[api(flatten)]
     pub page: PagePosition,
-    /// How many have the policy.
+    /// How many principals have the policy.
     pub holders: u64,
 }
 
@@ -194,7 +194,7 @@ pub struct PrincipalChanges {
 #[derive(Clone, Default, Response)]
 pub struct RightsChange {
     pub path: String,
-    /// The parts of `path` at which the change is another.
+    /// The parts of `path` at which the rights would change in another way.
     pub except: Vec<String>,
     pub gains: Vec<String>,
     pub loses: Vec<String>,

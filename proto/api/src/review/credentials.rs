@@ -11,9 +11,9 @@ pub type CredentialCounts = BTreeMap<String, u64>;
 #[derive(Default, Response)]
 pub struct CredentialTally {
     pub total: u64,
-    /// By type.
+    /// The number of credentials of each type.
     pub counts: CredentialCounts,
-    /// Only the first, if there are thousands.
+    /// The credentials. If there are thousands, only the first are listed.
     pub credentials: Vec<CredentialSummary>,
 }
 
@@ -22,15 +22,15 @@ pub struct CredentialSummary {
     #[api(rename = "type")]
     pub kind: String,
     pub id: String,
-    /// Empty for the cluster's own types, such as tokens.
+    /// The credential's mount. Empty for the cluster's own types, such as tokens.
     pub mount: String,
     pub description: String,
-    /// The ID of an entity, or empty.
+    /// The ID of the entity that holds the credential. Empty if there is none.
     pub holder: String,
-    /// Null: not recorded.
+    /// Who has created the credential. Null if that is not recorded.
     pub maker: Option<CredentialMaker>,
     pub issue_time: Option<String>,
-    /// Null: never.
+    /// When the credential expires. Null if it never does.
     pub expire_time: Option<String>,
     pub revoked: bool,
 }

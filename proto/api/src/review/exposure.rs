@@ -63,8 +63,9 @@ impl OffboardReport {
         exposures
     }
 
-    /// Returns a secret's current path after a project or an environment was renamed. If another secret was
-    /// moved away from `path`, it is returned unchanged, since a read may have been of either secret.
+    /// Returns a secret's current path after a project or an environment was renamed. `path` is returned
+    /// unchanged if another secret was moved away from it, because a read at that path may have been of either
+    /// secret.
     fn present_path<'a>(&'a self, path: &'a str) -> &'a str {
         let moved = self.moved.as_ref().and_then(|moved| moved.get(path));
         let Some(present) = self.renamed.as_ref().and_then(|renamed| renamed.get(path)) else { return path };

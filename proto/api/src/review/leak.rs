@@ -19,9 +19,9 @@ pub struct LeakRequest {
 
 #[derive(Response)]
 pub struct LeakReport {
-    /// Those that the text stands for.
+    /// The credentials that the given text stands for.
     pub credentials: Vec<LeakedCredential>,
-    /// What was created with them.
+    /// The credentials that were created with the leaked ones.
     pub created: CredentialTally,
     /// What to do, if the cluster cannot end the credential.
     pub advice: Option<String>,
@@ -37,14 +37,14 @@ pub struct LeakedCredential {
     #[api(flatten)]
     pub credential: CredentialSummary,
     pub holder_name: Option<String>,
-    /// The holder's entity is disabled or deleted.
+    /// Whether the holder's entity is disabled or deleted.
     pub holder_disabled: bool,
 }
 
 /// What the credential and its descendants have done.
 #[derive(Response)]
 pub struct LeakActivity {
-    /// Null if no audit log could be searched, as are `has_created` and `has_written`.
+    /// What was read. It, `has_created` and `has_written` are null if no audit log could be searched.
     pub has_read: Option<Vec<AuditSummaryRow>>,
     pub has_created: Option<Vec<AuditSummaryRow>>,
     pub has_written: Option<Vec<AuditSummaryRow>>,
@@ -56,10 +56,10 @@ pub struct LeakActivity {
 
 #[derive(Response)]
 pub struct LeakStatus {
-    /// Whether the credential still works. Null: the cluster cannot know.
+    /// Whether the credential still works. Null if the cluster cannot know.
     pub active: Option<bool>,
-    /// By type, how many this request has ended. Null without `revoke`.
+    /// How many credentials of each type this request has ended. Null without `revoke`.
     pub ended: Option<CredentialCounts>,
-    /// How many are still valid, with those that were created.
+    /// How many credentials are still valid, including those that were created with the leaked ones.
     pub remaining: u64,
 }

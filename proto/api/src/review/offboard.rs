@@ -17,7 +17,7 @@ pub struct OffboardRequest {
     pub revoke_created: bool,
     /// The auth mount of the user that is meant, if several have the name.
     pub mount: Option<String>,
-    /// In a dry run, also list the secrets to rotate. What the person has read needs the right to search the audit logs.
+    /// In a dry run, also list the secrets to rotate. Listing what the person has read needs the right to search the audit logs.
     pub to_rotate: bool,
 }
 
@@ -25,11 +25,11 @@ pub struct OffboardRequest {
 pub struct OffboardReport {
     #[api(flatten)]
     pub belongings: Belongings,
-    /// Secrets in KV.
+    /// The secrets in KV that the person could read.
     pub could_read: Vec<String>,
     #[api(flatten)]
     pub page: PagePosition,
-    /// Secrets outside KV.
+    /// The secrets outside KV that the person could read.
     pub could_read_other: Vec<SharedSecret>,
     /// By path, why the person knows a secret's value. Only on the first page.
     #[api(omit_empty)]
@@ -37,10 +37,10 @@ pub struct OffboardReport {
     /// The present paths of secrets, by their former path. Only in a dry run.
     #[api(omit_empty)]
     pub moved: Option<BTreeMap<String, Vec<String>>>,
-    /// The present paths of secrets, by each path that still leads there after a project or an environment was renamed.
+    /// The present paths of secrets whose project or environment was renamed, by each former path that still leads to them.
     #[api(omit_empty)]
     pub renamed: Option<BTreeMap<String, String>>,
-    /// On request. The most urgent is first. A later page may repeat a path: its first row counts.
+    /// The secrets to rotate, if they were asked for, the most urgent first. If a later page repeats a path, its first row counts.
     #[api(omit_empty)]
     pub to_rotate: Option<Vec<Exposure>>,
     pub dry_run: bool,
@@ -53,7 +53,7 @@ pub struct Exposure {
     pub path: String,
     /// `has read`, `could read`, or a reason from `knows`.
     pub reason: String,
-    /// Null: no read was found.
+    /// The person's reads of the secret. Null if none was found.
     pub reads: Option<ExposureReads>,
     /// How to rotate a secret outside KV, or which keys of a secret are shared.
     pub advice: Option<String>,
@@ -74,9 +74,9 @@ pub struct Belongings {
     #[api(flatten)]
     pub person: PersonSummary,
     pub held: CredentialTally,
-    /// What the person has made for others.
+    /// The credentials that the person has created for others.
     pub created: CredentialTally,
-    /// By type, how many credentials have no recorded holder or maker.
+    /// How many credentials of each type have no recorded holder or maker.
     pub without_maker: Option<CredentialCounts>,
 }
 
@@ -86,7 +86,7 @@ pub struct PersonSummary {
     /// The other IDs that the person has had.
     pub merged_entity_ids: BTreeSet<String>,
     pub entity_name: Option<String>,
-    /// It was deleted before this request.
+    /// Whether the person's entity was deleted before this request.
     pub entity_deleted: bool,
     pub users: Vec<PrincipalName>,
     /// The auth mounts whose provider or roles would let the person in again.
@@ -95,6 +95,6 @@ pub struct PersonSummary {
     #[api(omit_empty)]
     pub blocked_by: Option<Option<String>>,
     pub tokens: usize,
-    /// There are more than `tokens`.
+    /// Whether the person has more tokens than `tokens` counts.
     pub more_tokens: bool,
 }

@@ -27,18 +27,18 @@ pub struct MatchingTokens {
 #[derive(Response)]
 pub struct MatchingToken {
     pub accessor: String,
-    /// Who has it, in words.
+    /// A description of who holds the token.
     pub holder: String,
     pub display_name: String,
     pub entity_id: String,
-    /// With those of its entity and groups.
+    /// The token's policies, including those of its entity and groups.
     pub policies: Vec<String>,
     pub issue_time: String,
-    /// Null: never.
+    /// When the token expires. Null if it never does.
     pub expire_time: Option<String>,
-    /// It ends with the token that created it.
+    /// Whether the token ends with the token that created it.
     pub child: bool,
-    /// Its requests are refused at present.
+    /// Whether the token's requests are refused at present.
     pub suspended: bool,
 }
 
@@ -53,10 +53,10 @@ pub struct RevokeMatchingRequest {
 
 #[derive(Response)]
 pub struct RevokedTokens {
-    /// All matching tokens. Null after the first batch.
+    /// The number of all matching tokens. Null after the first batch.
     pub total: Option<u64>,
     pub revoked: u64,
-    /// If no token matches: the given names that no user, role or entity has, and no deleted entity had.
+    /// If no token matches: the given names that belong to no user, role or entity, and to no deleted entity.
     #[api(omit_empty)]
     pub unknown_names: Vec<String>,
     /// The value of `after` for the next batch. Null after the last one.

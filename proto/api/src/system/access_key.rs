@@ -27,7 +27,7 @@ pub struct AccessKeyRequest {
     /// A public key as PEM. The client then signs with its private key, and gets no secret.
     #[api(bytes_max = PUBLIC_KEY_BYTES_MAX)]
     pub public_key: String,
-    /// The key stands for the caller's token, with its rights and its lifetime.
+    /// Make the key stand for the caller's token, with its rights and its lifetime.
     pub use_own_token: bool,
 }
 
@@ -43,7 +43,7 @@ impl AccessKeyRequest {
 #[derive(Response)]
 pub struct NewAccessKey {
     pub access_key_id: String,
-    /// Unless a public key was given. It is not shown again.
+    /// The key's secret, unless a public key was given. It is not shown again.
     #[api(omit_empty)]
     pub secret_access_key: Option<Zeroizing<String>>,
     pub region: String,
@@ -51,7 +51,7 @@ pub struct NewAccessKey {
     pub role: String,
     pub policies: Vec<String>,
     pub token_accessor: String,
-    /// Null if it never expires.
+    /// When the key expires. Null if it never does.
     pub expire_time: Option<String>,
 }
 
@@ -64,7 +64,7 @@ pub struct AccessKeyInfo {
     pub created_by: Option<String>,
     /// `active`, `disabled` or `revoked`.
     pub status: OneOf<AccessKeyStatus>,
-    /// `None`: it was revoked.
+    /// The token that the key stands for. `None` if the key was revoked.
     #[api(flatten)]
     pub token: Option<AccessKeyToken>,
 }
@@ -93,6 +93,6 @@ pub struct AccessKeyToken {
     pub policies: Vec<String>,
     pub token_accessor: String,
     pub creation_time: String,
-    /// Null if it never expires.
+    /// When the key expires. Null if it never does.
     pub expire_time: Option<String>,
 }

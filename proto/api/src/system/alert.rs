@@ -5,7 +5,7 @@ use zeroize::Zeroizing;
 
 #[derive(Response)]
 pub struct Alerts {
-    /// The newest is first.
+    /// The alerts, the newest first.
     pub alerts: Vec<ListedAlert>,
 }
 
@@ -13,7 +13,7 @@ pub struct Alerts {
 pub struct ListedAlert {
     #[api(flatten)]
     pub details: AlertDetails,
-    /// That of the client's token, if it has no entity.
+    /// The accessor of the client's token, if the client has no entity.
     pub accessor: String,
 }
 
@@ -25,12 +25,12 @@ pub struct AlertDetails {
     pub summary: String,
     pub entity_id: String,
     pub display_name: String,
-    /// How many requests, secrets or addresses, by the rule.
+    /// The number of requests, secrets or addresses, depending on the rule.
     pub count: u64,
-    /// Examples.
+    /// Examples of the paths concerned.
     pub paths: Vec<String>,
     pub networks: Vec<String>,
-    /// One of the requests, to find it in the audit log. Empty if none is known.
+    /// The ID of one of the requests, to find it in the audit log. Empty if none is known.
     pub request_id: String,
     pub first_time: String,
     pub last_time: String,
@@ -38,17 +38,17 @@ pub struct AlertDetails {
 
 #[derive(Response)]
 pub struct ReceiverStatus {
-    /// That of its URL, which may be a secret.
+    /// The host of the receiver's URL. The whole URL is not shown, because it may be a secret.
     pub host: String,
     pub ca_cert: String,
     #[api(omit_empty)]
     pub console_url: Option<String>,
     pub format: String,
     pub topics: Vec<String>,
-    /// The projects and environments of the topic `changes`. Absent: all.
+    /// The projects and environments to which the topic `changes` is limited. Absent if it covers all.
     #[api(omit_empty)]
     pub projects: Vec<String>,
-    /// The number of messages in its queue.
+    /// The number of messages in the receiver's queue.
     pub waiting: usize,
     /// Why the last message was not accepted.
     pub failure: Option<String>,

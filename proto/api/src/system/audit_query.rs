@@ -61,9 +61,9 @@ fn versions(body: &Object, name: &str) -> Result<BTreeMap<String, BTreeSet<u64>>
 pub struct AuditQueryResponse {
     #[api(flatten)]
     pub found: AuditRows,
-    /// The times that each node's files cover.
+    /// The nodes that were searched, each with the period that its files cover.
     pub nodes: Vec<SearchedNode>,
-    /// The nodes that were not searched, or not completely. Without a file device, these are all.
+    /// The nodes that were not searched, or not completely. Without a file device, all nodes are listed.
     pub lacking: Vec<LackingNode>,
     /// The paths that the secrets were moved from, which were searched too.
     pub former_paths: Vec<String>,
@@ -78,23 +78,23 @@ pub struct AuditFileSearch {
     pub found: AuditRows,
     /// Lines that are not audit records.
     pub invalid_lines: u64,
-    /// Whether `by` could be followed to child tokens: a pipe cannot be read twice.
+    /// Whether `by` could be followed to child tokens. That is impossible if the input is a pipe, which cannot be read twice.
     pub followed: bool,
 }
 
 #[derive(Default, Response)]
 pub struct AuditRows {
-    /// Unless a summary was asked for. The oldest is first.
+    /// The requests, the oldest first. Absent if a summary was asked for.
     #[api(omit_empty)]
     pub requests: Option<Vec<AuditRequestRow>>,
-    /// If it was asked for: a row for each secret, version and caller, by the path that `kv get` takes.
+    /// The summary, if one was asked for. It has a row for each secret, version and caller, with the path that `kv get` takes.
     #[api(omit_empty)]
     pub summary: Option<Vec<AuditSummaryRow>>,
-    /// There are more rows than `limit`.
+    /// Whether there are more rows than `limit`.
     pub truncated: bool,
-    /// The entities that `by` was followed to.
+    /// The IDs of the entities that `by` stands for.
     pub entity_ids: BTreeSet<String>,
-    /// Whether the state or a log knows `by`. Null without `by`.
+    /// Whether the cluster or an audit log knows the name in `by`. Null without `by`.
     pub by_known: Option<bool>,
 }
 
@@ -143,9 +143,9 @@ pub struct AuditAccess {
     pub entity_id: Option<String>,
     /// Who holds the token, if it is a child token.
     pub owner: Option<String>,
-    /// As the log has it. Null unless the row is about one token with an accessor.
+    /// The token's accessor as the log has it, hashed. Null unless the row is about one token with an accessor.
     pub accessor_hash: Option<String>,
-    /// Only for callers who may list accessors. Null if it can no longer be told.
+    /// The token's accessor, only for callers who may list accessors. Null if it can no longer be found.
     #[api(omit_empty)]
     pub accessor: Option<Option<String>>,
     /// What to do about the credential that was handed out, if the cluster cannot revoke it.
@@ -169,7 +169,7 @@ pub enum AuditEffect {
 #[derive(Response)]
 pub struct SearchedNode {
     pub name: String,
-    /// Null if it has no records.
+    /// The start of the period that the node's files cover. Null if it has no records.
     pub from: Option<String>,
     pub to: String,
     pub files: u64,

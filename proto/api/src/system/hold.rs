@@ -10,7 +10,7 @@ pub struct HoldStatus {
     /// `cluster` or `mounts`.
     pub scope: OneOf<HoldScope>,
     pub since: String,
-    /// The cluster is a promoted site, not a copy.
+    /// Whether the cluster is a promoted site, and not a copy.
     #[api(omit_empty)]
     pub promoted: bool,
 }
@@ -37,7 +37,7 @@ pub struct HoldDetails {
     pub status: HoldStatus,
     pub reason: String,
     pub waiting: HoldBacklog,
-    /// Their paths, if the scope is `mounts`.
+    /// The paths of the held mounts, if the scope is `mounts`.
     #[api(omit_empty)]
     pub mounts: Option<Vec<String>>,
 }
@@ -47,7 +47,7 @@ pub struct HoldDetails {
 pub struct HoldBacklog {
     pub revocations: u64,
     pub rotations: u64,
-    /// Not all were counted.
+    /// Whether there is more due work than was counted.
     pub more: bool,
 }
 

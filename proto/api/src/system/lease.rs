@@ -49,10 +49,10 @@ pub struct LeaseRevokeRequest {
 pub struct LeaseInfo {
     pub id: String,
     pub issue_time: String,
-    /// Null if it never expires.
+    /// When the lease expires. Null if it never does.
     pub expire_time: Option<String>,
     pub last_renewal: Option<String>,
-    /// Where it was issued.
+    /// The API path at which the lease was issued.
     pub path: String,
     // This is an `Option` because the agent takes `false` for a pending revocation, so a missing member must
     // not read as `false`.
@@ -66,7 +66,7 @@ pub struct LeaseInfo {
 
 #[derive(Response)]
 pub struct FailingResponse {
-    /// The oldest of each kind. The other members count all.
+    /// The oldest failures of each kind of work. The counts also include the failures that are not listed here.
     pub failing: Vec<FailingWork>,
     pub revocations: u64,
     pub rotations: u64,
@@ -78,7 +78,7 @@ pub struct FailingWork {
     /// `revocation`, `rotation` or `password`.
     pub work: OneOf<WorkKind>,
     pub path: String,
-    /// Null for a lease whose record cannot be read.
+    /// Since when the work has been failing. Null for a lease whose record cannot be read.
     pub since: Option<String>,
 }
 

@@ -19,7 +19,7 @@ pub struct MountInfo {
     pub description: String,
     pub external_entropy_access: bool,
     pub local: bool,
-    /// Null for a built-in mount without any.
+    /// The engine's options. Null for a built-in mount that has none.
     pub options: Option<BTreeMap<String, String>>,
     pub plugin_version: String,
     pub running_plugin_version: String,
@@ -46,14 +46,14 @@ pub struct MountConfig {
 
 #[derive(Response)]
 pub struct MountSettings {
-    /// Seconds. 0: the server's.
+    /// The default lifetime in seconds. 0 means the server's setting.
     pub default_lease_ttl: u64,
-    /// Seconds. 0: the server's.
+    /// The longest lifetime in seconds. 0 means the server's setting.
     pub max_lease_ttl: u64,
     pub force_no_cache: bool,
     #[api(omit_empty)]
     pub listing_visibility: OneOf<ListingVisibility>,
-    /// Only for auth mounts.
+    /// The type of tokens that logins get. Only for auth mounts.
     #[api(omit_empty)]
     pub token_type: Option<OneOf<TokenKindSetting>>,
     #[api(omit_empty)]
@@ -68,12 +68,12 @@ pub struct MountSettings {
 
 #[derive(Response)]
 pub struct UserLockout {
-    /// Seconds. 0: the server's.
+    /// The seconds after which wrong passwords are forgotten. 0 means the server's setting.
     pub user_lockout_counter_reset_duration: u64,
     pub user_lockout_disable: bool,
-    /// Seconds. 0: the server's.
+    /// How long a lockout lasts, in seconds. 0 means the server's setting.
     pub user_lockout_duration: u64,
-    /// Wrong passwords in a row. 0: the server's.
+    /// How many wrong passwords in a row lock a user out. 0 means the server's setting.
     pub user_lockout_threshold: u64,
 }
 
@@ -82,7 +82,7 @@ pub struct UserLockout {
 pub struct ServingMount {
     #[api(flatten)]
     pub mount: MountInfo,
-    /// That of an auth mount is without `auth/`.
+    /// The mount's path. For an auth mount, it lacks the prefix `auth/`.
     pub path: String,
 }
 

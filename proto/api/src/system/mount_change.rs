@@ -43,10 +43,10 @@ pub struct TuneRequest {
 #[derive(Default, Request)]
 #[api(client)]
 pub struct MountConfigRequest {
-    /// The lifetime of leases and tokens that get no other. 0: the server's.
+    /// The default lifetime of leases and tokens. 0 means the server's setting.
     #[api(duration, with = default_lease_s)]
     pub default_lease_ttl: Deferred<Option<u64>>,
-    /// The longest lifetime of leases and tokens. 0: the server's.
+    /// The longest lifetime of leases and tokens. 0 means the server's setting.
     #[api(duration, with = max_lease_s)]
     pub max_lease_ttl: Deferred<Option<u64>>,
     /// `unauth` lists the mount for clients without a token.
@@ -83,7 +83,7 @@ pub enum ListingVisibility {
 #[derive(Clone, Request)]
 #[api(client)]
 pub struct UserLockoutRequest {
-    /// Vault takes it only as text.
+    /// How many wrong passwords lock a user out. Vault takes this number only as text.
     pub lockout_threshold: Deferred<Option<i64>>,
     #[api(duration)]
     pub lockout_duration: Deferred<Option<i64>>,
@@ -95,10 +95,10 @@ pub struct UserLockoutRequest {
 #[derive(Request)]
 #[api(client)]
 pub struct RemountRequest {
-    /// The mount's path. That of a login method begins with `auth/`.
+    /// The mount's path. The path of a login method begins with `auth/`.
     #[api(required)]
     pub from: String,
-    /// Its new path.
+    /// The mount's new path.
     #[api(required)]
     pub to: String,
 }

@@ -14,13 +14,13 @@ pub struct ActivityQuery {
     pub since: Option<String>,
     /// The size of the page, up to 500. Default: 50.
     pub limit: Option<u64>,
-    /// The `next` of the page before.
+    /// The value of `next` on the previous page.
     pub after: Option<String>,
 }
 
 #[derive(Response)]
 pub struct ProjectActivity {
-    /// The newest is first.
+    /// The changes, the newest first.
     pub entries: Vec<ActivityEntry>,
     /// The value of `after` for the next page; null on the last.
     pub next: Option<String>,
@@ -29,11 +29,11 @@ pub struct ProjectActivity {
 #[derive(Response)]
 pub struct ActivityEntry {
     pub time: String,
-    /// Null if the author is not recorded.
+    /// The author of the change. Null if the author is not recorded.
     pub by: Option<String>,
     pub kind: OneOf<ActivityKind>,
     pub action: OneOf<ActivityAction>,
-    /// Null for a change of the whole project.
+    /// The environment that has changed. Null for a change of the whole project.
     pub environment: Option<String>,
     /// The name of what has changed. For a secret, its path below the environment.
     pub name: String,
@@ -43,7 +43,7 @@ pub struct ActivityEntry {
     /// The secret's version that was written, deleted or restored.
     #[api(omit_empty)]
     pub version: Option<u64>,
-    /// The keys that differ from the version before. Absent if one of the two is gone, or the keys are hidden from the caller.
+    /// The keys that differ from the version before. Absent if either version is gone, or the keys are hidden from the caller.
     #[api(omit_empty)]
     pub keys: Option<ChangedFields>,
     /// The role that a member or group has got.
@@ -79,8 +79,8 @@ pub enum ActivityAction {
 }
 
 impl ActivityEntry {
-    /// Describes the change for people, without its author, time and environment. `quote` makes a text that
-    /// users have chosen safe for the reader.
+    /// Describes the change for people, without its author, time and environment. `quote` escapes the names
+    /// that users have chosen.
     pub fn describe(&self, quote: impl Fn(&str) -> String) -> String {
         let list = |names: &[String]| Vec::from_iter(names.iter().map(|name| quote(name))).join(", ");
         let name =

@@ -16,7 +16,7 @@ pub struct AccessRequest {
     /// Why the access is needed. The maintainers and the webhook get it.
     #[api(required)]
     pub reason: String,
-    /// How long it lasts from its approval on, at most 24h. Default: 1h.
+    /// How long the access lasts after its approval, at most 24h. Default: 1h.
     #[api(duration)]
     pub ttl: Deferred<Option<u64>>,
     /// Break-glass: get access without approval, and raise an alert.
@@ -56,7 +56,7 @@ pub enum ApprovalState {
 
 #[derive(Response)]
 pub struct ApprovalList {
-    /// The pending ones first, then the newest.
+    /// The requests: first the pending ones, and then the newest.
     pub requests: Vec<ApprovalRow>,
     pub truncated: bool,
 }
@@ -76,9 +76,9 @@ pub struct Approval {
     pub requester: String,
     pub requester_id: String,
     pub creation_time: String,
-    /// Of access, in seconds.
+    /// For a request for access: how long the access lasts, in seconds.
     pub ttl: Option<u32>,
-    /// Those that it changes.
+    /// The secrets that the request changes.
     pub secrets: Vec<String>,
     #[api(omit_empty)]
     pub share: Option<RequestedShare>,
@@ -106,7 +106,7 @@ pub enum ApprovalKind {
 pub struct RequestedShare {
     pub path: String,
     pub remove: bool,
-    /// For the approver. Absent in lists, and once the request is closed.
+    /// A warning for the approver. Absent in lists, and once the request is closed.
     #[api(omit_empty)]
     pub warning: Option<Option<String>>,
 }
@@ -116,7 +116,7 @@ pub struct RequestedShare {
 pub struct ApprovalRow {
     #[api(flatten)]
     pub request: Approval,
-    /// It conflicts with a later change.
+    /// Whether the requested change conflicts with a later change.
     pub stale: bool,
     pub is_mine: bool,
     pub can_approve: bool,
@@ -131,7 +131,7 @@ pub struct ApprovalRow {
 pub struct ApprovalDetails {
     #[api(flatten)]
     pub row: ApprovalRow,
-    /// The maintainers who can approve it. Only while it is pending.
+    /// The maintainers who can approve the request. Only while it is pending.
     #[api(omit_empty)]
     pub approvers: Option<Vec<String>>,
     #[api(omit_empty)]
@@ -151,11 +151,11 @@ pub struct RecordedRead {
     /// The shared keys that were read. Absent: the whole secret was read.
     #[api(omit_empty)]
     pub keys: Vec<String>,
-    /// Null: the mount keeps no versions.
+    /// The version that was read. Null if the mount keeps no versions.
     pub version: Option<u64>,
-    /// Of the first read.
+    /// The time of the first read.
     pub time: String,
-    /// The API path of that read.
+    /// The API path of the first read.
     pub via: String,
     #[api(omit_empty)]
     pub copied_to: Option<BTreeSet<String>>,

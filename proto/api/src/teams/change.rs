@@ -25,9 +25,9 @@ pub struct ChangeRequest<'a> {
     pub dry_run: bool,
     /// Ask for approval instead of writing.
     pub propose: Deferred<bool>,
-    /// Write without approval, and raise an alert. It cannot destroy.
+    /// Write without approval, and raise an alert. Such a change cannot destroy versions.
     pub emergency: bool,
-    /// Required with `propose` and `emergency`.
+    /// Why the change is made. Required with `propose` and `emergency`.
     pub reason: Deferred<String>,
     /// Write even if that locks out a service, or breaks a reference.
     pub force: bool,
@@ -57,13 +57,13 @@ pub struct ChangeResult {
     pub outcome: OneOf<ChangeOutcome>,
     pub needs_approval: bool,
     pub changes: Vec<ChangeRow>,
-    /// The other secrets and the shares that follow a renamed key.
+    /// The other secrets and the shares that are updated to follow a renamed key.
     #[api(omit_empty)]
     pub updated: Vec<String>,
-    /// Who can no longer read after this change. A write needs `force` for that.
+    /// Who can no longer read after this change. If there is anybody, a write needs `force`.
     #[api(omit_empty)]
     pub lockouts: Vec<String>,
-    /// Null unless the change was proposed, or written in an emergency.
+    /// The request for approval. Null unless the change was proposed, or written in an emergency.
     pub request: Option<ApprovalDetails>,
 }
 

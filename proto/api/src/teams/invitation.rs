@@ -19,7 +19,7 @@ pub struct InviteRequest {
     pub role: Option<OneOf<Role>>,
     /// The teams that they join. Only administrators can name teams.
     pub teams: Vec<String>,
-    /// Make them administrators of the cluster, in place of members of projects.
+    /// Make the people administrators of the cluster, instead of members of projects.
     pub administrator: bool,
     /// How long the links work, up to 30 days. Default: 7 days.
     #[api(duration)]
@@ -52,7 +52,7 @@ pub struct InvitationSummary {
     pub expire_time: String,
     /// `open`, `accepted`, `expired` or `suspended`.
     pub state: OneOf<InvitationState>,
-    /// It is a reset link, for an account that exists.
+    /// Whether this is a reset link, for an account that exists.
     pub reset: bool,
 }
 
@@ -72,7 +72,7 @@ pub struct InvitationLink {
     #[api(flatten)]
     pub invitation: InvitationSummary,
     pub code: Zeroizing<String>,
-    /// Without the cluster's address.
+    /// The link, without the cluster's address.
     pub link: Zeroizing<String>,
 }
 
@@ -88,7 +88,7 @@ pub struct ResetRequest {
 pub struct ResetLink {
     #[api(flatten)]
     pub created: InvitationLink,
-    /// By type, the credentials of the person that the reset has not ended.
+    /// How many of the person's credentials of each type the reset has not ended.
     pub still_valid: CredentialCounts,
 }
 

@@ -14,24 +14,24 @@ const GROUP_NAME_BYTES_MAX: usize = 400;
 #[derive(Clone, Request)]
 #[api(client)]
 pub struct ProjectRequest {
-    /// `adopt` takes a folder with secrets. Default: create or update.
+    /// With `adopt`, the project is created from a folder that already has secrets. Default: create or update.
     pub mode: OneOf<ProjectMode>,
     /// What the project is for.
     #[api(bytes_max = DESCRIPTION_BYTES_MAX)]
     pub description: Option<String>,
-    /// The KV v2 mount that has its folder. Default: `secret`.
+    /// The KV v2 mount that has the project's folder. Default: `secret`.
     pub mount: String,
-    /// All of them but previews, in the order of promotion. Default: `dev`, `staging` and `prod`, or those of an adopted folder.
+    /// All environments except previews, in the order of promotion. Default: `dev`, `staging` and `prod`, or those of an adopted folder.
     pub environments: Deferred<Option<Vec<String>>>,
-    /// Further environments. Those that are not production go before the first that is.
+    /// Environments to add. Those that are not production are placed before the first production environment.
     pub add_environments: Deferred<Option<Vec<String>>>,
-    /// The environments whose values only maintainers read. Default: by their names.
+    /// The environments whose values only maintainers read. Default: those whose names suggest production.
     pub production: Deferred<Option<Vec<String>>>,
     /// The environments in which changes need approval. Default: none.
     pub approve_changes: Deferred<Option<Vec<String>>>,
-    /// Who may skip an approval. With `developers-read`, developers may only to read. Default: `maintainers`.
+    /// Who may skip an approval. With `developers-read`, developers may too, but only to read. Default: `maintainers`.
     pub emergency: Option<OneOf<EmergencyRule>>,
-    /// Generate its policies and groups again, also those that were edited.
+    /// Generate the project's policies and groups again, even those that were edited.
     #[api(default = false.into())]
     pub repair: Deferred<bool>,
     /// Show the result, and change nothing.
@@ -80,7 +80,7 @@ pub struct ReleaseNameRequest {
     /// The former name.
     #[api(required)]
     pub name: String,
-    /// The name was an environment's, and not the project's.
+    /// Whether the name belonged to an environment, and not to the project.
     #[api(default = false)]
     pub environment: bool,
     /// Release the name even if that breaks references. For administrators.
@@ -107,7 +107,7 @@ pub struct PreviewRequest {
     pub preview: PreviewName,
     /// The environment to inherit from. Default: the first that is not production, and that the caller may write.
     pub from: Option<String>,
-    /// How long it lasts from now, up to 90 days. Default: 7 days.
+    /// How long the preview lasts from now, up to 90 days. Default: 7 days.
     #[api(duration)]
     pub ttl: Deferred<Option<u64>>,
     /// Fail if the preview does not exist.
@@ -132,11 +132,11 @@ pub struct ProjectList {
 #[derive(Response)]
 pub struct ProjectSummary {
     pub name: String,
-    /// They still lead to the project.
+    /// The project's former names, which still lead to it.
     pub former_names: Vec<String>,
     pub description: String,
     pub mount: String,
-    /// In the order of promotion, and then the previews.
+    /// The environments in the order of promotion, and then the previews.
     pub environments: Vec<ProjectEnvironment>,
     /// Who may skip an approval.
     pub emergency: Option<OneOf<EmergencyRule>>,
@@ -150,19 +150,19 @@ pub struct ProjectSummary {
 #[derive(Response)]
 pub struct ProjectEnvironment {
     pub name: String,
-    /// They still lead to the environment.
+    /// The environment's former names, which still lead to it.
     pub former_names: Vec<String>,
     pub production: bool,
     pub approve_changes: bool,
-    /// Secrets and folders elsewhere that its readers read too.
+    /// The secrets and folders elsewhere that the environment's readers may read too.
     pub shared: Vec<String>,
-    /// Null: it is no preview.
+    /// The details of a preview. Null if the environment is not one.
     pub preview: Option<ProjectPreview>,
 }
 
 #[derive(Response)]
 pub struct ProjectPreview {
-    /// The environment that it inherits from.
+    /// The environment that the preview inherits from.
     pub parent: String,
     pub expire_time: String,
     pub created_by: String,
@@ -177,7 +177,7 @@ pub struct ProjectDetails {
     pub teams: Vec<ProjectTeam>,
     pub services: Vec<ProjectService>,
     pub shared_with: BTreeSet<OutgoingShare>,
-    /// What was changed outside the project, in words.
+    /// Descriptions of the mounts, policies, groups and roles that no longer match what the project has generated.
     pub drift: Vec<String>,
 }
 
@@ -204,9 +204,9 @@ pub struct ProjectMember {
     pub entity_id: String,
     pub role: OneOf<Role>,
     pub disabled: bool,
-    /// Those who let them in, and so might be the same person.
+    /// The maintainers who gave the member their account or role, and so might be the same person.
     pub sponsors: BTreeSet<String>,
-    /// The group that gives them the role. Null: they were added by name.
+    /// The group that gives the member their role. Null if they were added by name.
     pub via: Option<String>,
 }
 
@@ -214,7 +214,7 @@ pub struct ProjectMember {
 pub struct ListedMember {
     #[api(flatten)]
     pub member: ProjectMember,
-    /// Who gave them their present role. Null: not recorded.
+    /// Who gave the member their present role. Null if that is not recorded.
     pub granted_by: Option<String>,
 }
 
@@ -259,7 +259,7 @@ pub struct ShareRequest {
     /// A secret with its mount, one of its keys as `PATH#KEY`, or a folder with a slash at its end.
     #[api(required)]
     pub path: String,
-    /// Stop sharing it.
+    /// Stop sharing the path.
     #[api(default = false)]
     pub remove: bool,
     #[api(flatten)]
@@ -279,7 +279,7 @@ pub struct UnshareRequest {
 #[derive(Request)]
 #[api(client)]
 pub struct ShareGrounds {
-    /// Proposes it, if changes need approval in the environment. The answer then has the request's `id`.
+    /// The reason for proposing the change, if changes need approval in the environment. The answer then has the request's `id`.
     pub reason: Deferred<String>,
     /// With `reason`: skip the approval, and raise an alert.
     pub emergency: Deferred<bool>,
@@ -294,7 +294,7 @@ pub struct OutgoingShare {
     /// The secret or folder, as `shared_with` has it.
     #[api(required)]
     pub path: String,
-    /// Who reads it, as `PROJECT/ENV`.
+    /// The environment that the path is shared with, as `PROJECT/ENV`.
     #[api(required)]
     pub environment: String,
 }
@@ -310,6 +310,6 @@ pub struct SharedPaths {
 pub struct ProposedShare {
     /// Always `proposed`.
     pub outcome: OneOf<ChangeOutcome>,
-    /// Of the request.
+    /// The ID of the request for approval.
     pub id: String,
 }

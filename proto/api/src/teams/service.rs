@@ -12,28 +12,28 @@ const ADDRESS_BYTES_MAX: usize = 1_024;
 #[derive(Request)]
 #[api(client)]
 pub struct AddServiceRequest {
-    /// How it logs in. Default: `approle`.
+    /// How the service logs in. Default: `approle`.
     pub method: OneOf<ServiceMethod>,
     /// The path of the login method. Default: `approle`, `kubernetes`, `github-actions` or `gitlab-ci`.
     pub mount: String,
-    /// The service may also create and change the secrets of its environment.
+    /// Whether the service may also create and change the secrets of its environment.
     pub write: bool,
     /// For `kubernetes`: the namespace of its service account.
     #[api(bytes_max = BOUND_BYTES_MAX)]
     pub namespace: Option<String>,
-    /// For `kubernetes`. Default: the service's name.
+    /// For `kubernetes`: the name of its service account. Default: the service's name.
     #[api(bytes_max = BOUND_BYTES_MAX)]
     pub service_account: Option<String>,
     /// For `github`: `OWNER/NAME`.
     #[api(bytes_max = BOUND_BYTES_MAX)]
     pub repository: Option<String>,
-    /// For `github`: the repository's number. Default: that of the first login.
+    /// For `github`: the repository's number. Default: the number that the first login has.
     #[api(bytes_max = BOUND_BYTES_MAX)]
     pub repository_id: Option<String>,
-    /// For `github`: its owner's number. Default: that of the first login.
+    /// For `github`: the number of the repository's owner. Default: the number that the first login has.
     #[api(bytes_max = BOUND_BYTES_MAX)]
     pub repository_owner_id: Option<String>,
-    /// For `github`: `workflow_run` or `issue_comment`, or both with a comma. For `gitlab`: `merge_request_event`, `parent_pipeline`.
+    /// Further events whose jobs may log in, separated by commas. For `github`: `workflow_run`, `issue_comment`. For `gitlab`: `merge_request_event`, `parent_pipeline`.
     #[api(bytes_max = BOUND_BYTES_MAX)]
     pub allow_events: Option<String>,
     /// For `github` and `gitlab`: only jobs of this branch. Production needs this, a tag, or the platform's environment.
@@ -74,7 +74,7 @@ pub enum ServiceMethod {
 #[derive(Request)]
 #[api(client)]
 pub struct ServiceSecretRequest {
-    /// Its earlier secrets and their tokens stay valid.
+    /// Keep the service's earlier secret IDs and their tokens valid.
     #[api(default = false)]
     pub keep_old: bool,
     #[api(flatten)]
@@ -95,13 +95,13 @@ pub struct ProjectService {
     pub environment: String,
     /// `approle`, `kubernetes`, `github` or `gitlab`.
     pub method: OneOf<ServiceMethod>,
-    /// It may also create and change secrets.
+    /// Whether the service may also create and change secrets.
     pub write: bool,
-    /// Null: its auth mount is gone.
+    /// The path at which the service logs in. Null if its auth mount is gone.
     pub login_path: Option<String>,
-    /// Its role at the auth mount.
+    /// The service's role at the auth mount.
     pub role: String,
-    /// Who may log in as it, by the fields of the request that added it.
+    /// The conditions for logging in as the service, named like the fields of the request that added it.
     pub bound: BTreeMap<String, String>,
     pub created_by: String,
     pub creation_time: String,
@@ -112,13 +112,13 @@ pub struct ProjectService {
 pub struct ServiceSetup {
     #[api(flatten)]
     pub service: ProjectService,
-    /// Only for `approle`.
+    /// The role ID. Only for `approle`.
     #[api(omit_empty)]
     pub role_id: Option<String>,
-    /// Only in the answer that makes it.
+    /// The secret ID. Only in the response to the request that creates it.
     #[api(omit_empty)]
     pub secret_id: Option<Zeroizing<String>>,
-    /// With `secret_id`: its ID in the list of credentials.
+    /// The ID under which `secret_id` appears in the list of credentials.
     #[api(omit_empty)]
     pub credential_id: Option<String>,
     pub instructions: Vec<ServiceInstruction>,
@@ -129,7 +129,7 @@ pub struct ServiceSetup {
 pub struct ServiceInstruction {
     pub tool: String,
     pub title: String,
-    /// Commands or a manifest. It may have the secret ID.
+    /// Commands or a manifest. The text may contain the secret ID.
     pub text: Zeroizing<String>,
 }
 
@@ -138,7 +138,7 @@ pub struct ServiceInstruction {
 pub struct ServiceEnvironment {
     pub project: String,
     pub environment: String,
-    /// Its main secret, with the mount.
+    /// The path of the environment's main secret, with the mount.
     pub path: String,
     /// Earlier names of the project that still lead to it.
     #[api(omit_empty)]
@@ -150,24 +150,24 @@ pub struct ServiceEnvironment {
 
 #[derive(Response)]
 pub struct ServiceCredentials {
-    /// The oldest first.
+    /// The credentials, the oldest first.
     pub credentials: Vec<ServiceCredential>,
 }
 
 #[derive(Response)]
 pub struct ServiceCredential {
-    /// The accessor of its secret ID.
+    /// The accessor of the credential's secret ID.
     pub id: String,
     pub creation_time: String,
-    /// Null: not recorded.
+    /// Who has created the credential. Null if that is not recorded.
     pub created_by: Option<String>,
     /// `in-use`, `idle`, `unused`, `unknown` or `retiring`.
     pub state: OneOf<CredentialState>,
-    /// Its last login, or the last renewal of a valid token. Null: never if it is `unused`, and else not known.
+    /// The time of the last login, or of the last renewal of a valid token. Null if the credential is `unused`, or the time is not known.
     pub last_used_time: Option<String>,
-    /// Valid tokens from its logins.
+    /// The number of valid tokens from the credential's logins.
     pub token_count: usize,
-    /// When the last of them expires, unless it is renewed.
+    /// When the last of these tokens expires, unless it is renewed.
     pub tokens_expire_time: Option<String>,
 }
 
@@ -189,7 +189,7 @@ pub enum CredentialState {
 #[derive(Request)]
 #[api(client)]
 pub struct RetireRequest {
-    /// Also if the credential is in use, or is the last one.
+    /// Retire the credential even if it is in use, or is the last one.
     #[api(default = false)]
     pub force: bool,
 }

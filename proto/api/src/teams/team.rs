@@ -34,7 +34,7 @@ pub struct TeamList {
 pub struct TeamDetails {
     pub name: String,
     pub members: Vec<TeamMember>,
-    /// Only those that the caller may read.
+    /// The team's roles, in those projects that the caller may read.
     pub projects: Vec<TeamRole>,
 }
 
@@ -63,10 +63,10 @@ pub struct ProjectTeam {
 #[derive(Response)]
 pub struct Memberships {
     pub name: String,
-    /// Empty: they have never logged in, and were never added anywhere.
+    /// The ID of the person's entity. Empty if they have never logged in, and were never added anywhere.
     pub entity_id: String,
     pub teams: Vec<String>,
-    /// One for each way in which they have a role. In a project, the highest counts.
+    /// One entry for each way in which the person has a role. Within a project, the highest role counts.
     pub projects: Vec<Membership>,
 }
 
@@ -74,7 +74,7 @@ pub struct Memberships {
 pub struct Membership {
     pub project: String,
     pub role: OneOf<Role>,
-    /// The team that gives the role. If this and `group` are null, they were added by name.
+    /// The team that gives the role. If this and `group` are null, the person was added by name.
     pub team: Option<String>,
     /// Another group that gives the role, such as `oidc/support`.
     pub group: Option<String>,

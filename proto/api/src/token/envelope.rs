@@ -9,9 +9,9 @@ use zeroize::Zeroizing;
 #[derive(Response)]
 pub struct Envelope {
     pub request_id: String,
-    /// Empty: there is nothing to renew or revoke.
+    /// The ID of the lease. Empty if there is nothing to renew or revoke.
     pub lease_id: String,
-    /// In seconds. Without `lease_id`, it says when to read again.
+    /// The lease's lifetime in seconds. Without `lease_id`, it says when to read again.
     pub lease_duration: u64,
     pub renewable: bool,
     pub auth: Option<Auth>,
@@ -22,32 +22,32 @@ pub struct Envelope {
 /// The `auth` of a response that issues or renews a token.
 #[derive(Default, Response)]
 pub struct Auth {
-    /// Empty while a second factor is missing, and after a renewal by accessor.
+    /// The token. Empty while a second factor is missing, and after a renewal by accessor.
     pub client_token: Zeroizing<String>,
     pub accessor: String,
-    /// Those of the token and of its entity. Null while a second factor is missing.
+    /// The policies of the token and of its entity. Null while a second factor is missing.
     pub policies: Option<Vec<String>>,
     #[api(omit_empty)]
     pub token_policies: Vec<String>,
     #[api(omit_empty)]
     pub identity_policies: Vec<String>,
     pub metadata: Option<BTreeMap<String, String>>,
-    /// In seconds. 0: the token never expires.
+    /// The token's lifetime in seconds. 0 if it never expires.
     pub lease_duration: u64,
     pub renewable: bool,
     pub entity_id: String,
     pub token_type: String,
     pub orphan: bool,
-    /// Unless it is null, `sys/mfa/validate` must complete the login.
+    /// The second factors that the login needs. Unless this is null, `sys/mfa/validate` must complete the login.
     pub mfa_requirement: Option<MfaRequirement>,
-    /// 0: no limit.
+    /// How often the token can be used. 0 means no limit.
     pub num_uses: i64,
 }
 
 #[derive(Response)]
 pub struct MfaRequirement {
     pub mfa_request_id: String,
-    /// By the name of the login enforcement. The login must satisfy all.
+    /// The constraints, by the name of their login enforcement. The login must satisfy all.
     pub mfa_constraints: BTreeMap<String, MfaConstraint>,
 }
 
@@ -71,7 +71,7 @@ pub struct MfaChoice {
 pub struct WrapInfo {
     pub token: Zeroizing<String>,
     pub accessor: String,
-    /// In seconds.
+    /// The wrapping token's lifetime, in seconds.
     pub ttl: u64,
     pub creation_time: String,
     pub creation_path: String,

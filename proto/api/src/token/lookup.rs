@@ -17,7 +17,7 @@ pub struct TokenLookup {
     pub display_name: String,
     pub entity_id: String,
     pub meta: Option<BTreeMap<String, String>>,
-    /// The API path that created it.
+    /// The API path that created the token.
     pub path: String,
     #[api(omit_empty)]
     pub role: String,
@@ -30,7 +30,7 @@ pub struct TokenLookup {
     pub external_namespace_policies: Option<BTreeMap<String, Vec<String>>>,
     #[api(omit_empty)]
     pub bound_cidrs: Vec<String>,
-    /// The uses that are left. 0: no limit. -1: this request was the last.
+    /// The uses that are left. 0 means no limit, and -1 that this request was the last.
     pub num_uses: i64,
     /// In Unix seconds.
     pub creation_time: u64,
@@ -38,12 +38,12 @@ pub struct TokenLookup {
     pub creation_ttl: u64,
     #[api(omit_empty)]
     pub issue_time: Option<String>,
-    /// Null: never.
+    /// When the token expires. Null if it never does.
     pub expire_time: Option<String>,
     /// The seconds that are left.
     // The type is signed, because Vault's value is negative between a token's expiry and its revocation.
     pub ttl: i64,
-    /// In seconds. 0: none.
+    /// The lifetime that no renewal extends, in seconds. 0 if there is none.
     pub explicit_max_ttl: u64,
     /// In seconds.
     #[api(omit_empty)]
@@ -55,10 +55,10 @@ pub struct TokenLookup {
     /// In Unix seconds.
     #[api(omit_empty)]
     pub last_renewal_time: Option<u64>,
-    /// Vault or OpenBao has issued it. Only in a lookup by accessor.
+    /// Whether the token was imported from Vault or OpenBao. Only in a lookup by accessor.
     #[api(omit_empty)]
     pub imported: bool,
-    /// The role or user of its login has other policies by now, or is gone. Only in a lookup by the token itself.
+    /// Whether the role or user that the token was issued for has other policies now, or is gone. Only in a lookup by the token itself.
     #[api(omit_empty)]
     pub outdated: bool,
 }

@@ -26,14 +26,14 @@ pub struct TokenCreateRequest {
     /// Each renewal gives this lifetime, without a maximum. Needs `sudo`.
     #[api(duration)]
     pub period: Deferred<i64>,
-    /// The token can be renewed. Default: true.
+    /// Whether the token can be renewed. Default: true.
     pub renewable: Option<bool>,
     /// The number of requests after which the token is revoked. Default: no limit.
     #[api(with = uses)]
     pub num_uses: Option<u64>,
-    /// The token outlives the caller's. Needs `sudo`.
+    /// Create an orphan, which does not end with the caller's token. Needs `sudo`.
     pub no_parent: bool,
-    /// A batch token is not stored, renewed or revoked. Default: `service`.
+    /// The type of the token. A batch token is not stored, renewed or revoked. Default: `service`.
     #[api(rename = "type")]
     pub kind: Option<OneOf<TokenKind>>,
     /// A name for lookups and audit records.

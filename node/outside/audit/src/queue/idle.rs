@@ -16,8 +16,8 @@ thread_local! {
     static TO_WAKE: RefCell<Option<Vec<Arc<Queue>>>> = const { RefCell::new(None) };
 }
 
-/// Wakes the devices that have records of this thread to write. A runtime calls it on each of its threads that has
-/// nothing to do.
+/// Wakes the devices for which this thread has queued records. The runtime calls this function on each thread
+/// that has run out of work.
 pub fn before_sleep() {
     TO_WAKE.with_borrow_mut(|queues| {
         for queue in queues.get_or_insert_default().drain(..) {

@@ -32,7 +32,7 @@ const DOZE: Duration = Duration::from_millis(1);
 /// Replaces [`DOZE`] while records are written in place. Also how long such a write may take before it counts
 /// as hanging.
 pub(super) const WATCH: Duration = Duration::from_millis(20);
-/// How long a busy device gathers records for one sync at most.
+/// The longest time for which a busy device gathers records, so that they share one sync.
 const GATHERING_MAX: Duration = Duration::from_millis(1);
 /// How often a device that gathers records checks whether more have come.
 const GATHERING_STEP: Duration = Duration::from_micros(200);
@@ -131,7 +131,7 @@ pub(super) struct Work {
     pub(super) group: Group,
     /// Reopen the sink before writing the group.
     pub(super) reopen: bool,
-    /// Measure the disk, and give way if it is short of space.
+    /// Measure the disk, and delete old files if it is short of space.
     pub(super) measure: bool,
 }
 
@@ -310,8 +310,8 @@ impl Queue {
         self.waiting.lock().jobs
     }
 
-    /// Whether the writer has been busy with its current work for longer than `limit`. Later requests then
-    /// need not wait in vain as the first one did.
+    /// Whether the writer has been busy with its current work for longer than `limit`. One request has then
+    /// waited in vain, and later requests need not wait at all.
     pub(super) fn is_stuck_for(&self, limit: Duration) -> bool {
         let since = self.busy_since.load(Ordering::Relaxed);
         let limit_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);

@@ -72,7 +72,7 @@ struct Access {
     entity_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     advice: Option<String>,
-    /// `read`, `created` or `wrote`, if the query asks for it.
+    /// `read`, `created` or `wrote`. It is set only if the query groups requests by their effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     effect: Option<String>,
 }
@@ -180,7 +180,7 @@ impl<'q> Findings<'q> {
     fn add_targets(&mut self, log: usize, record: &Record<'_>, is_own_path_selected: bool) {
         let query = self.query;
         for target in &record.references {
-            // A request by a former name must count once, and not under both names.
+            // A request that names a renamed secret by a former path must count once, and not under both paths.
             if target.is_requested && is_own_path_selected {
                 continue;
             }

@@ -103,7 +103,8 @@ impl Folder {
                 pauses.begin_file(first_ns);
             }
 
-            // The last file before `since_ns` is read too, because it may end with its device being disabled.
+            // The last file before `since_ns` is read too. It may end with the request that disabled its
+            // device, which begins a pause in the recording.
             let may_begin_pause = is_unfiltered && file.held.is_none() && coverage.from_ns != since_ns;
             if may_begin_pause || since_ns.is_none_or(|since_ns| since_ns <= modified_ns) {
                 let mut visit = |line: &[u8]| {

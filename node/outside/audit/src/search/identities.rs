@@ -83,12 +83,14 @@ impl Identities {
             }
         }
 
-        // The root token descends from nobody, and may have created very many tokens.
+        // The root token is no person's descendant, and may have created very many tokens. So its creations are
+        // kept only if it is the token that is searched for.
         if !creates_token(&record.request.path) || (auth.display_name == "root" && !has_the_name) {
             return;
         }
 
-        // Remember who created a token or an access key, unless the entity already leads to it.
+        // Remember who created a token or an access key. That is needless for a token that has its creator's
+        // entity, because the search finds it by that entity.
         let text = |names: &[&str]| serde_json::from_slice::<String>(record.member(names)?).ok();
         let child = match record.granted_token() {
             Some(child)

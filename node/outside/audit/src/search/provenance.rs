@@ -1,5 +1,5 @@
-//! Follows a credential through the logs: to its other names, and to all that was made with it. Also follows an object from its
-//! name to its ID and back.
+//! Follows a credential through the logs, to find its other names and everything that was created with it. Also
+//! finds an object's ID from its name, and its name from its ID.
 //!
 //! The logs have only keyed hashes. But the record that issues a credential has the hashes of all its names,
 //! together with the hashes of the credential that made it. One pass over the logs finds what follows from
@@ -40,7 +40,7 @@ const UNWRAP: &str = "sys/wrapping/unwrap";
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Leads {
-    /// The possible names of the credential, in clear.
+    /// The texts that may name the credential, in clear.
     pub own: BTreeSet<String>,
     /// The IDs of the credentials that are known to descend from the credential.
     pub made: BTreeSet<String>,
@@ -59,18 +59,18 @@ pub struct Provenance {
     pub own: BTreeSet<String>,
     /// The hashes of the names of all credentials that descend from the credential.
     pub made: BTreeSet<String>,
-    /// The marks of the objects' names and IDs. See `spelling::mark`.
+    /// The objects' names and IDs, in the hashed form that `spelling::mark` returns.
     pub objects: BTreeSet<String>,
     /// The devices whose hashes these are.
     pub devices: BTreeSet<String>,
     issued: Option<Sighting>,
     last_used: Option<Sighting>,
     addresses: BTreeSet<String>,
-    /// What to do about the credential, if it is of a type that the cluster cannot end.
+    /// What to do about the credential, if the cluster cannot revoke it or has no record of it.
     pub advice: Option<String>,
     /// The latest expiry of a batch token that descends from the credential, in Unix nanoseconds.
     pub batch_until_ns: i64,
-    /// Whether the last pass found hashes that were not among its leads, so that another pass is needed.
+    /// Whether the last pass found hashes that it did not start with, so that another pass is needed.
     pub has_grown: bool,
     /// Whether hashes were dropped because there were too many.
     pub truncated: bool,
@@ -227,7 +227,8 @@ impl Pass {
             provenance.add(|provenance| &mut provenance.own, &token);
         }
 
-        // A client can send any text as a proof, so only success shows that the text was a credential.
+        // A client can send any text as a credential. So a use counts only if the request succeeded, or if the
+        // credential is the token that the server has recognized.
         if provenance.is_own(&used) && (record.has_succeeded() || provenance.is_own(&token)) {
             provenance.last_used = provenance.last_used.take().max(Some(Sighting::new(record)));
             if provenance.addresses.len() < ADDRESSES_MAX {
@@ -241,7 +242,7 @@ impl Pass {
 
         // Find the names of the credential that the response issued, and of its wrapping token.
         let wrapper = record.hashes(salt, &["response", "wrap_info"], ["token", "accessor"]);
-        // Lookups and renewals name credentials too, which their caller has not made.
+        // The responses to lookups and renewals name credentials too, but do not issue them.
         let issues = record.request.path == UNWRAP || issuing.iter().any(|issuing| record.issues(issuing));
         let issued = if is_login {
             token
@@ -256,8 +257,9 @@ impl Pass {
                 record.advice(issuing).or(is_dependent.then_some(DEPENDENT)).map(str::to_owned);
         }
 
-        // The issued names belong to the credential itself, or to a descendant if the request used a known
-        // credential.
+        // If the new names include a name of the credential, all of them belong to the credential itself.
+        // Otherwise they belong to a descendant, provided that the request used the credential or one of its
+        // descendants.
         let descends = used.iter().any(|name| provenance.contains(name)) || provenance.is_own(&wrapper);
         for names in [&wrapper, &issued] {
             if provenance.is_own(names) {

@@ -28,15 +28,16 @@ pub struct Query {
     pub limit: usize,
     /// The entities that `by` stands for.
     pub entity_ids: BTreeSet<String>,
-    /// The hashes of the tokens, or of their accessors, that descend from `by` and have none of these entities.
+    /// The tokens that descend from `by` and have none of the `entity_ids`. Each is given by its hash, or by
+    /// the hash of its accessor.
     pub tokens: BTreeSet<String>,
     /// The accessors of key/value mounts without versions, in which `data/` is a folder like any other.
     pub unversioned: BTreeSet<String>,
     /// The marks (see `spelling::mark`) of all names and IDs of the objects that `paths` name.
     pub objects: BTreeSet<String>,
     pub issuing: Vec<Issuing>,
-    /// Whether a summary has only the requests that read, created or wrote something, and says which they
-    /// did.
+    /// Whether a summary is limited to the requests that read, created or wrote something. Each row then says
+    /// which of the three its requests did.
     pub by_effect: bool,
 }
 
@@ -68,7 +69,8 @@ impl Query {
         if paths.len() > PATHS_MAX {
             return Err(Error::invalid(format!("a query has at most {PATHS_MAX} paths: name their folder")));
         }
-        // An unset variable in a script must not look like a person who did nothing.
+        // Refuse an empty name. It may come from an unset variable in a script, and an empty result would
+        // suggest that the person did nothing.
         if by.as_ref().is_some_and(String::is_empty) {
             return Err(Error::invalid("by is empty: name a user, a role, an entity or a credential"));
         }

@@ -18,7 +18,8 @@ use super::query::{Issuing, nanoseconds};
 /// The routes that copy a secret's values. The secret's path follows the route.
 const COPYING_ROUTES: [&str; 3] = ["sys/secrets/copy/", "sys/secrets/move/", RESTORING_ROUTE];
 const RESTORING_ROUTE: &str = "sys/storage/raft/snapshot-part/";
-/// The other routes that are followed by the path of a secret. They do not count as reads of its values.
+/// The other routes whose path ends in the path of a secret. Requests to them do not count as reads of its
+/// values.
 const OTHER_ROUTES: [&str; 7] = [
     "sys/secrets/diff/",
     "sys/trash/restore/",

@@ -52,8 +52,8 @@ pub(super) fn mark(salt: &Salt, family: &str, name: &str) -> String {
     format!("{family} {}", ensure_hashed(salt, name))
 }
 
-/// Returns the marks of the objects that a request is about, and whether all these marks permanently name one
-/// and the same object.
+/// Returns the marks of the objects that a request is about. Also returns whether all these marks name the same
+/// object, and always will.
 pub(super) fn marks(salt: &Salt, record: &Record<'_>) -> (Vec<String>, bool) {
     let path = &*record.request.path;
     if record.is_of_kv() {

@@ -60,8 +60,8 @@ impl Filter {
         }
     }
 
-    /// Whether the filter would select the request if it had been made to any name of `path`. The whole
-    /// filter is tried for each name, so a further name never makes a device lose a record.
+    /// Whether the filter would select the request if it had been made to any name of `path`. The whole filter
+    /// is tried for each name, so a further name can only add records to a device.
     pub fn selects_at(&self, properties: &[String; 4], path: &ResolvedPath<'_>) -> bool {
         let [mount_point, mount_type, operation, _] = properties.each_ref().map(String::as_str);
         let (mount_point, mount_type) =

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 /// Headers that belong to the connection, and are not for operators to set.
 const CONNECTION_HEADERS: [&str; 4] = ["connection", "content-length", "host", "transfer-encoding"];
-/// Prefixes by which OpenBao would read the value from elsewhere.
+/// Prefixes that tell OpenBao to read a header's value from a file or a variable.
 const REFERENCE_PREFIXES: [&str; 2] = ["file://", "env://"];
 const FORM: &str = "headers must be a JSON object, such as {\"Authorization\": \"Bearer ...\"}, with a \
                     string or a list of strings for each name";

@@ -23,8 +23,8 @@ pub use self::syslog::SyslogSender;
 
 /// How long a request waits for a device by default, in milliseconds.
 const LIMIT_MS: u64 = 2_000;
-/// The default for a file device. It is longer, because a record may have to wait for a slow sync that is
-/// under way, and then for its own sync.
+/// The default time limit of a file device, in milliseconds. It is longer, because a record may have to wait
+/// for a slow sync that is under way, and then for its own sync.
 const FILE_LIMIT_MS: u64 = 5_000;
 const LIMIT_MS_MAX: u64 = 60_000;
 /// Longest name of a device, in bytes.
@@ -33,9 +33,9 @@ const NAME_BYTES_MAX: usize = 64;
 const DEVICES_MAX: usize = 16;
 /// The name of the device that `audit_file` sets up.
 const FILE_DEVICE: &str = "file";
-/// The folder of the audit logs in the data directory, unless another one is named.
+/// The default folder of the audit logs, inside the data directory.
 const FOLDER: &str = "audit";
-/// Permissions of an audit file: for its owner alone, or readable by its group too.
+/// The default permissions of an audit file, for its owner alone. `GROUP_MODE` lets its group read it too.
 pub const FILE_MODE: u32 = 0o600;
 pub const GROUP_MODE: u32 = 0o640;
 
@@ -186,7 +186,7 @@ impl Authorities {
 #[serde(deny_unknown_fields)]
 pub struct DeviceSection {
     pub r#type: Type,
-    /// By default the name of the type.
+    /// The device's name. The default is the name of its type.
     pub name: Option<String>,
     /// A file's name in the audit folder, or `/dev/stdout`.
     pub path: Option<String>,

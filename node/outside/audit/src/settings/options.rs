@@ -46,7 +46,7 @@ const FIXED: [(&str, &[&str], &str); 6] = [
 ];
 
 /// The fixed options for which Vault's manual recommends other values. A client that sets such a value gets a
-/// warning instead of an error. The option is ignored, so the records still hide as much.
+/// warning instead of an error. The value is ignored, so the records reveal no more than usual.
 const TOLERATED: [&str; 3] = ["hmac_accessor", "elide_list_responses", "skip_test"];
 
 /// Lists the options of a type of device, for an error message.

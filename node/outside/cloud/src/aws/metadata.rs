@@ -16,8 +16,8 @@ const CONTAINER_HOSTS: [&str; 3] = ["169.254.170.2", "169.254.170.23", "[fd00:ec
 const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 
-/// Whether the instance has given credentials before. If so, its silence is an outage, and not a sign that
-/// this machine is outside EC2.
+/// Whether the instance's metadata service has given credentials before. If so, its silence is an outage, and
+/// not a sign that this machine is outside EC2.
 static HAS_ROLE: AtomicBool = AtomicBool::new(false);
 
 fn container_url(variables: &Variables) -> Result<Option<Url>, Error> {

@@ -71,7 +71,8 @@ pub struct Options {
     pub keys: Option<Credentials>,
     pub credentials_file: Option<PathBuf>,
     pub profile: Option<String>,
-    /// A role to assume with the web identity, or else with the credentials that are found.
+    /// A role to assume. It is assumed with the web identity if there is one, and otherwise with the
+    /// credentials that are found.
     pub role_arn: Option<String>,
     pub role_session_name: Option<String>,
     pub web_identity_token_file: Option<String>,
@@ -120,8 +121,8 @@ impl Chain {
         let role = sts::Role { arn, session_name: self.options.role_session_name.clone(), external_id: None };
         match &self.options.web_identity_token_file {
             Some(file) => self.sts().assume_with_web_identity(&role, "web_identity_token_file", file).await,
-            // The web identity already yields this role. To assume itself, the role would need a trust policy
-            // that allows it.
+            // The web identity already yields this role, so it is not assumed again. To assume itself, the role
+            // would need a trust policy that allows that.
             None if self.web_identity().is_some_and(|(own, _)| own.arn == role.arn) => self.find().await,
             None => self.sts().assume(&role, &self.find().await?.0).await,
         }

@@ -90,7 +90,8 @@ impl Profiles {
             let value = |key| self.value(&name, key);
             let arn = value("role_arn");
 
-            // A source's own keys come before its role, so that a profile can be its own source.
+            // In a `source_profile`, its own keys take precedence over its role, so that a profile can be its
+            // own source.
             let is_source = !roles.is_empty();
             if let Some(keys) = self.keys(&name)?
                 && (arn.is_none() || is_source)

@@ -206,8 +206,9 @@ impl Client {
 }
 
 impl Request {
-    /// Like [`Client::send`], but for rare requests. Each gets a client of its own, so that it reads its
-    /// certificates anew. Only operators see these errors, so they name the server's address.
+    /// Like [`Client::send`], but for rare requests. Each request gets a client of its own, so that the
+    /// certificate files are read anew. Only operators see the errors of such requests, so the errors name the
+    /// server's address.
     pub async fn send(mut self) -> Result<Answer, Error> {
         self.origin = Some(self.url.origin().ascii_serialization());
         let mut settings = Settings {
@@ -219,8 +220,9 @@ impl Request {
         if let Some(name) = self.tls.server_name.take()
             && self.url.scheme() == "https"
         {
-            // The handshake takes its server name from the URL, so the URL gets that name. No proxy is used,
-            // because it would connect to that name.
+            // The handshake takes its server name from the URL. So the configured name goes into the URL, and
+            // the connection is made to the original host. No proxy is used, because a proxy would connect to
+            // the name in the URL.
             settings.host = self.url.host_str().map(str::to_owned);
             settings.is_direct = true;
             self.headers.push(("host".to_owned(), authority(&self.url).to_owned().into()));
@@ -236,8 +238,8 @@ impl Request {
     }
 }
 
-/// A resolver that falls back to a host's last known address while no name server answers. It holds
-/// [`Settings::host`].
+/// A resolver that falls back to a host's last known address while no name server answers. Its field is
+/// [`Settings::host`]: if that is set, it is looked up instead of the URL's host.
 struct Resolver(Option<String>);
 
 impl Resolve for Resolver {

@@ -1,4 +1,5 @@
-//! The HTTP client for all other servers: clouds, identity providers, stores, collectors, and the member that a node joins by.
+//! The HTTP client for all other servers: clouds, identity providers, stores, collectors, and the member
+//! through which a node joins.
 //!
 //! ```text
 //! Request -> Client -> proxy: directly, or through which? -> Answer or Error -> retry: again, and when?

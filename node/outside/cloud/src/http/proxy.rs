@@ -12,9 +12,9 @@ use url::Url;
 
 use crate::{Error, Variables};
 
-/// Hosts that never go through a proxy. They mean this machine, its metadata service or its Kubernetes
-/// cluster, and a proxy would take them for its own. Besides, secrets may go to loopback addresses in clear
-/// only because they never leave the machine.
+/// Hosts that never go through a proxy. They stand for this machine, its metadata service or its Kubernetes
+/// cluster, and a proxy would connect to its own instead. Besides, secrets may go to loopback addresses in
+/// clear only because they never leave the machine.
 const ALWAYS_DIRECT: &str = "localhost,0.0.0.0/8,127.0.0.0/8,::/127,169.254.0.0/16,fe80::/10,\
     100.100.100.200,168.63.129.16,fd00:ec2::/32,fd20:ce::254,metadata,metadata.google.internal,\
     kubernetes.default,kubernetes.default.svc,kubernetes.default.svc.cluster.local";
@@ -26,8 +26,8 @@ pub fn disable_proxies() {
     IS_DISABLED.store(true, Ordering::Relaxed);
 }
 
-/// The configured proxies, of which the default has none. It has no `Debug`, because a proxy's URL may hold a
-/// password.
+/// The configured proxies. The default value has none. The type has no `Debug`, because a proxy's URL may hold
+/// a password.
 #[derive(Default)]
 pub struct Proxies {
     http: Option<Result<Url, Error>>,

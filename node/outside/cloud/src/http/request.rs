@@ -14,7 +14,7 @@ use crate::Error;
 
 /// How often a request is repeated, by default.
 pub const RETRIES: u32 = 3;
-/// A bound for answers that are larger than a token or a key.
+/// A size limit for responses that are larger than a token or a key, in bytes.
 pub const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 const LIMIT: Duration = Duration::from_secs(8);
@@ -49,8 +49,8 @@ impl Request {
         Self {
             server,
             origin: None,
-            // PUT does not count, because an attempt that arrives late could bring back what was revoked
-            // since.
+            // PUT does not count as idempotent, because an attempt that arrives late could bring back what was
+            // revoked since.
             is_idempotent: method.is_safe() || method == Method::DELETE,
             method,
             url,
@@ -136,8 +136,8 @@ impl Request {
         Self { is_for_metadata: true, ..self }
     }
 
-    /// Makes this the PUT that opens a session with AWS's metadata service. Its time limit is short, because
-    /// the response is lost if it exceeds the hop limit.
+    /// Makes this the PUT that opens a session with AWS's metadata service. Its time limit is short, because no
+    /// response arrives if the caller is beyond the instance's hop limit, as a container may be.
     pub(crate) fn for_metadata_session(self) -> Self {
         Self { method: Method::PUT, limit: METADATA_CONNECT_LIMIT, ..self.for_metadata() }
     }

@@ -19,7 +19,8 @@ const GOOGLE_THROTTLING: [&str; 2] = ["rateLimitExceeded", "userRateLimitExceede
 /// reported soon.
 const RECONNECTS_MAX: u32 = 2;
 const PAUSE_MAX: Duration = Duration::from_secs(20);
-/// With less time than this, another attempt would only replace the server's reason by a timeout.
+/// The least remaining time for which another attempt is made. A shorter attempt would only replace the
+/// server's error by a timeout.
 const ATTEMPT_MIN: Duration = Duration::from_millis(500);
 
 impl Answer {
@@ -59,8 +60,8 @@ impl Answer {
     }
 }
 
-/// The retry state of one request. `Client` keeps its own, and the type is public for callers that must sign
-/// each attempt anew.
+/// The retry state of one request. `Client` uses it internally. The type is public for callers that retry by
+/// themselves, because they must sign each attempt anew.
 pub struct Backoff {
     retries: u32,
     reconnects: u32,

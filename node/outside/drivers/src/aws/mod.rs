@@ -38,7 +38,8 @@ const DENIED: &str = "AccessDenied";
 const KEY_REFUSED: [&str; 2] = ["InvalidClientTokenId", "SignatureDoesNotMatch"];
 /// The pause before a request is repeated. IAM takes seconds until a change is visible everywhere.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The time that is still left when waiting ends, so that the last response is reported instead of a timeout.
+/// Waiting for IAM ends this long before the deadline, so that the last response is reported instead of a
+/// timeout.
 const TIME_KEPT: Duration = Duration::from_secs(3);
 /// The parameter that asks for the largest page of a list. IAM may end a page sooner.
 const PAGE_SIZE: (&str, &str) = ("MaxItems", "1000");
@@ -83,8 +84,8 @@ const ACCESS: &[Attachment] = &[
         parameter: "GroupName",
     },
 ];
-/// Credentials that users may have created for themselves. Removing them needs more rights, so they are
-/// looked for only if they keep the user from being deleted.
+/// Credentials that users may have created for themselves. Removing them needs more rights, so they are looked
+/// for only if `DeleteUser` fails with a conflict.
 const OTHER_CREDENTIALS: &[Attachment] = &[
     Attachment {
         list_action: "ListMFADevices",
@@ -200,8 +201,8 @@ impl Aws {
         // AWS's own libraries encode a space in a form as `+`.
         let form = format!("{form}&Version={version}").replace("%20", "+");
 
-        // Two requests must not be repeated: a second access key would belong to nobody, and an MFA code is
-        // valid only once. No other request gives access by arriving twice or late.
+        // Two requests must not be repeated. `CreateAccessKey` would leave a second key that nobody knows of,
+        // and an MFA code is valid only once. No other request gives access by arriving twice or late.
         let is_once_only = action == "CreateAccessKey" || form.contains("&TokenCode=");
         let request =
             Request::post("the server", self.url.clone(), "application/x-www-form-urlencoded", form)
@@ -324,8 +325,8 @@ impl Aws {
                 }
                 self.ask("DeleteUser", &user, deadline).await?;
             }
-            // An earlier attempt may have deleted the user. Then the list, which was just allowed, now fails
-            // too.
+            // The deletion got no answer, but may have succeeded. Listing the user's keys was allowed a moment
+            // ago, so the user counts as gone if that is refused now.
             Err(fault) if fault.error.is_unanswered => {
                 let listed = self.ask("ListAccessKeys", &user, deadline).await;
                 let is_gone = listed.is_err_and(|fault| [GONE, DENIED].contains(&fault.code.as_str()));
@@ -335,9 +336,9 @@ impl Aws {
             Ok(_) => {}
         }
 
-        // IAM has confirmed the deletion, so only a response that still shows the user counts against it. A
-        // later attempt might not find out: a deleted user has no path, so a policy that is limited to a path
-        // denies all requests about them.
+        // IAM has confirmed the deletion. Wait until it stops showing the user, and take any error to mean that
+        // they are gone. An error must not fail the change, because a retry might fare no better: a deleted
+        // user has no path, so a policy that is limited to a path denies all requests about them.
         while self.ask("ListAccessKeys", &user, deadline - PAUSE).await.is_ok() {
             if !pause_if_time_left(deadline).await {
                 return Err("the user was deleted, and IAM still shows them".into());

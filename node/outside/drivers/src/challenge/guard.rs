@@ -16,7 +16,8 @@ static LOCAL: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
         .map(|range| range.parse().expect("these are networks"))
         .collect()
 });
-/// The first 96 bits of the addresses that a NAT64 gateway translates to the IPv4 address in their last 32 (RFC 6052).
+/// The first 96 bits of NAT64 addresses (RFC 6052). A gateway translates such an address to the IPv4 address in
+/// its last 32 bits.
 const NAT64: u128 = 0x0064_ff9b_0000_0000_0000_0000;
 
 /// Whether the probe may connect to `address`.
@@ -30,8 +31,8 @@ pub fn allows(probe: &Probe, address: IpAddr) -> bool {
     let has_address = |range: &&IpNet| range.contains(&address);
     let mut permitting = probe.permitted.iter().filter(has_address);
     let is_permitted = match LOCAL.iter().find(has_address) {
-        // A local address must be permitted by a range inside its local range, so `0.0.0.0/0` does not open
-        // this machine.
+        // An address in one of the `LOCAL` ranges is allowed only by a permitted range that lies inside that
+        // local range. So permitting `0.0.0.0/0` does not open this machine.
         Some(local) => permitting.any(|range| local.contains(range)),
         None => probe.permitted.is_empty() || permitting.next().is_some(),
     };

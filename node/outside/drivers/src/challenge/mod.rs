@@ -32,8 +32,8 @@ use tokio_rustls::TlsConnector;
 const HTTP_PORT: u16 = 80;
 const TLS_PORT: u16 = 443;
 const ALPN: &[u8] = b"acme-tls/1";
-/// The most concurrent probes for strangers, which are ACME accounts without a binding or a certificate.
-/// Other accounts have a separate limit of the same size.
+/// The most concurrent probes for *strangers*: ACME accounts that have neither an external account binding nor
+/// a certificate. Other accounts have a separate limit of the same size.
 const AT_ONCE_MAX: usize = 64;
 const REDIRECTS_MAX: usize = 10;
 /// The most addresses of a host that are tried, for each address family.

@@ -1,5 +1,8 @@
-//! Runs external requests, which decisions need: sends them to other servers, and caches the responses that
-//! are the same for all clients.
+//! Sends the requests to other servers that the rules need for a decision, and caches the responses that are
+//! the same for all clients.
+//!
+//! Two kinds of request are cached: a *document* is fetched from a URL, as a provider's keys are, and a
+//! *question* is posted to one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -38,21 +41,21 @@ const WAITING_MAX: usize = 512;
 const LIMIT: Duration = Duration::from_secs(10);
 /// How long a server may take to return a document of which a usable copy is cached.
 const LIMIT_BESIDE_COPY: Duration = Duration::from_secs(2);
-/// The part of a request's time that external requests must leave over: the request must still be decided and
-/// committed.
+/// The time that an external request leaves before the client's deadline, because the client's request must
+/// still be decided and committed.
 const TIME_LEFT: Duration = Duration::from_secs(1);
-/// The time before a deadline that a request needs for the other server to get all of `LIMIT`.
+/// How much time a client's request must have left, so that the other server gets all of `LIMIT`.
 pub const OWN_TIME: Duration = LIMIT.saturating_add(TIME_LEFT);
 /// How long a cached document is used without being read again.
 const FRESH: Duration = Duration::from_secs(5 * 60);
-/// How long a cached document is used while its server does not answer. It limits how long a key is trusted
-/// that the server no longer publishes.
+/// How long a cached document is used while its server does not answer. This limits how long a key stays
+/// trusted after the server has stopped publishing it.
 const USABLE: Duration = Duration::from_secs(60 * 60);
 /// The shortest time between two reads of a document that lacks something, such as a key. It bounds the reads
 /// that a client can cause by making up key IDs.
 const ANEW_PAUSE: Duration = Duration::from_secs(10);
-/// How soon a server that did not answer is asked again. The pause spares requests that wait for the same
-/// answer from each waiting for a timeout in turn.
+/// How soon a server that did not answer is asked again. Without this pause, requests that need the same
+/// document would each wait for a timeout, one after another.
 const FAILED_PAUSE: Duration = Duration::from_secs(1);
 /// The shortest time between two logged failures, because unauthenticated clients can cause failures by
 /// logging in.
@@ -240,19 +243,21 @@ impl ExternalClient {
         let outcome = match (self.ask(external, limit, retries).await, usable.as_ref()) {
             (Ok(outcome), _) => Arc::new(outcome),
             (Err(_), Some(usable)) => return Ok(Arc::clone(usable)),
-            // This server's permits are all taken, so it counts as not answering: the caller may ask another,
-            // or do without. An overload of this node as a whole must not be blamed on the server.
+            // All permits for this server are taken, so it counts as not answering: the caller may ask another
+            // server, or do without. If the permits of the whole node are taken instead, the server is not to
+            // blame.
             (Err(_), None) if !is_document && self.concurrency.is_server_at_limit(&external.url) => {
                 return Ok(timeout_outcome());
             }
             (Err(overloaded), None) => return Err(overloaded),
         };
 
-        // The outcome is dated when it arrived, so that requests that have waited meanwhile do not ask again
-        // at once.
+        // The outcome gets the time of its arrival, and not of the request. Otherwise it could already be out
+        // of date for the requests that have waited for it.
         let now = now + asked.elapsed();
         let mut copies = document.copies.lock();
-        // The first fetch does not count as reading anew, because there was no copy that could lack anything.
+        // The first fetch does not start `ANEW_PAUSE`, because there was no cached copy that could have lacked
+        // anything.
         if anew && copies.kept.is_some() {
             copies.read_anew = Some(now);
         }
@@ -326,8 +331,8 @@ impl ExternalClient {
     ) -> Result<ExternalResult, Overloaded> {
         let began = Instant::now();
         let deadline = began + limit;
-        // A request that can be made only once is not sent when there is hardly any time left for the
-        // response.
+        // A request that may have an effect must get its permit within half of the time. It is not sent when
+        // there is hardly any time left for the response.
         let permit_by = if external.is_private() { began + limit / 2 } else { deadline };
         let _permit = self.concurrency.wait(&external.url, permit_by).await.ok_or(Overloaded)?;
         Ok(self.send(external, limit.saturating_sub(began.elapsed()).min(LIMIT), retries).await)

@@ -32,7 +32,7 @@ use self::message::{BIND_DONE, EXTENDED_DONE, Response, SEARCH_DONE};
 const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 /// The most searches that are sent before their responses are read.
 const SEARCHES_AT_ONCE_MAX: usize = 16;
-/// How long a server that has failed is tried only after the others.
+/// For this long after a failure, a server is tried only after the other servers.
 const DEMOTED: Duration = Duration::from_secs(5 * 60);
 /// The result codes `busy` and `unavailable`: another server may do better.
 const OUT_OF_SERVICE: [u32; 2] = [51, 52];
@@ -287,9 +287,9 @@ impl Connection {
         while !pending.is_empty() {
             let (id, response) = self.receive().await?;
             if matches!(&response, Response::Done { code, .. } if id == 0 || OUT_OF_SERVICE.contains(code)) {
-                // Only `ResourceBusy` lets a login move on to another server. That is wrong after a notice of
-                // disconnection (ID 0), which does not say what has become of the operation, and after a
-                // bind, which has had an effect.
+                // Only `ResourceBusy` lets a login move on to another server. That must not happen in two
+                // cases. A notice of disconnection (ID 0) does not say what has become of the operation. And a
+                // bind that was answered has had an effect already.
                 let kind =
                     if id == 0 || self.is_bound { io::ErrorKind::Other } else { io::ErrorKind::ResourceBusy };
                 return Err(io::Error::new(kind, "it is busy or shutting down"));

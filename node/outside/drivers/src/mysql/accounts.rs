@@ -79,7 +79,7 @@ impl MySql {
         }
 
         match made {
-            // The statements name a user who was dropped before.
+            // The statements have failed only because the user was dropped before, which is no error.
             Err(error)
                 if left.names.is_empty() && (error.code == NO_ACCOUNT || NO_GRANT.contains(&error.code)) =>
             {

@@ -139,8 +139,8 @@ impl MySql {
             return Err("the deadline passed before the operation could begin".into());
         }
 
-        // The guard overflows if the server's clock is past the deadline, and the error keeps the statement
-        // after it from being executed.
+        // A guard query comes before the statement. It fails with a numeric overflow if the server's clock is
+        // past the deadline, and that error keeps the statement from being executed.
         let until_s = self.clock.at(deadline);
         let guarded = Zeroizing::new(format!(
             "SELECT EXP(IF(UNIX_TIMESTAMP() > {until_s:.0}, 10000, 0));\n{statement}"

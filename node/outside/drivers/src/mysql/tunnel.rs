@@ -26,7 +26,7 @@ use zeroize::Zeroizing;
 
 /// `CLIENT_SSL`, in the second byte of the capabilities.
 const TLS_FLAG: u8 = 0x08;
-/// A request for TLS is the beginning of a login, up to the user's name.
+/// The size of a request for TLS, which is the part of a login packet before the user's name.
 const TLS_REQUEST_BYTES: usize = 32;
 const LOGIN_PACKET_BYTES_MAX: usize = 64 * 1024;
 const OK: u8 = 0x00;
@@ -107,7 +107,8 @@ async fn run(
             let (number, payload) = read_packet(&mut from_server).await?;
             write_packet(&mut to_library, number.wrapping_sub(1), &payload).await?;
             if matches!(payload.first(), Some(&(OK | ERROR))) {
-                // Servers close abruptly after a refusal, which must not hide it.
+                // Servers close the connection abruptly after refusing a login. That error is ignored, so that
+                // the library reports the refusal instead.
                 let _closed = tokio::io::copy(&mut from_server, &mut to_library).await;
                 return io::Result::Ok(());
             }

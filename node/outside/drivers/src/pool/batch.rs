@@ -65,7 +65,8 @@ impl Pool {
             turn = self.batcher.turn.lock() => turn,
         };
 
-        // Lets changes that were started together join this batch, even if no other is running.
+        // Let changes that were started together join this batch. Without this yield, the first of them would
+        // run alone.
         yield_now().await;
         loop {
             match made.try_recv() {
@@ -83,8 +84,8 @@ impl Pool {
             let mut waiting = self.batcher.waiting.lock();
             // Drop the changes that have run out of time, because nobody waits for them.
             waiting.retain(|waiting| !waiting.done.is_closed());
-            // In one batch, either all users are dropped by the statements of their roles, or all by the
-            // driver's.
+            // A batch is of one kind: either its users are dropped by the statements of their roles, or by the
+            // driver's own statements.
             let first_kind = waiting.first().map(|first| first.statements.is_empty());
             let is_same_kind = |change: &mut Waiting| Some(change.statements.is_empty()) == first_kind;
             waiting.extract_if(.., is_same_kind).take(BATCH_MAX).collect()

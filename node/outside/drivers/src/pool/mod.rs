@@ -132,8 +132,8 @@ impl ExternalExecutor for PooledExecutor {
         self.pools.lock().retain(|_, pool| {
             let mut idle = pool.idle.lock();
             idle.retain(|idle| idle.used.elapsed() < IDLE_MAX);
-            // A pool that a change still uses must stay, or a second one would exceed the limit of
-            // connections.
+            // A pool that a change still uses must stay. Otherwise a second pool would be created, and the two
+            // together could exceed the limit of connections.
             !idle.is_empty() || Arc::strong_count(pool) > 1
         });
     }
@@ -178,7 +178,8 @@ impl PooledExecutor {
     }
 
     /// Returns the pool for a system's current settings. A pool with earlier settings is closed once nobody
-    /// uses it. A trial login only needs a permit, so any pool of that system will do.
+    /// uses it. A login that only tests a password needs no pooled session, so it uses the system's pool
+    /// whatever its settings are.
     fn pool_for(&self, change: &ExternalChange) -> Arc<Pool> {
         let system = &change.system;
         let mut pools = self.pools.lock();
@@ -294,8 +295,8 @@ impl Pool {
 
         let connected = open(system, login, &self.pod_dir).await;
 
-        // A verdict on a trial password says nothing about the system, so it does not mark the system as
-        // down.
+        // If the system has accepted or refused a password that is only tested, it is reachable, and is not
+        // marked as down.
         *self.down.lock() = match &connected {
             Err(error) if login != Login::Trial || error.verdict == Verdict::Unknown => {
                 Some(Down { message: error.message.clone(), try_again: Instant::now() + DOWN_PAUSE })

@@ -22,7 +22,7 @@ use x509_parser::parse_x509_certificate;
 
 use crate::bounded::Bounded;
 
-/// Makes the TLS sessions of one system.
+/// Makes the TLS sessions to the servers of one database connection.
 pub struct Channels(Arc<ClientConfig>);
 
 pub struct Handshake {

@@ -139,8 +139,9 @@ impl PostgreSql {
         }
         if statements.is_empty() || made.is_err() {
             let _taken = self.execute_for_roles(TAKE_RIGHTS, &roles, deadline).await?;
-            // Try the sessions again. The administrator cannot be granted a role that is a member of the
-            // administrator's own, as these roles may have been until now.
+            // Try again to end the sessions. For that, the administrator must be granted these roles, which is
+            // impossible while they are members of the administrator's own role. Those memberships are revoked
+            // now.
             has_sessions = has_sessions && self.end_sessions(&roles, deadline).await?;
         }
         if statements.is_empty() {
@@ -153,7 +154,7 @@ impl PostgreSql {
         let left = if roles.is_empty() { Vec::new() } else { self.roles(users).await? };
         let can_log_in = left.iter().any(|role| role.has_login && !role.has_expired);
         match made {
-            // The statements name a user who was dropped before.
+            // The statements have failed only because the user was dropped before, which is no error.
             Err(refusal)
                 if users.len() == 1 && left.is_empty() && refusal.code == SqlState::UNDEFINED_OBJECT =>
             {

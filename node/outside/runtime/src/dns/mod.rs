@@ -28,7 +28,7 @@ const LOOKUP_PATIENCE: Duration = Duration::from_millis(100);
 /// How long the result of a lookup is reused before the name is looked up again.
 const LOOKUP_FRESH: Duration = Duration::from_secs(1);
 /// How long the running attempts may stay unanswered before the next address is tried in parallel (RFC 8305,
-/// 5). Also the delay before the same address is tried again, because the kernel retransmits a lost first
+/// 5). The same address is also tried again after this delay, because the kernel would retransmit a lost first
 /// packet only after a second.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Maximum number of names that are remembered.
@@ -89,8 +89,8 @@ impl Names {
         hosts.iter().filter_map(|(host, state)| Some((host.clone(), state.reached?))).collect()
     }
 
-    /// Whether the last lookup of `authority` ("host:port") has failed. If so, starts another lookup, because
-    /// none would be made while a connection works.
+    /// Whether the last lookup of `authority` ("host:port") has failed. If so, starts another lookup. Otherwise
+    /// the failure would never be cleared, because no lookup is made while a connection works.
     pub fn is_failing(&self, authority: &str) -> bool {
         let Ok((host, _)) = host_and_port(authority) else { return false };
         let is_failing = self.hosts.lock().get(host).is_some_and(|state| state.failing);
@@ -153,8 +153,8 @@ impl Names {
         Ok(established)
     }
 
-    /// Whether a connection to the address at which `authority` was reached last is refused within `limit`,
-    /// which shows that no process listens there. Makes no lookup.
+    /// Whether connecting to `authority` is refused within `limit`, which shows that no process listens there.
+    /// Uses the address that was reached last, and makes no lookup.
     pub async fn is_refused(&self, authority: &str, limit: Duration) -> bool {
         let Ok((host, port)) = host_and_port(authority) else { return false };
         let known = || self.hosts.lock().get(host)?.known().first().copied();
