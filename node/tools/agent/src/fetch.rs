@@ -59,7 +59,8 @@ impl Fetched {
         let VersionedSecret { metadata, .. } = lenient(&self.response["data"]);
         let mut versions = Vec::from_iter(self.version(query, metadata.version));
 
-        // In KV version 1, `metadata` would be a field that any writer can choose.
+        // Only KV version 2 has real metadata. In version 1, any writer could forge it with a field called
+        // `metadata`.
         let is_kv2_data = self.secret_path.path.ends_with(&format!("/data/{}", self.secret_path.key));
         if !is_kv2_data {
             return versions;
@@ -123,8 +124,8 @@ impl Fetched {
                 let kind = if outlives_token { cache::Kind::Certificate } else { cache::Kind::Issued };
                 Answer { kind, revocable, ..answer }
             }
-            // Reading a CRL needs no permission, so a policy may reveal only the events below `cert/`. The
-            // answer therefore watches `cert/crls` too.
+            // Reading a CRL needs no permission, so the token's policies may not cover its path, and may reveal
+            // only the events below `cert/`. The answer therefore watches `cert/crls` too.
             Query::Read { .. } if self.response["data"]["crl"].is_string() => {
                 let path = &self.secret_path.path;
                 let mount_crls = path.rsplit_once("/issuer/").map(|(mount, _)| format!("{mount}/cert/crls"));
@@ -250,7 +251,7 @@ async fn read(client: &Client, query: &Query, secret_path: &SecretPath) -> Resul
         && is_encrypted(data)
     {
         let decrypted = client.decrypt_data(key, data).await;
-        // A missing key must not look like a secret that is gone.
+        // A missing transit key must not look like a secret that is gone.
         let fault = |error| Fault {
             paths: vec![path.clone()],
             refusal: None,
@@ -298,7 +299,8 @@ async fn certificate(
 
     let now = SystemTime::now();
     let left = certificate.time_left(Timestamp::now());
-    // Certificates are backdated, so a short-lived one may be past the threshold when it is issued.
+    // Certificates are backdated, so a short-lived one may already be due for replacement when it is issued. It
+    // is then used for half of its remaining time.
     let refresh_after = good_for(&certificate).unwrap_or(left / 2);
     let mut revocable = Revocable::from_x509(path, &certificate, now + refresh_after);
     if let Some(revocable) = &mut revocable {

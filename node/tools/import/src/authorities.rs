@@ -1,5 +1,5 @@
-//! Imports PKI and SSH mounts. Only storage has the private keys of their issuers. A running server returns
-//! only the public parts.
+//! Imports PKI and SSH mounts. The private keys of their issuers can be imported only from storage, because a
+//! running server returns only the public parts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -199,8 +199,9 @@ async fn pki_from_storage(importer: &mut Importer, mount: &Mount, folder: &Folde
     // Revocations go first, so that the target never treats a revoked certificate as valid, even briefly.
     send_credentials(importer, folder, "revoked certificates", certificates::revoked(folder)).await?;
 
-    // The source may not have published its last revocations in a CRL. Adding their count makes the item
-    // change even then, so that it is imported again.
+    // The source may not have published its last revocations in a CRL, so its CRL numbers may be unchanged. The
+    // count of revocations is added to each item, so that a new revocation still makes the item be imported
+    // again.
     let revoked = folder.store.keys(&folder.key("revoked/")).count();
     for item in &mut crl_numbers {
         item.fields["revocations"] = revoked.into();
@@ -283,7 +284,8 @@ async fn import_issuer(
         );
         let is_written = importer.send("certificates of issuers", &item, import).await?;
         here = importer.or_skip(&item, find().await)?;
-        // A dry run has not written the issuer. But the issuer would keep its ID, so its settings can follow.
+        // A dry run has not written the issuer. But a real import would keep its ID, so the next steps can go
+        // on with that ID.
         if is_written && importer.is_dry_run {
             here = Some(Issuer { issuer_id: there.issuer_id.clone(), ..Issuer::default() });
         }

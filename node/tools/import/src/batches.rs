@@ -124,8 +124,8 @@ impl Batches {
         Self { in_flight_max: 1, ..self }
     }
 
-    /// Lets `-overwrite` replace the items, and lets an item that was removed be imported again. Credentials
-    /// must allow neither.
+    /// Lets `-overwrite` replace the items, and lets an item that was removed be imported again. Do not call
+    /// this for credentials such as tokens, which must stay revoked.
     pub fn overwritable(self) -> Self {
         Self { is_overwritable: true, ..self }
     }
@@ -186,9 +186,9 @@ impl Batches {
         Ok(())
     }
 
-    /// Predicts the results of a batch. The cluster says how each item compares with its data. But it lacks
-    /// what earlier steps would have written, such as a mount or a token's parent. So for items that are new
-    /// to the cluster, the throwaway node's results are used.
+    /// Predicts the results of a batch. The cluster says how each item compares with its data. But the cluster
+    /// lacks what earlier steps would have written, such as a mount or a token's parent. So for items that are
+    /// new to it, the results of the dry run's first pass are used, which has imported into a throwaway node.
     async fn dry_run(
         &self,
         importer: &mut Importer,
@@ -284,7 +284,7 @@ impl Batches {
     }
 }
 
-/// Returns the key under which a dry run learns that an item has ended.
+/// Returns the key under which the first pass of a dry run tells the second that an item has ended.
 fn ended_key(path: &str, id: &str) -> Refused {
     Refused::Ignored(format!("{path} {id}"))
 }

@@ -91,8 +91,8 @@ pub async fn make_room(
     importer.sweep(&format!("{}{noun}/", folder.path)).await
 }
 
-/// Sends the names and defaults of issuers. The item lists the `failed` issuers and keys, so that it changes,
-/// and is imported again, once these arrive after all.
+/// Sends the names and defaults of issuers. The item also lists the `failed` issuers and keys. So once a later
+/// import brings one of them, the item changes, and is imported again.
 pub async fn send_names(
     importer: &mut Importer,
     folder: &Folder,
@@ -110,8 +110,8 @@ pub async fn import_totp_keys(importer: &mut Importer, mount: &Mount) -> Result<
     }
 }
 
-/// Reports the mounts that are held after an import from storage. The target holds a mount itself, in the
-/// transaction that gives the mount due work.
+/// Reports the mounts that are held after an import from storage. The importer sets no hold: the target does,
+/// in the transaction that gives the mount its first due work.
 pub async fn note_hold(importer: &mut Importer) -> Result<(), Failure> {
     if !importer.is_stored() {
         return Ok(());

@@ -46,7 +46,8 @@ impl From<Error> for ImportError {
         match (error.outcome(), error.refusal()) {
             (Outcome::Refused(ErrorCode::Rehearsal), _) => Self::Item(Cause::Untried),
             (Outcome::Refused(_), Some(refusal)) => Self::item(reason(refusal)),
-            // The import has waited already, so the limit is one that this item cannot pass, such as a quota of leases.
+            // The import has already waited for rate limits. So this limit will not go away, as with a quota of
+            // leases.
             (_, Some(refusal)) if refusal.code().kind() == ErrorKind::RateLimited => {
                 Self::item(reason(refusal))
             }

@@ -1,4 +1,7 @@
-//! Tracks which restrictions were not imported, and who is affected.
+//! Tracks the *gaps* of an import: the restrictions that were not imported, and who is affected.
+//!
+//! People who would get more rights because of a gap may be *held back*. They get the policy [`HELD_BACK`],
+//! with which nobody can log in.
 
 use std::collections::BTreeSet;
 
@@ -11,23 +14,24 @@ use crate::stored::fields::to_list;
 /// Restrictions of the source that are missing at the target, so that a login could get more rights than before.
 #[derive(Default)]
 pub struct Gaps {
-    /// Whether a policy or group is missing that any login might lead to.
+    /// Whether a policy or group is missing that could apply to any login.
     pub is_everywhere: bool,
-    /// The source's accessors of the mounts at which a login would not lead to its entity.
+    /// The source's accessors of the mounts where a login would not get the same entity and restrictions as at
+    /// the source.
     pub accessors: BTreeSet<String>,
     /// The source's accessors of mounts that are not imported, if their aliases could not be created.
     pub without_aliases: BTreeSet<String>,
     /// The names of the policies that mean something else at the target than at the source.
     pub policies: BTreeSet<String>,
-    /// The subset of `policies` that was selected, but that no import has brought. People who have one of
-    /// these are held back.
+    /// Those `policies` that were selected, but that neither this nor an earlier import has written. People who
+    /// have one of these are held back.
     pub missing_policies: BTreeSet<String>,
     /// The IDs of the entities that lack a restriction.
     pub entities: BTreeSet<String>,
     /// The aliases of `entities`, each as the source's accessor and the name in lower case.
     pub aliases: BTreeSet<(String, String)>,
-    /// The aliases whose logins lack a restriction but would not be refused by the cluster. They come from
-    /// `aliases` and from external groups.
+    /// The aliases whose logins lack a restriction, and are not held back. They come from `aliases` and from
+    /// external groups.
     pub open_aliases: BTreeSet<(String, String)>,
     /// The paths of the roles and users that were not imported.
     pub roles: BTreeSet<String>,
@@ -53,7 +57,7 @@ pub fn is_held_back(policies: &Value) -> bool {
     texts(policies).any(|name| name == HELD_BACK)
 }
 
-/// Adds [`HELD_BACK`] to a list of policies, and drops the names for which the list would be refused.
+/// Adds [`HELD_BACK`] to a list of policies. Also drops the names that would make the target refuse the list.
 pub fn hold_back(policies: &mut Value) {
     let list = to_list(policies);
     let names = BTreeSet::from_iter(

@@ -91,7 +91,8 @@ pub async fn import(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failur
         let mut new = item.fields.clone();
         new["member_entity_ids"] = entity_ids.into();
 
-        // Mute the cluster's warnings: it is no news that new people get the rights of their groups.
+        // Mute the cluster's warnings if the group and its members are all new. It would only warn that they
+        // get the group's rights.
         let writer = importer.mute(item.target.is_none() && has_only_new);
         let outcome = write(importer, ids, &mut item, "groups", new).await?;
         importer.writer = writer;
@@ -115,8 +116,8 @@ pub async fn import(importer: &mut Importer, ids: &mut Ids) -> Result<(), Failur
     Ok(())
 }
 
-/// Reports an entity that was offboarded at the target, and returns whether it was. Its aliases are still
-/// sent, so that the cluster also blocks the ones that it did not know.
+/// Returns whether an entity was offboarded at the target, and reports it if so. Its aliases are still sent, so
+/// that the cluster also blocks those that it did not know of.
 async fn keep_out(
     importer: &mut Importer,
     ids: &Ids,
@@ -294,8 +295,8 @@ async fn import_alias(
     let class = owner.class;
     let name = json!(source.name);
 
-    // If the owner has an alias at this mount, update it. An entity from an old release can have several at
-    // one mount, so the owner's other aliases do not count.
+    // If the owner has an alias at this mount, update that alias. An entity from an old release can have
+    // several aliases at one mount, so an alias that matches another one of the source is not updated.
     let is_sibling = |alias: &Alias| {
         alias.id != source.id && owner.source.aliases.iter().any(|other| other.id == alias.id)
     };

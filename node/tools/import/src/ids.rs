@@ -88,7 +88,7 @@ async fn read_both(
     ])
 }
 
-/// Returns the accessor of each mount, with its path and type as its name.
+/// Returns the accessor of each mount, and a name that consists of the mount's path and type.
 fn mount_places(table: &Value) -> impl Iterator<Item = (String, String)> {
     mount_entries(table)
         .into_iter()
@@ -100,7 +100,7 @@ fn names(list: &IdentityList) -> impl Iterator<Item = (String, String)> {
     list.key_info.iter().map(|(id, info)| (id.clone(), info.name.to_lowercase()))
 }
 
-/// Returns the ID of each alias, with the target's accessor and the login name as its name.
+/// Returns the ID of each alias, and a name that consists of the target's accessor and the login name.
 fn aliases(entities: &IdentityList, ids: &Ids) -> impl Iterator<Item = (String, String)> {
     entities.key_info.values().flat_map(|entity| &entity.aliases).map(|alias| {
         let name = format!("{} {}", ids.translate(alias.accessor()), alias.name().to_lowercase());

@@ -149,7 +149,7 @@ async fn from_storage(importer: &mut Importer, gone: Vec<mount_paths::Gone>) -> 
 async fn from_server(importer: &mut Importer, from: &Client) -> Result<(), Failure> {
     check_servers(from, &importer.to).await?;
     let imported = import_all(importer).await;
-    // Report the holders even after a failure, because the people imported so far can log in.
+    // Report who should be held back even after a failure, because the people imported so far can log in.
     let reported = report_holders(importer).await;
     imported.and(reported)?;
     remainder::report_server(importer).await

@@ -84,8 +84,8 @@ pub fn texts(list: &Value) -> impl Iterator<Item = &str> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
-/// Returns the items of a list as this server stores them: strings are trimmed, and blank ones are dropped.
-/// The server refuses a list whose blank items are a restriction.
+/// Returns the items of a list as this server stores them: strings are trimmed, and blank ones are dropped. If
+/// dropping them would lift a restriction, the server refuses the list instead.
 pub fn trimmed_items(list: &[Value]) -> impl Iterator<Item = Value> {
     let trimmed =
         list.iter().map(|item| item.as_str().map_or_else(|| item.clone(), |text| text.trim().into()));

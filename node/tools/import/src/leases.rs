@@ -12,13 +12,13 @@ use crate::removal::Removal;
 use crate::stored::Fate;
 use crate::stored::tokens::{LEASES, Lease, Token, TokenStore, duration_ms, is_lease_of_token, time_ms};
 
-/// Vault's index of leases by token. Below it is each token's name, and below that one record with the ID of
-/// each of the token's leases.
+/// Vault's index of leases by token. It has a folder for each token's hashed name, with one record for each of
+/// the token's leases. The record holds the lease's ID.
 const BY_TOKEN: &str = "sys/expire/token/";
 /// The fields by which `leaked` finds a lease. The rest of a lease's response, such as a private key, is not
 /// sent.
 const SECRETS: [&str; 3] = ["password", "secret_key", "service_account_token"];
-/// Maximum number of batch tokens' leases whose parents are looked up in one scan of the index.
+/// Maximum number of leases of batch tokens that are collected before the index is scanned for their owners.
 const WAITING_MAX: usize = 10_000;
 
 pub async fn import(importer: &mut Importer, source: &TokenStore) -> Result<(), Failure> {
@@ -42,8 +42,8 @@ pub async fn import(importer: &mut Importer, source: &TokenStore) -> Result<(), 
         let mut item = item(id, &lease, &record["data"]);
         let token = &lease.client_token;
         if token.starts_with("b.") || token.starts_with("hvb.") {
-            // Vault lets no renewal outlast the batch token. That token's expiry is only in its text, so the
-            // lease becomes non-renewable.
+            // In Vault, no renewal may extend the lease beyond the batch token's expiry. That expiry is stored
+            // only in the token itself, so it is unknown here, and the lease becomes non-renewable.
             item.body["renewable"] = false.into();
             waiting.insert(id.to_owned(), item);
         } else {
@@ -123,8 +123,8 @@ fn item(id: &str, lease: &Lease, response: &Value) -> Item {
 /// Makes a lease end with the token that holds it.
 fn set_owner(item: &mut Item, owner: Option<Token>) {
     let Some(owner) = owner else { return };
-    // A root token never leaves this machine, so its hashed name is sent instead. That matches no token at
-    // the target, so only the expiry time has an effect.
+    // A root token must not leave this machine, so its hashed name is sent instead. That name matches no token
+    // at the target, so the lease ends only by its own expiry.
     item.body["token"] = if owner.is_root() { owner.name.as_str() } else { owner.entry.id.as_str() }.into();
     item.body["token_expires_ms"] = owner.expires_ms().into();
 }

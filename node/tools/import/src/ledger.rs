@@ -35,7 +35,8 @@ pub struct Ledger {
 pub struct Balance(BTreeMap<(Fate, String), (u64, String)>);
 
 impl Ledger {
-    /// Records the fate of a storage key, unless a greater one is recorded already.
+    /// Records the fate of a storage key, unless one that comes later in the order of [`Fate`] is recorded
+    /// already.
     pub fn note(&mut self, store: &Store, key: &str, fate: Fate) -> Result<(), Failure> {
         let Some(position) = store.position(key)?.map(|position| position as usize) else { return Ok(()) };
         self.noted.resize(store.count() as usize, 0);

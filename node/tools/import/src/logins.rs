@@ -74,8 +74,8 @@ const ALL: [MethodPaths; 9] = [
 ];
 const ENFORCEMENTS: &str = "identity/mfa/login-enforcement";
 
-/// Secret settings that responses omit. Each pair is a field which shows that the secret is set, and the
-/// secret's field.
+/// Secret settings that responses omit. Each pair has a visible field whose presence implies the secret, and
+/// the secret's own field.
 const SECRET_SETTINGS: [(&str, &str); 4] = [
     ("binddn", "bindpass"),
     ("oidc_client_id", "oidc_client_secret"),
@@ -152,8 +152,8 @@ pub async fn import(importer: &mut Importer, mount: &Mount) -> Result<(), Failur
 
     let mut has_gap = has_gap(&importer.gaps, mount);
     for path in paths.settings {
-        // Missing settings are a gap only for these methods. The others allow no logins without their
-        // settings.
+        // Missing settings could give a login more rights only with these three methods. The other methods
+        // allow no logins without their settings.
         let is_reliable = import_settings(importer, mount, path).await?;
         has_gap |= !is_reliable && matches!(mount.kind.as_str(), "aws" | "cert" | "gcp");
     }
@@ -307,8 +307,8 @@ async fn import_entries(
         let is_restricted = has_gap
             || (!is_held_back && lacks_policy(gaps, &source))
             || (has_one_alias_per_entry(mount) && gaps.aliases.contains(&alias));
-        // An entry that the target has is still updated, since the source may have taken rights away. But it
-        // must not newly get a policy that means something else.
+        // An entry that the target has is still updated, since the source may have taken rights away. But the
+        // update must not be the first to give it a policy that means something else at the target.
         let may_stay =
             target.is_some_and(|target| !lacks_policy(gaps, &source) || lacks_policy(gaps, &target));
         let outcome = if !is_restricted || may_stay {
@@ -364,8 +364,8 @@ fn skip_offboarded(importer: &mut Importer, mount: &Mount, folder: &str, names: 
     }
 }
 
-/// Imports an LDAP or GitHub mount. Its settings alone let people in, and a group may bring a policy that
-/// denies. So the settings come last.
+/// Imports an LDAP or GitHub mount. Its settings come last, because they alone let people log in. The mappings
+/// of groups must be there by then, since they may add a policy that denies something.
 async fn import_directory(
     importer: &mut Importer,
     mount: &Mount,
@@ -498,7 +498,8 @@ async fn import_crls(importer: &mut Importer, mount: &Mount) -> Result<bool, Fai
 
 /// Imports one revocation list. Returns whether the target has it.
 async fn import_crl(importer: &mut Importer, path: &str) -> Result<bool, Failure> {
-    // Offer the list, so that the sweep does not delete it from the target if it can no longer be imported.
+    // Mark the list as still present at the source. So the target keeps its copy, even if the list can no
+    // longer be imported.
     importer.offer(path, path);
     let Some(crl) = importer.read_if_selected(path).await?.as_ref().map(lenient::<Crl>) else {
         return Ok(routed::read_target(importer, path).await?.is_some());
@@ -577,7 +578,8 @@ async fn import_entry(
         return Ok(outcome);
     }
 
-    // Mute the cluster's warnings: it is no news that a new role gets the rights of its entity.
+    // Mute the cluster's warnings for a new role. It would only warn that the role gets the rights of its
+    // entity.
     let writer = importer.mute(is_new);
     let has_id = import_role_id(importer, method, path, &role, is_new).await;
     importer.writer = writer;
@@ -585,7 +587,8 @@ async fn import_entry(
         return Ok(outcome);
     }
 
-    // With another role ID, the role's logins would not find their entity.
+    // A new GCP role that did not get the source's ID is deleted again, because its logins would not find their
+    // entity.
     if method == "gcp" && is_new && importer.is_stored() {
         importer.attempt(Request::delete(path)).await?;
         importer.withdraw(path);
@@ -595,7 +598,7 @@ async fn import_entry(
 }
 
 /// Imports a role's ID, which is the name of its alias. This overwrites the ID that the target has generated
-/// for a new role. Returns whether the role has the source's ID, or has had it.
+/// for a new role. Returns whether the role has the source's ID, or had it before an operator changed it.
 async fn import_role_id(
     importer: &mut Importer,
     method: &str,

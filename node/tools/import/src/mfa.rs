@@ -103,7 +103,8 @@ fn selected_mounts(folder: &Folder, rule: &Enforcement) -> Vec<String> {
     selected.map(|mount| mount.accessor.clone()).collect()
 }
 
-/// Records the mounts of an enforcement that the target lacks as gaps, so that their logins are not imported.
+/// Handles an enforcement that the target lacks: records its mounts as gaps, so that their roles and users are
+/// not imported.
 fn keep_out(importer: &mut Importer, folder: &Folder, rule: &Enforcement, why: &str) {
     importer.gaps.accessors.extend(selected_mounts(folder, rule));
     if importer.selection.overlaps("auth") {
@@ -155,8 +156,8 @@ async fn import_enforcement(
     Ok(Routed::new("login enforcements", &path, &source, request).put(importer).await? == Outcome::Same)
 }
 
-/// Imports the secrets of TOTP devices. It goes by the entities' enrolments, because the key of a destroyed
-/// secret may still be stored.
+/// Imports the secrets of TOTP devices. They are found through the entities' enrolments, because storage may
+/// still hold a secret that was destroyed.
 async fn import_seeds(importer: &mut Importer, folder: &Folder, methods: &[Method]) -> Result<(), Failure> {
     let mut batches = Batches::new("second factors", "identity/import/mfa-secrets").overwritable();
     for bucket in identity::entities(folder) {

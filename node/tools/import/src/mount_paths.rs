@@ -162,8 +162,8 @@ pub async fn remove(importer: &mut Importer, gone: Vec<Gone>) -> Result<(), Fail
         }
 
         let choose = |_: &Importer, mut item: Note| {
-            // Credentials are revoked in any case, because a token may be listed under a mount without ending
-            // with it.
+            // Disabling the mount has removed its items. Credentials are still revoked one by one, because a
+            // token may be listed under a mount without ending with it.
             if !is_shared && !item.is_final {
                 item.removal = Removal::None;
             }

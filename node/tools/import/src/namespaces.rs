@@ -1,4 +1,5 @@
-//! Keeps namespaces apart in a cluster that has none: their policies are confined, and they share no policy or mount with others.
+//! Keeps imported namespaces apart, although the target has no namespaces. A namespace's policies are limited
+//! to its own paths, and it shares no policy or mount with another.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -146,8 +147,8 @@ async fn has_holders(importer: &Importer, path: &str) -> Result<bool, Failure> {
     }
 }
 
-/// Reports the policies that reach into a namespace's mounts from outside. At the source, the paths of these
-/// mounts began with the namespace's name.
+/// Reports the policies from outside a namespace that grant access to its mounts. They did not at the source,
+/// where the paths of these mounts began with the namespace's name.
 pub async fn report_reach(importer: &mut Importer, mounts: [&[Mount]; 2]) -> Result<(), Failure> {
     let mut owners = importer.claims.clone();
     if let Some(namespace) = importer.namespace() {

@@ -1,5 +1,5 @@
-//! The people who were offboarded at the target, and whom it therefore keeps out of imports. The report names
-//! them, and their absence holds nobody else back.
+//! The people who were offboarded at the target, which therefore refuses to import them again. The report names
+//! them. Their absence does not count as a missing restriction for anybody else.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -147,8 +147,8 @@ async fn import_key(importer: &mut Importer, name: &str, path: &str, source: Val
         return importer.put_over(is_built_in, "OIDC keys", path, settings).await.map(drop);
     }
 
-    // A key at the target that is the built-in one, or has the source's settings, may be replaced without
-    // `-overwrite`, because its key pairs at the target go on verifying.
+    // A key at the target may be replaced without `-overwrite` if it is the built-in key, or has the source's
+    // settings. That is harmless, because its earlier public keys stay valid for verifying.
     let is_default = importer
         .read_target(path)
         .await?
@@ -219,7 +219,7 @@ async fn import_provider(
     let setting: IssuerSetting = lenient(&source);
     let address = setting.url().split_once(ISSUER_PATH).map_or("", |(address, _)| address);
 
-    // A response does not say whether the issuer was set. If it was not, it is the server's own address.
+    // A response always has an issuer, even if none was set: it then shows the server's own address.
     let Some(from) = importer.source().client().cloned() else { return Ok(()) };
     let leader = from.send(Request::get("sys/leader")).await;
     let is_own = from.addresses().iter().any(|own| own.trim_end_matches('/') == address)

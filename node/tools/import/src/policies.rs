@@ -45,7 +45,8 @@ pub async fn import(
                 continue;
             }
 
-            // A policy with an invalid name is no general gap: its holders are refused or held back one by one.
+            // A missing policy with an invalid name does not block all logins. Its holders are refused or held
+            // back one by one.
             let is_sound = import_acl(importer, &path, ids, None).await?;
             if !is_sound && policy_name::is_valid(&name) {
                 importer.gaps.is_everywhere = true;
@@ -116,8 +117,8 @@ fn writable(policy: &Value) -> Value {
     body.into()
 }
 
-/// Imports an ACL policy. Returns whether the target denies everything that the policy denies. For a stored
-/// source, the target's policy must also stem from this one.
+/// Imports an ACL policy. Returns whether the target's policy denies everything that the source's denies. For a
+/// stored source, the target's policy must also have been imported from the source's.
 async fn import_acl(
     importer: &mut Importer,
     path: &str,
@@ -287,15 +288,15 @@ fn confine_to_namespace(text: &str, only_paths: Option<&[String]>) -> String {
     only_paths.map_or_else(|| text.to_owned(), |only| policy_text::confine(text, only))
 }
 
-/// Whether `source` is an unchanged default policy, so that the target's own can stay. If a namespace is
-/// involved, the target's must be unchanged too.
+/// Whether `source` is an unchanged default policy, so that the target can keep its own default policy. If a
+/// namespace is involved, the target's default policy must be unchanged too.
 async fn keeps_default(importer: &mut Importer, path: &str, source: &str) -> Result<bool, Failure> {
     if path != DEFAULT {
         return Ok(false);
     }
 
-    // If the OIDC provider has clients, its rule may have been removed on purpose, so the policy does not
-    // count as merely old.
+    // A default policy that lacks the rule for the OIDC provider may simply be old. But if the provider has
+    // clients, the rule may have been removed on purpose, so the policy counts as changed.
     let is_old = policy_text::is_old_default(source)
         && names(&importer.source(), "identity/oidc/client").await.is_ok_and(|clients| clients.is_empty());
     if !is_old && !policy_text::is_unchanged_default(source) {
@@ -333,8 +334,8 @@ async fn write_placeholder(
 
     let meanwhile =
         if is_written { " Until then, a policy of this name denies all of its paths" } else { "" };
-    // Writing it by hand does not help with a stored source: its tokens and roles are imported only with the
-    // policy itself.
+    // With a stored source, writing the policy by hand does not help: the tokens and roles that have it are
+    // imported only together with the policy.
     let otherwise = if importer.is_stored() { "" } else { ", or write it here by hand" };
     importer.skip(format!("{path}: {cause}: correct it there and import again{otherwise}.{meanwhile}"));
     Ok(is_written)

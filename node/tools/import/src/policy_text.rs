@@ -198,7 +198,8 @@ pub fn beyond(text: &str, only_paths: &[String]) -> Vec<String> {
 /// A policy that was rewritten for the target.
 pub struct Rewritten {
     pub text: String,
-    /// Whether a path of secrets has a template for an ID, and some of these IDs have changed.
+    /// Whether a rule's path to secrets has a template for an ID, and any ID that the template can stand for
+    /// has changed.
     pub has_moved_paths: bool,
 }
 

@@ -19,6 +19,6 @@ pub enum Refused {
     Needless(String),
 }
 
-/// The refusals, each with its cause. A dry run uses each only once, since a stand-in may then be written to
-/// the same path.
+/// The refusals, each with its cause. A dry run uses each only once, because its next write to the same path
+/// may be a stand-in for the refused item.
 pub type Refusals = BTreeMap<Refused, Cause>;

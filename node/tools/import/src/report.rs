@@ -16,7 +16,7 @@ impl Report {
     }
 }
 
-/// Builds a line about an item that a user has named. The name is quoted if it would seem to end early.
+/// Builds a line about an item that a user has named. The name is quoted if it contains the separator `": "`.
 pub(crate) fn line(item: &str, cause: &str) -> String {
     if item.contains(": ") { format!("{item:?}: {cause}") } else { format!("{item}: {cause}") }
 }

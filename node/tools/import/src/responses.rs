@@ -117,7 +117,7 @@ pub struct IdentityList {
     pub key_info: BTreeMap<String, Identity>,
 }
 
-/// The alias of an entity or a group. A group without an alias has one without any members.
+/// The alias of an entity or a group. For a group without an alias, servers send an empty object.
 #[derive(Default, Response)]
 pub struct Alias {
     pub id: Option<String>,

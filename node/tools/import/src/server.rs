@@ -33,7 +33,8 @@ impl Server {
     }
 }
 
-/// Sends changes through the cluster's gate, and collects the gate's warnings.
+/// Sends changes to the cluster, marked as an import so that they undo no revocation. Collects the cluster's
+/// warnings about them.
 #[derive(Clone)]
 pub struct Writer {
     client: Client,
@@ -64,7 +65,8 @@ impl Writer {
     }
 }
 
-/// Sends a request, and waits out rate limits, which an earlier run may have imported.
+/// Sends a request, and waits and retries if it meets a rate limit. An earlier run may have imported such
+/// limits.
 pub async fn send(client: &Client, request: Request) -> Result<Answer, Error> {
     for pause_ms in PAUSES_MS {
         match client.send(request.clone()).await {
@@ -87,7 +89,8 @@ pub async fn read_as<T: Response>(server: &Server, request: Request) -> Result<O
     Ok(read(server, request).await?.as_ref().map(lenient))
 }
 
-/// Like [`read`], but an internal error fails only the item, because Vault refuses some reads with one.
+/// Like [`read`], but an internal error fails only the item, because Vault reports some refusals as internal
+/// errors.
 pub async fn read_item(server: &Server, request: Request) -> Result<Option<Value>, ImportError> {
     read_with(server, request, Reading::BlamingItem).await
 }

@@ -124,7 +124,7 @@ impl Importer {
             refused.extend(self.remove_all(SINGLE, vec![(id, note)]).await?);
         }
 
-        // An update can reverse such a dependency, so refused removals are tried once more.
+        // After an update, an earlier item may depend on a later one. So refused removals are tried once more.
         for (id, note, _) in refused {
             for (_, note, cause) in self.remove_all(SINGLE, vec![(id, note)]).await? {
                 self.report_kept(&note, &cause);
@@ -152,7 +152,8 @@ impl Importer {
             return Ok(Vec::new());
         }
         if let Some(journal) = self.writable_journal() {
-            // This empty write fails if another import has taken over, whose items would all seem to be gone.
+            // This empty write fails if another import has taken over. The sweep must then stop, because that
+            // import's items would all seem to be gone at the source.
             journal.write(group, Vec::new()).await?;
         }
 
@@ -212,7 +213,8 @@ impl Importer {
         let Err(error) = self.writer.send(request).await else { return Ok(Swept::Removed) };
         match error.refusal() {
             Some(refusal) if refusal.code().is_absent() => Ok(Swept::Forgotten),
-            // Such a failure, as of a database that does not respond, must not hold up the other revocations.
+            // A failure such as a database that does not respond concerns only this item, and must not hold up
+            // the other revocations.
             Some(refusal) if matches!(refusal.code().kind(), ErrorKind::Internal | ErrorKind::Upstream) => {
                 Err(ImportError::item(reason(refusal)))
             }

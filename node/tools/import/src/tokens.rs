@@ -43,7 +43,7 @@ const TOO_LARGE: &str = "a cubbyhole of about 1 MiB or more: its holder must mov
 /// The properties that a token inherits from its ancestors.
 #[derive(Clone, Copy)]
 struct Inherited {
-    /// The number of ancestors that are imported. Root tokens are not.
+    /// The number of ancestors that are imported. Root tokens are never imported, and do not count.
     generation: u8,
     /// The earliest expiry among the ancestors, in Unix milliseconds.
     ends_ms: u64,
@@ -121,7 +121,8 @@ impl Tokens<'_> {
 
         let too_deep = Inherited { obstacle: Some(TOO_DEEP), ..ORPHAN };
         let above = if depth > ANCESTORS_MAX { too_deep } else { self.inherit(gaps, &parent, depth + 1)? };
-        // This result is not cached, because the first tokens of such a long chain can be imported.
+        // This result is not cached, because it does not hold for the ancestors: the first tokens of a chain
+        // that is too long can still be imported.
         if above.obstacle == too_deep.obstacle || above.generation == ANCESTORS_MAX {
             return Ok(too_deep);
         }
@@ -207,8 +208,8 @@ impl Tokens<'_> {
         } else if importer.offboarded.entity_ids.contains(entity) {
             Fate::Needless("a token of somebody who was offboarded here")
         } else if !entity.is_empty() && !importer.stored_entities.contains(entity) {
-            // Offer it, so that a copy from an earlier run is not revoked: its leases are still valid at the
-            // source.
+            // Mark the token as still present, so that a copy from an earlier run is not revoked. Its leases
+            // are still valid at the source.
             importer.offer(&path, &id);
             Fate::Needless("a token whose entity was deleted, which no server accepts")
         } else if let Some(obstacle) = obstacle {
@@ -332,8 +333,8 @@ fn report_left(importer: &mut Importer, token: &Token, obstacle: &str) -> Fate {
     Fate::Left(NAMED)
 }
 
-/// Returns the user or role whose settings govern a token's renewals. The order of the fields matters,
-/// because holders can choose some of the metadata.
+/// Returns the user or role whose settings govern a token's renewals. The order in which the fields are tried
+/// matters, because a token's holder can choose some of its metadata.
 fn subject(mount: &Mount, token: &Token) -> String {
     let meta = &token.entry.meta;
     let auth = &token.lease.auth;

@@ -123,7 +123,8 @@ async fn import_key(importer: &mut Importer, base: &str, name: &str) -> Result<b
         if is_same_key && has_members(target, &outline) {
             return Ok(true);
         }
-        // Not even `-overwrite` replaces a key that can decrypt something which the new one cannot.
+        // Not even `-overwrite` replaces the target's key, if it can decrypt something that the source's key
+        // cannot.
         if !is_same_key || here.min_decryption_version != there.min_decryption_version {
             importer.skip(format!(
                 "{path}: it has other versions here, and replacing it would lose what they have encrypted. If nothing needs \
@@ -154,7 +155,8 @@ async fn import_key(importer: &mut Importer, base: &str, name: &str) -> Result<b
     Ok(true)
 }
 
-/// Whether the source has the target's newest version of the key. Every version of every type has an HMAC key to compare.
+/// Whether the source also has the newest version of the target's key. The versions are compared by their HMAC
+/// keys, which keys of every type have.
 async fn has_newest_version(from: &Server, to: &Server, base: &str, name: &str, target: &TransitKey) -> bool {
     let Some(version) = target.latest_version else { return false };
     let request = || Request::get(format!("{base}export/hmac-key/{name}/{version}"));
@@ -167,7 +169,8 @@ async fn has_newest_version(from: &Server, to: &Server, base: &str, name: &str, 
     }
 }
 
-/// Imports the new versions of keys that were not replaced because their settings were changed at the target.
+/// Imports the new versions of those keys that were skipped as a whole, because their settings were changed at
+/// the target.
 async fn import_new_versions(
     importer: &mut Importer,
     folder: &Folder,

@@ -11,8 +11,8 @@ use crate::report::{Report, split_line};
 use crate::stored::system::{AUDIT_DEVICES, LOCKOUTS, NO_UI};
 use crate::{ledger, tokens};
 
-/// Causes that no import resolves, and that no change at the source would. They are tasks for the operator,
-/// not blockers.
+/// Causes that neither another import nor a change at the source can resolve. They are tasks for the operator,
+/// and do not block the switch.
 const BY_HAND: [&str; 4] = [tokens::ROOT, AUDIT_DEVICES, LOCKOUTS, NO_UI];
 const DIFFERENT: &str = ". If it has changed since the snapshot, rehearse with a new one. Otherwise write it here after the import";
 const UNKNOWN: &str = ". So it was not compared: give a token that may read it, or check it by hand";
@@ -103,8 +103,8 @@ impl Verdict {
     pub fn report(mut self, compared: &Report) -> Report {
         let compared: ComparisonData = lenient(&compared.data);
 
-        // If there are blockers, the differences are listed apart. Most follow from what was left behind, and
-        // would hide it.
+        // If there are blockers, the differences are listed separately. Most of them follow from the items that
+        // were not imported, and would bury those in the list.
         let mut further = Causes::default();
         let list = if self.is_safe() { &mut self.blockers } else { &mut further };
         list.add_all(&compared.different, DIFFERENT);

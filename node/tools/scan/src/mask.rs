@@ -63,8 +63,8 @@ fn spellings(part: &[u8]) -> Vec<Bytes> {
         texts.push(quoted[1..quoted.len() - 1].to_owned());
     }
 
-    // Within a longer text, the digits depend on the position of the part in a group of three bytes. The digits
-    // at either end also depend on its neighbours, and so are left out.
+    // When the part is encoded within a longer text, its Base64 digits depend on its position in a group of
+    // three bytes. The digits at either end also depend on the neighbouring bytes, and so are left out.
     let mut encoded = vec![STANDARD.encode(part)];
     for offset in 0..3_usize {
         let shifted = Zeroizing::new([&[0_u8; 2][..offset], part].concat());
@@ -90,7 +90,8 @@ impl Patterns {
     pub fn new(parts: &[Bytes]) -> Self {
         let mut sorted = Vec::new();
         for spelling in parts.iter().flat_map(|part| spellings(part)) {
-            // The last piece overlaps the one before it, so that it is too long to match by chance.
+            // The last piece overlaps the piece before it, so that it has the full length. A short piece could
+            // match by chance.
             let length = spelling.len().min(PIECE_BYTES);
             for start in (0..spelling.len()).step_by(PIECE_BYTES) {
                 let start = start.min(spelling.len() - length);
@@ -134,7 +135,7 @@ pub struct Filter {
     held: VecDeque<(u8, bool)>,
     /// The position of the first held byte in the stream.
     passed: usize,
-    /// Whether the last thing that was passed on is a mask, which also stands for a match that touches it.
+    /// Whether the output so far ends with a mask. A match that follows directly needs no second mask.
     ends_with_mask: bool,
     /// How many digits of Base64 the stream ends with.
     digits: usize,

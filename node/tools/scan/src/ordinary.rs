@@ -17,7 +17,8 @@ const COMMON: &str = "a admin api change changeit changeme db default dev develo
 const WORD_BYTES_MIN: usize = 14;
 /// A text with letters and digits that is at least this long is unlikely to be a name.
 const PHRASE_BYTES_MIN: usize = 20;
-/// To mask a shorter value would garble other text, and so give the value away.
+/// Shorter values are not masked. Their mask would also replace parts of other text, from which a reader could
+/// guess the value.
 const MASKED_BYTES_MIN: usize = 6;
 /// A value of at least this length is masked, whatever it looks like.
 const ALWAYS_MASKED_BYTES_MIN: usize = 16;
@@ -59,8 +60,8 @@ pub fn is_ordinary(name: &str, text: &str) -> bool {
     !(is_mixed && (is_phrase || text.contains(['!', '#', '$', '%', '^', '&', '*'])))
 }
 
-/// Whether a mask leaves `text` visible. Fewer texts pass than in [`is_ordinary`], because a needless mask costs
-/// less than a needless find, which stops a commit.
+/// Whether `text` is left visible when output is masked. This is true for fewer texts than [`is_ordinary`] is,
+/// because a needless mask does little harm, whereas a needless find stops a commit.
 pub fn is_short_and_ordinary(name: &str, text: &str) -> bool {
     if text.len() < MASKED_BYTES_MIN {
         return true;

@@ -36,8 +36,8 @@ const PACKED: [&[u8]; 7] = [
 
 pub struct Source {
     pub name: String,
-    /// Tells sources with the same name apart. A value or credential is reported only in the first of them
-    /// that contains it.
+    /// The commit, which tells sources with the same name apart. A value or credential is reported only in the
+    /// first of these sources that contains it.
     pub commit: Option<String>,
 }
 

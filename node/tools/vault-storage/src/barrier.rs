@@ -20,7 +20,8 @@ pub const KEYRING: &str = "core/keyring";
 const MOUNT_FOLDERS: [&str; 3] = ["auth/", "logical/", "sys/"];
 /// The one entry in these folders that is in clear: a copy of the UI's headers, which a sealed server sends.
 const UI_HEADERS_COPY: &str = "sys/uiconfig_plaintext";
-/// Maximum number of slashes in a path that are tried doubled, when its entry cannot be decrypted.
+/// Maximum number of slashes in a path that are tried as a double slash, if the entry cannot be decrypted under
+/// the path as it is.
 const SLASHES_MAX: usize = 16;
 const WRONG_SHARES: &str = "the key shares do not open it: at least one is wrong, is of another server, or was \
                             replaced by a rekey. Use those that unsealed the server when this copy was made";
@@ -80,7 +81,8 @@ impl Keyring {
                 let list: Vec<Zeroizing<String>> = serde_json::from_slice(&list).unwrap_or_default();
                 list.first().and_then(|key| open(&decoded(key)?))
             }
-            // Shares that Vault made before 1.3 combine to the root key itself, until they are replaced.
+            // Key shares from before Vault 1.3 combine directly to the root key. They stay in use until a rekey
+            // replaces them.
             (Seal::Shares(key), _) => Some(open(key).ok_or_else(|| Error(WRONG_SHARES.to_owned()))?),
             (_, Some(Err(why))) => return Err(Error(format!("the seal does not open it: {why}"))),
             (_, None) => return Err(Error::missing(ROOT_KEY)),

@@ -160,7 +160,7 @@ impl Sealed {
         while let Some(parent) = parents.pop() {
             for stored in parent.scan(namespaces::CHILDREN) {
                 let Some(child) = Namespace::parse(&stored?) else { continue };
-                // Removing the count ensures that no namespace is visited twice.
+                // Each namespace's count is removed at its visit, so that no namespace is visited twice.
                 let Some(keys) = self.counts.remove(&child.uuid) else { continue };
                 let child = Namespace { keys, ..child };
                 let mut view = View { namespace: child.clone().into(), ..parent.clone() };

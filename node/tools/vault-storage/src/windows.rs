@@ -1,4 +1,5 @@
-//! Unix's reads and writes at an offset, for Windows. This crate lies below the toolkit's module `platform`.
+//! Provides Unix's reads and writes at an offset on Windows. They are not in the toolkit's module `platform`,
+//! because this crate must not depend on the toolkit.
 
 use std::fs::File;
 use std::io;

@@ -50,7 +50,7 @@ pub struct Answer {
     pub body: Bytes,
     /// The API paths that the answer was read from. Change events are matched against them.
     pub paths: Vec<String>,
-    /// All names of those `paths` that have several.
+    /// For each of `paths` that has former names, all its names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub renamed_paths: Vec<PathNames>,
     pub kind: Kind,

@@ -25,10 +25,11 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const OUTAGE_MIN: Duration = Duration::from_secs(1);
 /// For this long, a node that has lost its quorum may still report that it is healthy.
 const HEALTH_LAG: Duration = Duration::from_secs(5);
-/// For this long, a response outweighs failing health checks: a node with a full disk still serves reads.
+/// For this long after a real response, failing health checks start no outage. A node with a full disk fails
+/// them, and still serves reads.
 const RESPONSE_GRACE: Duration = Duration::from_secs(12);
-/// The number of background requests that may run at once. A request that takes longer than `TURN_MAX` no
-/// longer counts, so that a hung database does not hold up other requests.
+/// The number of background requests that may run at once. A request stops counting after `TURN_MAX`, so that a
+/// hung database does not hold up other requests.
 const TURNS: usize = 64;
 const TURN_MAX: Duration = Duration::from_secs(2);
 

@@ -4,8 +4,9 @@ use serde_json::{Value as Json, json};
 
 use super::persistence::fingerprint;
 
-/// The fields of the data that differ between two reads of the same credential. The time of the last rotation
-/// is among them, because each node converts it by its own clock. So is the schedule, which an operator may change.
+/// The fields that may differ between two reads of the same credential. The time of the last rotation is among
+/// them, because each node converts it by its own clock. The schedule is too, because an operator may change it
+/// without changing the credential.
 pub const FIELDS: [&str; 5] =
     ["ttl", "last_vault_rotation", "rotation_period", "rotation_schedule", "rotation_window"];
 

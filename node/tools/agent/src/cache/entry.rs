@@ -21,8 +21,8 @@ pub struct Entry {
     pub answer: Option<Answer>,
     /// The failure of the last request.
     pub fault: Option<Fault>,
-    /// Whether a request has completed since the entry was created, or since its answer was found to have
-    /// ended.
+    /// Whether a request has completed since the entry was created. It is reset when the answer is found to
+    /// have expired or been revoked.
     pub is_settled: bool,
     /// When the cluster gave the answer, or `None` if the answer was loaded from disk.
     pub read_at: Option<Instant>,
@@ -59,8 +59,8 @@ impl Entry {
         }
     }
 
-    /// Returns the paths whose changes affect this entry. Without an answer, these are the paths of the
-    /// failure.
+    /// Returns the paths whose changes affect this entry. If the entry has no answer, they are taken from its
+    /// last failure.
     pub fn paths(&self) -> &[String] {
         match (&self.answer, &self.fault) {
             (Some(answer), _) => answer.watched_paths(),

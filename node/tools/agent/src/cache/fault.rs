@@ -5,13 +5,14 @@ use conclave_toolkit::failure::{CODE_LOCAL, Failure};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// Nothing was refused, so a retry may succeed.
+    /// The request was not carried out, or its outcome is unknown. A retry may succeed.
     Outage,
     /// The token is unknown, has expired, or was revoked.
     InvalidToken,
     /// The token is valid, and its policies do not allow the request.
     Forbidden,
-    /// Either `InvalidToken` or `Forbidden`, from a server such as OpenBao that does not say which.
+    /// Any other denial. It may mean `InvalidToken` or `Forbidden`, because servers such as OpenBao do not say
+    /// which.
     Denied,
     /// Any other refusal, including "not found".
     Refused,
@@ -28,7 +29,7 @@ pub struct Fault {
     /// The API's reason, if it has refused the request.
     pub refusal: Option<ErrorCode>,
     pub message: String,
-    /// Whether a cached answer exists, but is too old for an outage.
+    /// Whether a cached answer exists, but is too old to be used during an outage.
     pub is_too_old: bool,
     /// A change at one of these paths triggers a retry.
     pub paths: Vec<String>,

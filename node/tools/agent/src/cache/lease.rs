@@ -15,7 +15,8 @@ use super::token::TokenExpiry;
 
 /// The fraction of its TTL after which a lease is renewed.
 const RENEWAL_PART: f64 = 0.66;
-/// The server reports TTLs in whole seconds, and its response takes time to arrive.
+/// How far a reported TTL may differ from the expected one. The server reports whole seconds, and its response
+/// takes time to arrive.
 const TTL_TOLERANCE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -53,9 +54,9 @@ impl Lease {
         !self.is_renewable && time_until(self.due_at).is_zero()
     }
 
-    /// Returns when the lease is renewed or replaced, given the expiry of its token. A new token replaces all
-    /// leases too, so the replacement is postponed until the next login if possible. Otherwise the application
-    /// would be restarted twice in a row.
+    /// Returns when the lease is renewed or replaced, given the expiry of its token. A new token also means new
+    /// leases. So the replacement is postponed until the next login if possible, because the application would
+    /// otherwise be restarted twice in a row.
     pub fn due_with(&self, token: Option<TokenExpiry>) -> SystemTime {
         let Some(token) = token else { return self.due_at };
         if self.is_renewable {
@@ -67,12 +68,13 @@ impl Lease {
             return self.ends_at;
         }
 
-        // The lease waits for half of its remaining time at most, which leaves the other half for an outage.
+        // The replacement is postponed by at most half of the remaining time, which leaves the other half for
+        // an outage.
         let halfway = self.due_at + self.ends_at.duration_since(self.due_at).unwrap_or_default() / 2;
         if token.replace_at.is_some_and(|at| at <= halfway) { halfway } else { self.due_at }
     }
 
-    /// Returns the part of the first TTL that is no longer left. A client that subtracts it from the
+    /// Returns the first TTL minus the time that is left. A client that subtracts this from the
     /// `lease_duration` of the first response gets the remaining time, also after renewals.
     pub fn age(&self) -> Duration {
         self.ttl.saturating_sub(time_until(self.ends_at))
@@ -124,8 +126,8 @@ impl Lease {
             );
         }
 
-        // If the server refuses the lease itself, its replacement stays due at once. Otherwise the lease is
-        // replaced when a lease that was never renewable would be.
+        // If the server has refused to renew this lease, it is replaced at once. After any other cause, it is
+        // replaced after the fraction `threshold` of its TTL, like a lease that was never renewable.
         if cause != Cause::Refused {
             self.due_at = self.ends_at - self.ttl.mul_f64(1.0 - threshold);
         }

@@ -300,8 +300,8 @@ impl<Q: Query> Store<Q> {
         let mut entries = self.entries.lock();
         let Some(entry) = entries.get_mut(query) else { return Verdict::NotChecked };
         let Some(answer) = &mut entry.answer else { return Verdict::NotChecked };
-        // This certificate has a lease that the cache does not know. It is replaced, because it would be revoked
-        // without notice when its token ends.
+        // This certificate has a lease that the cache does not know, so it would be revoked without notice when
+        // its token ends. It is therefore replaced now.
         if status == Status::Leased && answer.kind == Kind::Certificate {
             return Verdict::NotChecked;
         }
@@ -317,7 +317,7 @@ impl<Q: Query> Store<Q> {
             entry.read_at = Some(Instant::now());
         }
 
-        // An entry with a lease is settled when that lease is confirmed.
+        // An entry with a lease counts as settled only once that lease is confirmed.
         if !entry.has_lease() && !entry.is_settled {
             entry.is_settled = true;
             self.updates.send_replace(());
@@ -425,7 +425,8 @@ impl<Q: Query> Store<Q> {
                 continue;
             }
 
-            // The token may have expired. Then a new login cancels this wait, and no wrong warning is logged.
+            // The denial may mean that the token has expired. A new login then cancels this wait, so that the
+            // misleading warning below is not logged.
             sleep(if fault.cause == Cause::Denied { TICK * 2 } else { Duration::ZERO }).await;
             if !self.is_proxy() && !*has_warned {
                 *has_warned = true;

@@ -78,8 +78,8 @@ pub trait Query: Clone + Ord + Send + Sync + 'static {
 pub enum Purpose {
     /// Answers are delivered to files or processes, so expiring answers are replaced.
     Delivery,
-    /// Like `Delivery`, but the owner of the cache asks for changes by [`Cache::confirm`]. Nothing is
-    /// watched, and leases are seldom looked up.
+    /// Like `Delivery`, but nothing is watched, and leases are seldom looked up. The owner of the cache checks
+    /// for changes by calling [`Cache::confirm`].
     Volume,
     /// One read, without a watch.
     Once,
@@ -99,7 +99,7 @@ pub struct Settings {
     pub scope: String,
 }
 
-/// How a cache reaches the cluster.
+/// How a cache reaches the cluster: its client, its token, and whether the cluster responds.
 #[derive(Clone)]
 pub struct Upstream {
     /// A client without a token.
@@ -403,7 +403,8 @@ impl<Q: Query> Cache<Q> {
         }
     }
 
-    /// Marks the matching answers as not fresh, and has their leases looked up.
+    /// Marks the matching answers as possibly outdated, so that they are read again or their leases are looked
+    /// up.
     pub fn invalidate(&self, is_invalidated: impl Fn(&Answer) -> bool) {
         for entry in self.store.entries.lock().values_mut() {
             if entry.answer.as_ref().is_some_and(&is_invalidated) {

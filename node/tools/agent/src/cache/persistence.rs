@@ -109,7 +109,8 @@ impl Persistence {
 
         match &self.reads {
             Some(reads) => Some(Partition::Disk(reads.clone())),
-            // An answer with a countdown is needed after a restart, to recognise that nothing has changed.
+            // An answer with countdown fields must be stored somewhere. After a restart it shows that only the
+            // countdown has changed, and not the secret.
             None if answer.counts_down => self.issued.clone(),
             None => None,
         }

@@ -1,5 +1,5 @@
-//! The revocation status of a delivered certificate. An event at its status path, or else the next periodic
-//! check, reveals a revocation.
+//! Checks whether a delivered certificate is revoked. A check is made periodically, and when an event names the
+//! certificate's status path.
 
 use std::time::SystemTime;
 

@@ -30,10 +30,10 @@ const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// How often the lease of a delivered secret is looked up.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const LEASE_CHECK_MIN: Duration = Duration::from_millis(100);
-/// How often the proxy and the CSI provider check what a watch does not cover.
+/// How often the proxy and the CSI provider check for changes that cause no event.
 pub const PROXY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// The longest pause after a failure that looks like an outage. It is short because only a database may be
-/// down, and then no health check signals the recovery.
+/// The longest pause after a failure that looks like an outage. It is short because the failure may come from a
+/// database behind the cluster, whose recovery no health check signals.
 const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How often an unchanged answer is saved again to update its age. The interval grows by this amount for
 /// every `SAVED_TOGETHER` entries in the cache.
@@ -138,7 +138,7 @@ impl<Q: Query> Store<Q> {
         entry.saved_at = Some(Instant::now());
         let had_failed = self.has_save_failed.swap(saved.is_err(), Ordering::Relaxed);
         if let Err(error) = saved {
-            // Otherwise the outdated answer on disk would be served after a restart.
+            // Delete the outdated answer on disk, because it would otherwise be served after a restart.
             disk.forget(&query.name());
             if !had_failed {
                 warn!("The values cannot be kept for an outage: {error}");
@@ -193,7 +193,7 @@ impl<Q: Query> Store<Q> {
         let count = entries.len();
         let entry = entries.entry(query.clone()).or_insert_with(Entry::new);
         if answer.expires_at.is_some() {
-            // The same data may be on disk with a later expiry, or with none.
+            // Save the answer again. The copy on disk may have the same data with a later expiry, or with none.
             entry.saved_at = None;
         }
 
@@ -244,7 +244,7 @@ impl<Q: Query> Store<Q> {
         self.updates.send_replace(());
     }
 
-    /// Stores the answer of a node that is cut off, as if it had been read before the outage.
+    /// Stores a stale answer from a node that is cut off. The answer is dated back by its reported age.
     pub fn insert_stale(&self, query: &Q, mut answer: Answer) {
         answer.verified_at -= answer.stale_for.unwrap_or_default();
         if let Some(entry) = self.entries.lock().get_mut(query) {

@@ -21,8 +21,8 @@ const REFUSED_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 /// The shortest time between two checks.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
-/// How long a sign of life from the watch replaces a check of the token. A watch gets a heartbeat every ten
-/// seconds and ends with its token, so a recent heartbeat proves that the token is valid.
+/// How long after a sign of life from the watch the token need not be checked. A watch gets regular heartbeats
+/// and ends with its token, so a recent heartbeat proves that the token is valid.
 const WATCH_TRUST: Duration = Duration::from_secs(12);
 /// How long a refused request waits for the login to decide on a new token.
 const DECISION_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -40,12 +40,12 @@ pub struct TokenExpiry {
 pub enum Access {
     /// A login is in progress.
     Pending,
-    /// A login is in progress after the previous token was refused, or has expired while the cluster was
-    /// reachable. The token's leases have ended with it.
+    /// A login is in progress, and the previous token's leases have ended. That token was refused, or it
+    /// expired while the cluster was reachable.
     Revoked,
-    /// The login got no response.
+    /// The login has failed because of an outage.
     Offline,
-    /// The login failed on this machine, for example on a missing file.
+    /// The login has failed for another reason than an outage or a refusal, such as a missing file.
     Failed,
     /// The cluster has refused the login or the fixed token, so cached answers must not be used.
     Refused,
@@ -122,7 +122,8 @@ impl TokenState {
         let unexplained = "the cluster refuses the token or the login, so no cached secret is used";
         let message = self.login_failure().unwrap_or_else(|| unexplained.to_owned());
 
-        // A login that is not found must not look like a secret that is gone.
+        // A "not found" from the login must not be passed on, because callers would take their secret to be
+        // gone.
         let refusal = self.login_failure.lock().as_ref().and_then(|fault| fault.refusal);
         Fault { refusal: refusal.filter(|code| !code.is_absent()), ..Fault::new(Cause::Refused, message) }
     }
@@ -169,8 +170,8 @@ impl TokenState {
         self.check_now.notify_one();
     }
 
-    /// Records that a request with the token has failed, and refuses or rechecks the token if it may be
-    /// invalid.
+    /// Records that a request with the token has failed. If the failure suggests that the token is invalid,
+    /// marks the token as refused or triggers a check.
     pub fn record_failure(&self, cause: Cause) {
         match cause {
             Cause::InvalidToken if self.fixed.is_some() => self.refuse(),

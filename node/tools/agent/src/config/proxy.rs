@@ -67,8 +67,8 @@ pub struct Aws {
 }
 
 impl Cache {
-    /// Returns how old the answer for a path may be while no node responds. The longest matching pattern
-    /// wins. If patterns name a renamed secret by different names, the shortest limit applies.
+    /// Returns how old the answer for a path may be while no node responds. The longest matching pattern wins.
+    /// If different patterns match different names of a renamed secret, the shortest of their limits applies.
     pub fn offline_max(&self, names: &PathNames) -> Duration {
         let pattern = |rule: usize| self.paths[rule].0.as_str();
         let matches = |rule: usize, path: &str| match pattern(rule).strip_suffix('*') {

@@ -147,8 +147,8 @@ fn content(section: &mut Section, name: &str, by_default: AbsentFields) -> Resul
 
 fn template(mut section: Section) -> Result<Template, Failure> {
     let path: PathBuf = section.required("destination")?.into();
-    // When the program is called by another name, absent fields are printed as by Vault Agent. Vault's injector
-    // runs `vault`, and has no way to say `error_on_missing_key = false`.
+    // If the program is called by another name, such as `vault`, absent fields are printed as Vault Agent
+    // prints them. Vault's injector calls it so, and has no way to say `error_on_missing_key = false`.
     let absent_fields =
         if conclave_toolkit::called_as().is_some() { AbsentFields::Printed } else { AbsentFields::Unprinted };
     let content = Content {

@@ -44,8 +44,8 @@ pub async fn keep(
     loop {
         write_files(delivery, &mut targets, renders_all, exits).await?;
 
-        // A failed command is not fatal for an agent that exits. In an init container, the program that the
-        // command is to reload does not run yet.
+        // A failed command is not fatal for an agent that exits after rendering. Such an agent may run in an
+        // init container, where the program that the command should reload has not started yet.
         let is_in_use = run_commands(&mut targets, config.exit_on_failure && !exits).await?;
         if let Some(sync) = &mut sync {
             kubernetes::write_secrets(delivery, sync, renders_all).await?;
@@ -142,7 +142,7 @@ impl Target<'_> {
         for (destination, content) in files {
             let path = destination.path.display();
             let written = file::write(destination, &content);
-            // A write can fail after the file was replaced.
+            // A write can fail after the file was replaced, so a failure also counts as a change.
             self.is_command_pending |= !matches!(written, Ok(false));
 
             let has_changed =

@@ -248,7 +248,8 @@ impl<'c> Credentials<'c> {
 
             match unwrapped {
                 Ok(secret_id) => consumed.secret_id = Some(secret_id),
-                // The file was not removed, and its wrapping token was already used for the known secret ID.
+                // The file still holds a wrapping token that was unwrapped earlier, so the known secret ID
+                // stays in use.
                 Err(fault) if fault.cause == Cause::Refused && consumed.secret_id.is_some() => {}
                 Err(fault) => return Err(fault),
             }

@@ -99,8 +99,8 @@ pub async fn renew(client: &Client, upstream: &Upstream, lease: &watch::Sender<T
                 backoff.reset();
                 let mut next = TokenLease::granted(answer.body(), began);
                 if next.is_last(before) {
-                    // The full TTL is kept, because switching to a new token takes as long however short the
-                    // last TTL is.
+                    // Keep the earlier, full TTL as the basis for when to replace the token. A new login needs
+                    // the same time, however short the last TTL is.
                     next.ttl = before.ttl;
                     next.is_renewable = false;
                 }

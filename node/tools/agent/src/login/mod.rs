@@ -32,7 +32,7 @@ use crate::cache::{
 
 /// The default fraction of its TTL after which a token is replaced.
 const THRESHOLD: f64 = 0.7;
-/// A token that is refused sooner than this makes the next login wait longer.
+/// If a token is refused at a lower age than this, the pause before the next login grows.
 const TOKEN_AGE_MIN: Duration = Duration::from_secs(5);
 /// The shortest time between two successful logins.
 const LOGIN_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -168,7 +168,8 @@ impl<'l> Login<'l> {
             self.saved_login.token = None;
             self.save();
 
-            // During an outage nothing revokes the token's leases, so their secrets stay in use.
+            // If the token has expired during an outage, nothing revokes its leases for now, so their secrets
+            // stay in use.
             let is_revoked = is_refused || self.upstream.connectivity.is_up();
             self.publish(if is_revoked { Access::Revoked } else { Access::Pending });
 
@@ -264,7 +265,8 @@ impl<'l> Login<'l> {
         }
         upstream.token.decided();
 
-        // An early lookup shows whether the token may look itself up. If so, a later 403 means that it was revoked.
+        // An early lookup shows whether the token may look itself up. If it may, a later 403 means that the
+        // token was revoked.
         upstream.token.recheck();
 
         // Renew the token until it must be replaced, and then log in while it is still valid.

@@ -14,8 +14,9 @@ use crate::cache::{CHECK_INTERVAL, Cause, Fault, look_up};
 
 /// Limits how often refused requests with one token cause a lookup or a new login.
 pub struct RoleCheck {
-    /// Whether the token is from before a restart. Such a token gets one login even if its lookup shows no
-    /// change, because not every server and login method can report that a role has changed.
+    /// Whether the token is from before a restart. After a refusal, such a token causes one new login even if
+    /// its lookup shows no change, because not every server and login method can report that a role has
+    /// changed.
     is_resumed: bool,
     /// The earliest time of the next check, or `None` if further checks would be in vain.
     next_at: Option<Instant>,
@@ -87,7 +88,8 @@ impl Login<'_> {
                     }
                     return Ok(None);
                 }
-                // Nothing shows yet that the role has changed, so no application is restarted.
+                // The new token's policies are unknown, and nothing else shows that the role has changed. So
+                // the present token stays, and no application is restarted.
                 Err(fault) if fault.cause == Cause::Outage && !present.outdated => return Err(fault),
                 Ok(_) | Err(_) => {}
             }

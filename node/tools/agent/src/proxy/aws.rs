@@ -109,7 +109,8 @@ async fn answer(
     let asked = Query::get(format!("{AWS_VALUE}?mount={mount}&SecretId={}{version}", percent_encode(name)));
     let mut response = proxy.decide(&Identity::Agent, Some(&asked), asked.request(), wants_newest).await;
 
-    // A node of the previous release answers at another path, and the cache may still hold its answer.
+    // Try the path at which nodes of the previous release answer. The node may be of that release, or the cache
+    // may still hold an answer from that path.
     let kind = error_code(&response).map(ErrorCode::kind);
     let is_missing = kind == Some(ErrorKind::Missing);
     if is_missing || kind.is_some_and(|kind| !kind.is_refusal()) {
@@ -183,8 +184,8 @@ async fn strip_envelope(response: Response<Payload>) -> Response<Payload> {
     response
 }
 
-/// Builds an error in AWS's format, for a failure of the agent itself or for a refusal by the previous
-/// release, which reads `CODE (400): MESSAGE`.
+/// Builds an error in AWS's format. `text` is a failure of the agent itself, or a refusal by a node of the
+/// previous release, which has the form `CODE (400): MESSAGE`.
 fn own_error(status: StatusCode, text: &str) -> Value {
     let code = match status.as_u16() {
         403 => "AccessDeniedException",

@@ -22,7 +22,8 @@ use crate::login::renew_given_token;
 /// The number of tokens whose answers are kept in memory.
 const CALLERS_MAX: usize = 1_000;
 
-/// The names of the records on disk from which renewals go on after a restart without waiting for a request.
+/// The names of the records on disk that list what to renew. After a restart, renewals resume from them without
+/// waiting for a request.
 const LEASES: &[u8] = b"leases of the proxy";
 const LOGINS: &str = "logins of the proxy";
 

@@ -138,7 +138,8 @@ impl Proxy {
         let Ok(client) = self.upstream.client.with_token(token) else { return false };
         let mut access = self.upstream.token.access.subscribe();
         let noticed = async {
-            // The refusal may have been about a token in the request's body.
+            // Look the token up, because the refusal may have been about another token, which the request's
+            // body names.
             if !look_up(&client).await.is_err_and(|fault| fault.cause == Cause::InvalidToken) {
                 return false;
             }

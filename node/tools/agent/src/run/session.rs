@@ -80,7 +80,8 @@ impl RunSession {
                 let mut persistence = kept
                     .inspect_err(|failure| warn!("The values cannot be kept for an outage: {failure}"))
                     .unwrap_or_default();
-                // Leases expire with their token, so a run that renews nothing must not reuse a saved token.
+                // A run that renews nothing must not reuse a saved token. Its leases would expire with that
+                // token, which may be soon.
                 if !keeps_running {
                     persistence.login = None;
                 }

@@ -55,7 +55,8 @@ async fn wait_until_readable(
 }
 
 /// Waits until the secrets have other paths, and can be read there. The paths are checked after each read or
-/// refusal that `updates` reports. A rename causes a read, and the release of an old name causes a refusal.
+/// refusal that `updates` reports. That suffices, because a rename causes a read, and giving up a former name
+/// causes a refusal.
 pub async fn renamed(
     session: &RunSession,
     paths: &[String],

@@ -57,7 +57,8 @@ impl Query for SecretQuery {
             // `templates` stays `None` if the secret has references whose templates are not known.
             let has_references = lenient::<VersionedSecret>(&body["data"]).metadata.state.references;
             let mut templates = (!has_references).then(Templates::new);
-            // The templates need a second request, because a policy may forbid the parameter.
+            // The templates are fetched by a second request, because a policy may forbid the parameter
+            // `templates`.
             if has_references && self.needs_templates {
                 match client.send(Request::get(&path).query("templates", "true")).await {
                     Err(error) if error.is_denied() => {}

@@ -84,8 +84,8 @@ pub fn add_functions(functions: &mut FuncMap) {
     }
 }
 
-/// Inserts the calls that create placeholders for absent fields, and that check arguments and printed values
-/// for them.
+/// Inserts two kinds of calls into a pipeline. One creates placeholders for absent fields. The other checks
+/// arguments and printed values for such placeholders.
 pub fn add_calls(pipe: &mut PipeNode, is_printed: bool) {
     for mut command in std::mem::take(&mut pipe.commands) {
         command.args.iter_mut().for_each(look_up_fields);

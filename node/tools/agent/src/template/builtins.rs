@@ -1,4 +1,5 @@
-//! Go's built-in functions that work on the bytes of a string. The library's versions would see the placeholders of `bytes.rs`.
+//! Go's built-in functions that work on the bytes of a string. They replace the library's versions, which would
+//! work on the placeholders of `bytes.rs` instead of the real bytes.
 
 use std::sync::LazyLock;
 
@@ -68,7 +69,7 @@ fn printf(args: &[Value]) -> FuncResult {
         }
     }
 
-    // This function shadows the library's `printf`, so it reaches that through a separate template.
+    // This function shadows the library's `printf`, so the original is called through a separate template.
     let arguments: String = (0..args.len()).map(|index| format!(" (index . {index})")).collect();
     let call = Template::new("printf").parse(&format!("{{{{ printf{arguments} }}}}"))?;
     call.execute_to_string(&Value::List(args.into())).map(text)

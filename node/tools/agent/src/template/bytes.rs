@@ -1,4 +1,5 @@
-//! Binary data in template strings. Go's strings are bytes, so keystores pass through its templates; the library's are UTF-8.
+//! Binary data in template strings. Go's strings are bytes, so binary files such as keystores can pass through
+//! its templates. The template library's strings are UTF-8.
 //!
 //! A byte that is not valid UTF-8 is represented by a placeholder: one of Unicode's last 128 characters, which are for
 //! private use. If the input contains such a character, each of its bytes gets a placeholder, so the round trip is

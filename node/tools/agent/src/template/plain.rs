@@ -262,8 +262,8 @@ fn has(list: &Value, wanted: &Value) -> bool {
     }
 }
 
-/// Counts the items of the first list that the second list contains. Returns what `holds` says about that count
-/// and the length of the first list.
+/// Counts the items of the first list that the second list contains. Calls `holds` with that count and the
+/// length of the first list, and returns its result.
 fn count_contained(args: &[Value], holds: fn(usize, usize) -> bool) -> FuncResult {
     let [Value::List(wanted), list] = args else { return Err(exec_error("two lists are needed")) };
     let found = wanted.iter().filter(|wanted| has(list, wanted)).count();

@@ -13,7 +13,8 @@ use super::bytes;
 #[derive(Clone)]
 pub struct TemplateData {
     pub value: Value,
-    /// The strings in `value` that were JSON numbers. As in Go, they keep their digits, and are numbers only when encoded again.
+    /// The strings in `value` that were JSON numbers. As in Go, numbers are kept as strings with their exact
+    /// digits, and become numbers again when they are encoded.
     pub numbers: Vec<Arc<str>>,
 }
 

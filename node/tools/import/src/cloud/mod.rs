@@ -33,8 +33,8 @@ use crate::server::Writer;
 pub const NAMES: [&str; 3] = ["aws", "gcp", "azure"];
 /// Number of secrets that are copied concurrently. It is low enough for the clouds' quotas.
 const CONCURRENCY: usize = 8;
-/// Maximum size of a secret's values, in bytes. One request must hold all of them, even where a text is
-/// stored beside its fields.
+/// Maximum size of a secret's values, in bytes. One request must hold all of them, even if a value is stored
+/// twice: as text, and as its fields.
 const VALUES_BYTES_MAX: usize = 1_500_000;
 
 /// How a secret compares with the cluster's, and whether it was written.
@@ -117,8 +117,8 @@ async fn copy_all(
             let transfer = Transfer { writer, flags, place: place(&name), name, entry };
             (transfer.run(store, only_new).await, transfer)
         });
-        // Keep the order, so that later secrets do not use up each new quota while an earlier one waits for
-        // it.
+        // Keep the order. Otherwise later secrets could use up the cloud's quota each time that it is renewed,
+        // while an earlier secret keeps waiting.
         let mut copies = stream::iter(copies).buffered(CONCURRENCY);
         while let Some((copied, transfer)) = copies.next().await {
             let path = transfer.place.shown();
@@ -139,8 +139,8 @@ async fn copy_all(
         }
     }
 
-    // A revoked session or a firewall causes the same error as one refused secret, and so does an expired
-    // token at the target. Check both sides again, so that such a failure stops the import.
+    // A revoked session, a firewall or an expired token at the target causes the same error as one refused
+    // secret. Check both sides again, so that such a general failure stops the import.
     if was_refused {
         list(store).await?;
         Location::find(client, None, &flags.to).await?;
@@ -192,8 +192,8 @@ impl<E> Transfer<'_, E> {
         let body = json!({
             "secret": secret,
             "unread": unread,
-            // The listing is left out if a value is missing, so that the next run tries it again and reports
-            // it again.
+            // If a value is missing, the digest of the listing is not stored. The next run then does not skip
+            // the secret as unchanged, but tries the value again.
             "listing": (secret.left.len() == left_before).then_some(listing),
             "overwrite": self.flags.overwrites,
             "dry_run": self.flags.is_dry_run,
@@ -244,7 +244,8 @@ impl<E> Transfer<'_, E> {
         Ok(unread)
     }
 
-    /// Asks the cluster whether the secret is `new`, or the `same` as when it had this listing.
+    /// Asks the cluster whether the secret is `new`, or the `same` as at the last import. `listing` is the
+    /// digest from [`Secret::listing`].
     async fn compare(&self, listing: &str) -> Result<OneOf<Outcome>, ImportError> {
         match self.send(json!({ "listing": listing })).await {
             // An earlier release cannot answer this question.

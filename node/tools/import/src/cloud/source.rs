@@ -26,8 +26,8 @@ const RETRIES: u32 = 8;
 const RETRIES_LIMIT: Duration = Duration::from_secs(300);
 /// Waiting is reported at most once in each period of this many seconds.
 const WAIT_REPORT_S: i64 = 15;
-/// Prefixes of the error codes with which AWS refuses the credentials. The status does not show that, since
-/// it is also used for single secrets.
+/// Prefixes of the error codes with which AWS refuses the credentials. The status cannot be used instead,
+/// because the refusal of a single secret has the same status.
 const CREDENTIAL_CODES: [&str; 6] = [
     "ExpiredToken",
     "UnrecognizedClient",
@@ -133,7 +133,8 @@ impl Secret {
         aws_signature::hash(all.to_string().as_bytes())
     }
 
-    /// Drops the values of the oldest unlabelled versions, as far as the values together exceed `bytes_max`.
+    /// Drops the values of old versions, so that all values together fit into `bytes_max`. Versions with a
+    /// label always keep their values.
     pub fn limit_values(&mut self, bytes_max: usize) {
         let mut bytes = 0;
         let mut cut = 0;
@@ -171,8 +172,8 @@ fn fatal(message: String) -> ImportError {
 }
 
 /// Sends the request that `request` builds, with retries, and returns the response's JSON. `code_at` is the
-/// JSON pointer to a refusal's error code. `forget` drops refused credentials, so that their source is asked
-/// once for new ones.
+/// JSON pointer to a refusal's error code. If the credentials are refused, `forget` drops them, and the request
+/// is tried once more with new ones.
 pub async fn ask(
     server: &str,
     code_at: &str,

@@ -71,8 +71,8 @@ struct Results {
     failed: BTreeSet<String>,
     /// Entities and groups that the target has with [`HELD_BACK`].
     held_back: BTreeSet<String>,
-    /// Entities that an external group holds back, and whose other groups lack nothing. A login can end the
-    /// membership, so this hold compensates only for what that group lacks.
+    /// Entities that are held back only as members of an external group, and whose other groups lack nothing. A
+    /// login can end that membership, so the group cannot hold them back for any other missing restriction.
     held_while_member: BTreeSet<String>,
 }
 
@@ -98,12 +98,14 @@ pub async fn import(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
     let mut results = Results::default();
     for (kind, route, split) in &KINDS {
         let mut batches = Batches::new(kind, format!("identity/import/{route}")).overwritable();
-        // Groups share a record, and their members, so concurrent batches would conflict.
+        // Batches of groups are sent one at a time. They would conflict, because all groups share one record,
+        // and several may have the same member.
         if matches!(split, Split::Group(_)) {
             batches = batches.serial();
         }
 
-        // Mute the cluster's warnings: it is no news that new people get the rights of their groups.
+        // Mute the cluster's warnings if all entities and groups are new. It would only warn that they get the
+        // rights of their groups.
         let are_all_new = results.failed.is_empty() && importer.has_only_new_identities();
         let writer = importer.mute(*route == "members" && are_all_new);
         for items in source.items(split) {
@@ -295,8 +297,8 @@ impl<'a> Source<'a> {
         Ok(source)
     }
 
-    /// Records the aliases that were seen before as ambiguous. An alias that only plain entities share is
-    /// not, because it does not matter which of them a login gets.
+    /// Records these aliases as seen, and as ambiguous if they were seen before. An alias that only plain
+    /// entities share (see `is_plain`) is not ambiguous, because it does not matter which of them a login gets.
     fn note_aliases(&mut self, seen: &mut IdSet, class: &str, aliases: &[Alias], is_plain: bool) {
         for login in distinct(aliases).map(|alias| (class, login_key(alias))) {
             if seen.contains((&login, false)) || (!is_plain && seen.contains((&login, true))) {
@@ -306,7 +308,8 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Whether the entity is *plain*: a login that got a new entity instead would gain nothing.
+    /// Whether the entity is *plain*: it has no policy, metadata, group or MFA enforcement, and is not
+    /// disabled. A login that got a new entity instead would gain nothing.
     fn is_plain(&self, entity: &Entity) -> bool {
         let has_metadata = !entity.metadata.is_empty()
             || entity.aliases.iter().any(|alias| !alias.custom_metadata.is_empty());

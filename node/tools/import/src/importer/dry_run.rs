@@ -11,8 +11,8 @@ impl Importer {
         self.refusals.is_none()
     }
 
-    /// Passes the result of a write from the first pass of a dry run to the second, where the write fails if it
-    /// has failed at the throwaway node. A real import gets `result` back.
+    /// Handles the result of a write. The first pass of a dry run keeps a failure of the throwaway node, and
+    /// the second pass returns that failure. A real import gets `result` back.
     pub fn rehearse_result<T>(
         &mut self,
         path: &str,
@@ -36,8 +36,8 @@ impl Importer {
         }
     }
 
-    /// Passes an observation from the first pass of a dry run to the second, which gets the throwaway node's
-    /// answer. The first pass and a real import get `is_seen` back.
+    /// Passes a yes-or-no observation from the first pass of a dry run to the second. The first pass and a real
+    /// import get `is_seen` back. The second pass gets what the first has seen at the throwaway node.
     pub fn observe(&mut self, refused: Refused, is_seen: bool) -> bool {
         if self.is_dry_run {
             return self.take_refusal(&refused).is_some();

@@ -28,8 +28,8 @@ use crate::server::{Server, send};
 use crate::stored::Source;
 
 pub const JOURNALS: &str = "sys/import/journal";
-/// The journal's two groups of entries: for items that are imported singly, and in batches. The entries of
-/// single items are few, and are all kept in memory.
+/// The names of the journal's two groups of entries: one for items that are imported singly, and one for items
+/// that are imported in batches. The entries of single items are few, and are all kept in memory.
 pub const SINGLE: &str = "s";
 pub const BATCHED: &str = "b";
 /// Members that users change themselves. An update leaves them alone unless they have changed at the source.
@@ -66,7 +66,7 @@ pub struct Note {
 /// What the journal knows about an item that is imported singly.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Single {
-    /// The run that has brought the item, and the item's position among the single items.
+    /// The number of the run that has imported the item, and the item's position among the single items.
     pub order: (u64, usize),
     /// Whether a write has begun that is not known to have finished.
     is_pending: bool,
@@ -78,8 +78,8 @@ pub struct Single {
     here: String,
     /// The fingerprint of the [`PASSWORDS`] at the source.
     passwords: String,
-    /// Whether an import has removed the item, and a restore has brought this entry back. If the item is then
-    /// missing, no operator has deleted it.
+    /// Whether an import has removed the item, and a restore of the cluster has brought this entry back. If the
+    /// item is missing, that then does not mean that an operator has deleted it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     was_removed: bool,
 }
@@ -168,7 +168,7 @@ pub struct Journal {
     open: BTreeMap<u128, Option<Note>>,
     /// The low 64 bits of the IDs of all items that the source still has.
     offered: Vec<u64>,
-    /// The IDs of items that the source still has, but that the sweep must remove.
+    /// The IDs of items that the source still has, but that must be removed from the target (see `sweep.rs`).
     withdrawn: BTreeSet<u128>,
 }
 
@@ -281,8 +281,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Takes back the intents whose writes were refused, so that an item which an operator later writes by
-    /// hand does not count as imported.
+    /// Undoes the journal entries of the writes that were refused. Otherwise an item that an operator later
+    /// writes by hand would count as imported.
     pub async fn drop_intents(&mut self) -> Result<(), Failure> {
         while let Some((id, before)) = self.open.pop_first() {
             self.write(SINGLE, vec![(id, before)]).await?;
@@ -428,7 +428,7 @@ impl Journal {
         self.single(path).is_some_and(|single| !single.there.is_empty())
     }
 
-    /// Whether this run, or an interrupted one, has brought the item.
+    /// Whether the item was imported by this run, or by an earlier run that was interrupted.
     pub fn is_fresh(&self, path: &str) -> bool {
         self.single(path).is_some_and(|single| single.order.0 > self.state.finished)
     }
@@ -497,7 +497,8 @@ impl Importer {
         }
     }
 
-    /// Offers a single item, and compares it with the last import. `target` is the item at the target.
+    /// Marks a single item as still present at the source, and compares it with the last import. `target` is
+    /// the item at the target.
     pub async fn detect_change(
         &mut self,
         path: &str,
@@ -519,8 +520,8 @@ impl Importer {
         };
 
         let is_untouched = journal.is_untouched(path, target);
-        // Writing the item clears `was_removed`, so that a later deletion at the target counts as the
-        // operator's again.
+        // A restored item is written again, which clears `was_removed`. A later deletion at the target then
+        // counts as the operator's again.
         let is_restored = single.was_removed && is_untouched;
         let is_overwritten = self.overwrites && !is_untouched;
         if single.is_pending || is_restored || is_overwritten {

@@ -63,12 +63,13 @@ pub struct Importer {
     pub to: Client,
     pub writer: Writer,
     pub offboarded: Offboarded,
-    /// Maps the path of each policy or mount that was imported from another namespace to that namespace.
+    /// The policies and mounts that were imported from other namespaces. Maps the path of each to its
+    /// namespace.
     pub claims: BTreeMap<String, String>,
     /// The journal of a stored source. `None` if the source is a running server.
     pub journal: Option<Journal>,
     pub ledger: Ledger,
-    /// The ledger's balance, once an import from storage has finished.
+    /// What has become of the source's storage keys. It is set once an import from storage has finished.
     pub balance: Option<Balance>,
     /// The mounts that this import has disabled, or that a dry run would disable.
     pub disabled: BTreeSet<String>,
@@ -80,9 +81,11 @@ pub struct Importer {
     pub overwrites: bool,
     /// Whether to write nothing.
     pub is_dry_run: bool,
-    /// The refusals that pass from the throwaway node to the dry run. `None` in a real import.
+    /// The refusals that the first pass of a dry run collects at its throwaway node, for the second pass.
+    /// `None` in a real import.
     pub refusals: Option<Refusals>,
-    /// The items of a running source whose people should be held back.
+    /// The items of a running source that have a policy which cannot be imported. Their people should be kept
+    /// from logging in.
     holders: Vec<odd_policies::Holder>,
     pub gaps: Gaps,
     /// The IDs of a stored source's entities, including the IDs that were merged into them.
@@ -311,7 +314,8 @@ impl Importer {
         body: Value,
     ) -> Result<Outcome, Failure> {
         let target = self.read_target(path).await?;
-        // An interrupted run may have created a role, and not yet replaced the ID that came with it.
+        // An interrupted run may have created a role, and not yet replaced the role ID that the target
+        // generated for it. So the parts of a newly imported item may be overwritten.
         let has_new_parent = match (&self.journal, path.rsplit_once('/')) {
             (Some(journal), Some((parent, _))) => journal.is_fresh(parent),
             _ => false,
@@ -360,7 +364,8 @@ impl Importer {
 
         self.record_intent(path, removal).await?;
         if !self.write(kind, path, body).await? {
-            // The target's role may allow what the source's no longer does, so the sweep must remove it.
+            // The update was refused, so the target's role may allow what the source's no longer does. The role
+            // must therefore be removed.
             if change == Change::Changed && (path.starts_with("auth/") || path.contains("/roles/")) {
                 self.withdraw(path);
             }
@@ -492,8 +497,8 @@ impl Importer {
         }
     }
 
-    /// Whether this import has removed the item above `path`, such as the role of a role ID. In a dry run,
-    /// both can still be read.
+    /// Whether this import has removed the item above `path`, such as the role of a role ID. A dry run needs
+    /// this, because it removes nothing, so both items can still be read.
     pub fn has_removed_parent(&self, path: &str) -> bool {
         path.rsplit_once('/').is_some_and(|(parent, _)| self.removed.iter().any(|item| item == parent))
     }

@@ -13,7 +13,8 @@ use crate::responses::Identity;
 use crate::stored::fields::to_list;
 use crate::{gaps, policy_names};
 
-/// An item whose people should be held back.
+/// A user, group, entity or mapping whose people should be kept from logging in, because one of its policies
+/// cannot be imported.
 pub struct Holder {
     /// The item's path at the target.
     path: String,
@@ -26,7 +27,8 @@ pub struct Holder {
 /// Handles the invalid policy names in `item`. If the source has no policy of such a name, the name gets a
 /// stand-in. If it has one, the item's people are held back.
 pub async fn translate(importer: &mut Importer, path: &str, item: &mut Value) -> Result<(), ImportError> {
-    // A role or user with such a policy is refused, which keeps its holders out.
+    // A role or user with an invalid policy name needs no handling. The target refuses it, so nobody can log in
+    // with it.
     let is_role = item.get("token_policies").is_some();
     for field in ["policies", "token_policies", "value"] {
         let list = to_list(&item[field]);
@@ -64,8 +66,9 @@ pub async fn translate(importer: &mut Importer, path: &str, item: &mut Value) ->
     Ok(())
 }
 
-/// Reports each holder, after reading back whether it is really held back: an item that the target had before
-/// changes only with `-overwrite`. All holders are reported, even if the cluster does not respond.
+/// Reports each [`Holder`], and whether it is really held back. That is read from the target, because an item
+/// that the target had before changes only with `-overwrite`. All holders are reported, even if the cluster
+/// does not respond.
 pub async fn report_holders(importer: &mut Importer) -> Result<(), Failure> {
     let mut reached = Ok(());
     for holder in std::mem::take(&mut importer.holders) {

@@ -129,7 +129,8 @@ fn versioned_item(
         }
     }
 
-    // File storage has no checksums, and an incomplete copy must not replace a whole secret.
+    // File storage has no checksums, so its copy may be incomplete. A secret with missing parts must not
+    // replace a complete secret at the target.
     let may_be_here = importer.journal.as_ref().is_some_and(|journal| !journal.is_first);
     if is_damaged && (may_be_here || data.is_empty()) && importer.selection.selects(&path) {
         importer.offer(&path, &path);

@@ -132,7 +132,8 @@ pub const AWS_CLIENT: &[Field] = &[
 pub const AWS_IDENTITY: &[Field] = &[
     same("iam_alias"),
     converted("iam_auth_metadata_handler", "iam_metadata", chosen_metadata),
-    // Only an empty list is imported. Terraform sets that, and this server keeps no other value.
+    // The setting is imported only if it is an empty list. Terraform sets that value, and this server stores no
+    // other.
     converted("ec2_auth_metadata_handler", "ec2_metadata", |handler| {
         if chosen_metadata(handler) == json!([]) { json!([]) } else { Value::Null }
     }),
@@ -204,8 +205,8 @@ pub const LDAP_USER: &[Field] = &[converted("Groups", "groups", |groups| {
 pub const GITHUB_CONFIG: &[Field] = &[same("organization organization_id base_url")];
 pub const GITHUB_MAPPING: &[Field] = &[same("value"), ignored("key")];
 
-/// Returns a sorted list of policy names in their original case, for the items in which this server keeps
-/// capitals.
+/// Returns a sorted list of policy names in their original case. It is for the items whose policy names this
+/// server does not change to lower case.
 pub fn spelled_policies(stored: &Value) -> Value {
     BTreeSet::from_iter(texts(&to_list(stored)).map(str::trim).filter(|name| !name.is_empty()))
         .into_iter()

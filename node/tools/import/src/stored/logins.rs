@@ -143,8 +143,8 @@ fn list(folder: &Folder, path: &str) -> Result<Option<Value>, ImportError> {
     Ok(Some(json!({ "keys": names })))
 }
 
-/// Whether this is an LDAP name with capitals, from before the mount ignored case. No login finds it at the
-/// source, but at the target it would grant its policies again.
+/// Whether this is an LDAP name with capitals that was stored before the mount began to ignore case. No login
+/// finds such a name at the source, but at the target it would grant its policies again.
 fn is_unreachable(folder: &Folder, name: &str) -> bool {
     folder.kind == "ldap"
         && name.contains(char::is_uppercase)

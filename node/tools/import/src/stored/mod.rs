@@ -74,7 +74,8 @@ pub enum Class {
     Unknown,
 }
 
-/// What has become of a stored key. If several fates are noted for one key, the greatest counts.
+/// What has become of a stored key. If several fates are noted for one key, the one that comes last in this
+/// enum counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
     Needless(&'static str),
@@ -269,7 +270,8 @@ impl Source {
 }
 
 /// Prefixes an item's policy names with the namespace's path, if the namespace has no such policy or the name
-/// is in `foreign`. Otherwise these names would refer to the policies of others, now or after a later import.
+/// is in `foreign`. Otherwise such a name would refer to a policy of another namespace or of the target, now or
+/// after a later import.
 fn qualify_policies(store: &Store, item: &mut Value, foreign: &BTreeSet<String>) -> Result<(), ImportError> {
     let namespace = &store.namespace().path;
     if namespace.is_empty() {

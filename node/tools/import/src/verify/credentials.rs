@@ -81,8 +81,8 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
         source["renewable"] = false.into();
     }
 
-    // In a rehearsal, root tokens are skipped. The throwaway node's own is of no interest, and the import has
-    // reported the others.
+    // In a rehearsal, root tokens are skipped. The throwaway node's own root token is of no interest, and the
+    // import has already reported those of the source.
     if servers.snapshot_ms.is_some() && (there.policies == ["root"] || here.policies == ["root"]) {
         return Err(Finding::Absent);
     }
@@ -90,7 +90,8 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
         return Err(Finding::Note("it is a root token, and those are not imported".to_owned()));
     }
 
-    // A use leaves no time in the token. So in a rehearsal, fewer uses at the source count as a later change.
+    // A token does not record when it was used. So in a rehearsal, fewer remaining uses at the source are taken
+    // to mean a use after the snapshot.
     let was_used = servers.snapshot_ms.is_some() && (1..here.num_uses).contains(&there.num_uses);
     if was_used {
         source["num_uses"] = here.num_uses.into();
@@ -128,8 +129,8 @@ async fn is_shut_out(servers: &Servers, entity_id: &str) -> Result<bool, Finding
     Ok([source, target].iter().all(|entity| entity.is_null() || lenient::<Identity>(entity).disabled))
 }
 
-/// Compares the period and the explicit maximum TTL. The target's may be shorter, because this server copies
-/// into a token the limits of its role, and the expiry of a parent that is a root token.
+/// Compares a token's period and explicit maximum TTL. The target's values may be shorter, because the import
+/// copies two limits into the token: those of its role, and the expiry of a parent that is a root token.
 fn lifetime(source: &TokenLookup, target: &TokenLookup) -> Verdict {
     let has_role = !source.role.is_empty();
     let periods = [source, target].map(|token| token.period.unwrap_or_default());

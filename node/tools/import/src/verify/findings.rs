@@ -29,7 +29,8 @@ pub enum Finding {
     OnlyHere,
     /// A server has refused the request.
     Unknown(String),
-    /// The item is not shown to be the same, and no import would change that.
+    /// The item could not be shown to be the same, and no further import would change that. It does not count
+    /// as a difference.
     Note(String),
     /// Neither server has the item. It may have ended since it was listed.
     Absent,

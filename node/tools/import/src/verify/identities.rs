@@ -11,7 +11,8 @@ use crate::responses::{Alias, Identity};
 
 pub async fn entity(servers: &Servers, path: &str) -> Verdict {
     let mut names = "name disabled policies metadata".to_owned();
-    // A change of memberships leaves no time in the entity. So a rehearsal compares them only at the groups.
+    // An entity does not record when its memberships changed, so a rehearsal could not tell a later change from
+    // a difference. It compares memberships only at the groups.
     if servers.snapshot_ms.is_none() {
         names.push_str(" group_ids");
     }
@@ -23,7 +24,8 @@ pub async fn group(servers: &Servers, path: &str) -> Verdict {
         servers.same(Request::get(path), "name type policies metadata member_group_ids").await?;
     let verdict = members::compare(&servers.translate_ids(&source), &target, "member_entity_ids");
 
-    // Logins change the members of an external group, and leave no time in it.
+    // Logins change the members of an external group without updating its time. So in a rehearsal, a difference
+    // is taken to be a change after the snapshot.
     if verdict.is_err() && servers.snapshot_ms.is_some() && lenient::<Identity>(&source).is_external_group() {
         return Err(Finding::changed_since());
     }

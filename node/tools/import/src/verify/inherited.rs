@@ -53,7 +53,8 @@ pub struct Inherited {
 }
 
 impl Inherited {
-    /// Adds the settings that a mount of the source does not set. `kind` has `auth/` before a login method.
+    /// Adds the settings that a mount of the source does not set. `kind` is the mount's type, with the prefix
+    /// `auth/` for a login method.
     pub fn add(&mut self, kind: &str, mount: &MountEntry) {
         let config = &mount.config;
         if !WITHOUT_LIFETIMES.contains(&kind) {

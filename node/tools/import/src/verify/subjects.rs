@@ -38,8 +38,8 @@ pub struct Subject {
     /// Where the names are listed, if not in the folder before the `*`.
     list: Option<&'static str>,
     pub check: Check,
-    /// Whether a cluster gets such items by being set up or used. Then an item that only the target has is no
-    /// difference.
+    /// Whether a cluster creates such items by itself, when it is set up or used. An item that only the target
+    /// has is then no difference.
     pub may_be_own: bool,
 }
 
@@ -98,7 +98,7 @@ pub const SUBJECTS: &[Subject] = &[
     settings("identity", "oidc/config"),
     row("auth/token", "tokens", "accessors/*", Check::Token),
     settings("auth/jwt auth/kubernetes auth/cert auth/ldap auth/github", "config"),
-    // The other settings are for requests to the cloud that this server does not make.
+    // The other settings are not compared. They concern requests to the cloud that this server does not make.
     row("auth/azure", "settings", "config", Check::Settings("tenant_id resource")),
     row(
         "auth/aws",

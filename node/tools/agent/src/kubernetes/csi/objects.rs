@@ -28,8 +28,8 @@ pub struct Object {
     pub file_permission: Option<Mode>,
     #[serde(default)]
     pub encoding: String,
-    /// A field of other providers, which Vault's provider ignores. Other unknown fields are more likely
-    /// misspelt.
+    /// A field of other providers, which is accepted and ignored, as by Vault's provider. Any other unknown
+    /// field is refused, because it is probably misspelt.
     #[serde(default, rename = "objectVersion")]
     _object_version: IgnoredAny,
 }
@@ -121,7 +121,7 @@ impl Object {
     }
 
     /// Returns the request for this file. As with Vault's provider, an object without arguments shares the
-    /// request of the first object at its path that has some.
+    /// request of the first object that has the same path and does have arguments.
     fn query(&self, all: &[Self]) -> Result<Query, String> {
         match self.method.to_uppercase().as_str() {
             "" | "GET" => Ok(Query::Read { path: self.path().to_owned() }),

@@ -123,8 +123,8 @@ impl Volume {
         );
         let responses = tokio::time::timeout(WAIT_MAX, reads).await;
 
-        // Pods of the same service account share their cached reads. Those are only for an outage, so a pod
-        // whose login has failed must not get them.
+        // Pods of the same service account share their cached reads. These are meant only for an outage, so a
+        // pod whose login has failed for another reason must not get them.
         if self.is_locked_out() {
             let mut fault = self.upstream.token.refusal();
             if fault.refusal == Some(ErrorCode::InvalidAudience) {

@@ -95,7 +95,8 @@ impl Volumes {
 
         let mut by_id = self.by_id.lock();
         match by_id.get(&id) {
-            // A volume that is locked out is opened again, with the token of this call and without a backoff.
+            // A volume whose login was refused or has failed is not reused. It is opened again, so that it logs
+            // in at once with the token of this call.
             Some(known) if known.connection_id == connection_id && !known.is_locked_out() => {
                 return Ok(Arc::clone(known));
             }

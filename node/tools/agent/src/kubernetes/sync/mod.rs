@@ -34,7 +34,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// that a crash in between loses no restart.
 const RESTART_PENDING: &str = "conclave/restart-pending";
 const RESTARTED_AT: &str = "conclave/restarted-at";
-/// Both the owner and the name of the state record that lists all Secrets that were written.
+/// The name of the state record that lists all Secrets that were written. It also serves as the name of that
+/// record's owner.
 const INVENTORY: &str = "inventory";
 
 /// What the sync knows about one Secret.
@@ -80,7 +81,7 @@ impl<'s> SecretSync<'s> {
             .clone()
             .map(|name| SecretName { namespace: sync.api.namespace.clone(), name });
 
-        // The state Secret counts too, so that no block overwrites it.
+        // The name of the state Secret is taken too, so that no block overwrites that Secret.
         let mut names = BTreeSet::from_iter(state.clone());
         for name in settings.secrets.iter().map(|secret| sync.name(secret)) {
             undelivered.set(&name.to_string(), true);

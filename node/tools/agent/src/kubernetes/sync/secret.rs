@@ -13,8 +13,8 @@ use crate::kubernetes::api::Api;
 
 const LABEL: &str = "app.kubernetes.io/managed-by";
 const MANAGER: &str = "conclave";
-/// The type of the state Secret. It identifies that Secret even if Helm has created it, and so has set the
-/// label.
+/// The type of the state Secret. It marks that Secret as the agent's even if Helm has created it, and so has
+/// put its own name into the manager's label.
 pub const STATE_TYPE: &str = "conclave/sync-state";
 
 /// The values of a Secret, by their keys.

@@ -13,7 +13,8 @@ pub const AREA: Area = Area { types: &["aws"], is_auth: false, read, list: item:
 
 const ROOT: &[Field] = &[
     same("access_key secret_key region iam_endpoint sts_endpoint sts_region max_retries username_template"),
-    // These are passed on so that the target refuses them. Without them, it would act with other rights.
+    // These settings are passed on so that the target refuses the configuration. If they were dropped, the
+    // mount would act with other rights than at the source.
     same("role_arn identity_token_audience"),
     ignored("identity_token_ttl disable_automated_rotation"),
 ];
@@ -30,8 +31,8 @@ const LEASE: &[Field] = &[
     converted("Lease", "lease", item::to_duration_text),
     converted("LeaseMax", "lease_max", item::to_duration_text),
 ];
-/// The remedy for a role in the old form. The request's path decides its kind of credentials, so policies for
-/// `sts/` alone would grant more at the target.
+/// The remedy for a role in the old form, which is not imported. For such a role, the request's path decides
+/// the kind of credentials. So a policy that allows only `sts/` would grant more at the target.
 const OLD_ROLE: &str = "a role in the form of Vault 0.10: write it here with one credential_type";
 
 #[derive(Response)]

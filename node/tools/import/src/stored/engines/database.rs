@@ -153,8 +153,8 @@ fn classify(folder: &Folder, key: &str) -> Class {
     )
 }
 
-/// Adds the password of the newest unfinished rotation to `item`. `find_password` extracts the password from
-/// the data of a `wal/` entry, if that entry is open and belongs to the item.
+/// Adds the password of the newest unfinished rotation to `item`. `find_password` gets the data of each `wal/`
+/// entry, and returns its password if the entry is an unfinished rotation of this item.
 fn with_unfinished(
     folder: &Folder,
     mut item: EngineItem,

@@ -14,7 +14,8 @@ use crate::stored::{Area, Class, Folder};
 
 pub const AREA: Area = Area { types: &["pki"], is_auth: false, read, list: item::list_roles, classify };
 
-/// Flags that are on by default in new roles. In a role that is older than a flag, the flag is off.
+/// Flags that are on by default in new roles. A role that was stored before a flag existed lacks it, and the
+/// flag is then off.
 const ON_BY_DEFAULT: &str = "allow_localhost enforce_hostnames allow_ip_sans server_flag client_flag use_csr_common_name use_csr_sans require_cn";
 
 const ROLE: &[Field] = &[

@@ -1,4 +1,4 @@
-//! Transit: a stored key and its archive together make up a backup of the key.
+//! Transit: keys. Each is sent as a backup, which consists of the stored key and its archive of older versions.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
