@@ -158,9 +158,7 @@ pub(super) const ROUTES: &[Route] = &[
         "identity/oidc/provider/{path}/check",
         "Check an authorization request before the user logs in.",
     )
-    .anonymous(Any, &|ctx, decision| {
-        public(ctx, decision, |ctx, call, query| authorize::check(ctx, call, query))
-    })
+    .anonymous(Any, &|ctx, decision| public(ctx, decision, authorize::check))
     .parameters(&[AuthorizationRequest::FIELDS, Prompt::FIELDS])
     .shape(Shape::Bare),
     route(Sys, &[Write], "identity/oidc/provider/{path}/token", "Exchange an authorization code for tokens.")

@@ -237,7 +237,6 @@ fn parse_sample(line: &str) -> Option<MetricSample> {
 #[cfg(test)]
 mod tests {
     use conclave_schema::Encode as _;
-
     use serde_json::json;
 
     use super::*;
