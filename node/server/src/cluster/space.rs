@@ -20,7 +20,7 @@ pub const NO_INODES: i64 = i64::MIN;
 
 /// Returns how many bytes audit files and backups may still take on a member's data disk. Clients' writes are
 /// first refused when one margin is left. This leaves one and a half margins, so that audit files give way
-/// before that.\n
+/// before that.
 pub fn spare_bytes(disk: &DiskSpace) -> Option<i64> {
     if disk.headroom_bytes == NO_INODES {
         return None;

@@ -1,5 +1,5 @@
-//! The ballast: placeholders that hold bytes and inodes for the day when something else has taken all the rest.
-//! One file holds the bytes, and a folder of empty files holds the inodes.
+//! The ballast: placeholder files that reserve bytes and inodes, to be released when something else fills the
+//! disk. One file holds the bytes, and a folder of empty files holds the inodes.
 //!
 //! The ballast is released piece by piece, because whatever fills the disk may take each piece too. The last
 //! third is released only to let the node start.
@@ -15,8 +15,8 @@ use crate::disk::{MIB, Space, Supply, Unit};
 use crate::failure::StartError;
 
 const BYTES_MAX: u64 = 256 * MIB;
-/// No ballast is created while more than this is free, so that copies of most data directories do not carry
-/// it. By default, 8 GiB of ext4 have about that many inodes.
+/// No ballast is created while more than this is free, so that most data directories and their copies have
+/// none. `NEEDED_BELOW_INODES` is about the number of inodes that ext4 gives a disk of this size.
 const NEEDED_BELOW_BYTES: u64 = 8 * 1024 * MIB;
 const NEEDED_BELOW_INODES: u64 = 500_000;
 /// How many files a start creates, for both RocksDB instances and a checkpoint.

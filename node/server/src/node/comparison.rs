@@ -336,7 +336,7 @@ impl Node {
     }
 }
 
-/// Whether `member` has answered, and this node would ask it again without being told of it.
+/// Whether `member` has answered, and is among the `known` members, which every survey asks.
 fn is_found(known: &BTreeMap<String, MemberEntry>, answers: &[Answer], member: &KnownMember) -> bool {
     known.contains_key(&member.name) && answers.iter().any(|answer| answer.report.name == member.name)
 }

@@ -116,7 +116,7 @@ impl Node {
         ballast::release_for_start(&config.data_dir)?;
         finish_leaving(&config)?;
 
-        // The store locks the directory, so it comes before anything else that writes there.
+        // The store is opened first, because it locks the directory against other processes.
         let (storage, loss) = open_storage(&config.data_dir, || open_store(&config, None))?;
         let cluster_port = bind_cluster_port(&config)?;
 

@@ -14,8 +14,8 @@ use crate::failure::StartError;
 use crate::raft::Rejection;
 use crate::recovery::loss::{Cause, Data, Loss, may_rejoin};
 
-/// How long requests that are being answered may hold the data of a cluster that the node is no part of any
-/// more. The node ends after that, so it must be longer than any request waits for a leader.
+/// How long a node that has stopped taking part waits for running requests to release its data. If they do
+/// not, the process exits. So this must be longer than any request waits for a leader.
 const PARTING_TIMEOUT: Duration = Duration::from_secs(120);
 const DUPLICATE: &str = "it is a copy of a member that is running, so it takes no part in the cluster. If it is to replace \
     that member, stop the original, and restart this node";
@@ -82,7 +82,8 @@ impl Node {
         self.is_duplicate.load(Ordering::Relaxed)
     }
 
-    /// Notes that this member's data is damaged, so that it rejoins when it is started again. Returns whether it can.
+    /// Records that this member's data is damaged, so that the node rejoins at its next start. Returns
+    /// `false`, and records nothing, if no other member could readmit the node.
     pub fn note_damage(&self, reason: String) -> Result<bool, StartError> {
         let data_dir = &self.config.data_dir;
         let Some(peer) = self.tls.identity().peer() else { return Ok(false) };

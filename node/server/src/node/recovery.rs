@@ -21,7 +21,8 @@ use crate::raft::{Services, server};
 use crate::recovery::loss::{Data, LOSS_FILE, Loss};
 
 impl Node {
-    /// Has a node that waits to be readmitted tell the others which data it has, until Raft starts again.
+    /// Starts telling the other nodes which data this node has, while it waits to be readmitted. The reports
+    /// end when Raft starts again.
     pub async fn begin_reporting(&self, loss: &Loss) -> Result<(), StartError> {
         let mut bootstrap = self.lock_bootstrap().await;
         if self.cluster().is_some() {

@@ -76,8 +76,8 @@ impl Service {
             },
         };
 
-        // Agents ask as soon as a site is promoted. Wait for the promotion's hold, because only the hold
-        // withholds a password that may be outdated.
+        // After a promotion, the password of a static role may be outdated, and the promotion's hold
+        // withholds it. Agents ask for it at once, so wait until that hold is committed.
         if stale_for.is_none() && call.path.contains("/static-creds/") {
             Box::pin(crate::recovery::promoted::settle(cluster)).await?;
         }

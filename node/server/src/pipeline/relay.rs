@@ -57,7 +57,8 @@ fn is_possible(route: &Route, call: &Call) -> bool {
     // this node's contacts.
     let has_local_middleware = route.middleware.is_some() && !route.is(Special::Offboards);
     let needs_this_node = has_local_middleware || call.client.is_none() || route.is(Special::ListsMembers);
-    // The leader could not get a private response again, for example for a code that is accepted only once.
+    // A request that has a private response from another server must stay here. The leader could not get that
+    // response again, for example for a code that is accepted only once.
     route.scope() == Scope::Replicated && !needs_this_node && !call.results.lock().responses.has_private()
 }
 

@@ -54,7 +54,8 @@ fn plan(cluster: &Cluster, ctx: &mut Context<'_>, unsealed: &Unsealed) -> Result
     registry.skip_ids_below(range * IDS_PER_RANGE);
     registry.put(ctx, &mut txn)?;
 
-    // The founder's log may end with entries of a ballot that was never settled.
+    // Find the cut: the end of the last settled epoch in the founder's log. Entries of a later promotion that
+    // was never settled may follow it, and are skipped.
     let history = cluster.epochs().promotion().and_then(|promotion| promotion.history).unwrap_or_default();
     let promoted_cut =
         history.ends.iter().find(|end| number_of(end.term) <= cuts.epoch()).map(|end| end.index);

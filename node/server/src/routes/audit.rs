@@ -52,7 +52,7 @@ pub struct AuditHash {
 
 #[derive(Response)]
 pub struct AuditAnchors {
-    /// The oldest is first.
+    /// The anchors, the oldest first.
     anchors: Vec<AuditAnchor>,
 }
 
@@ -60,12 +60,12 @@ pub struct AuditAnchors {
 struct AuditAnchor {
     node: String,
     device: String,
-    /// That of the line which states the hash.
+    /// The number of the line that states the hash.
     number: u64,
     hash: String,
     /// When the cluster noted it, in Unix milliseconds.
     noted_ms: u64,
-    /// Drawn anew each time that the log is opened.
+    /// A random number that changes each time the log is opened.
     opening: u64,
 }
 

@@ -324,7 +324,7 @@ fn renamed_paths(mounts: &MountTable, typed: &str) -> Vec<String> {
     let Some((mount, rest)) = mounts.resolve(typed.trim_start_matches('/')) else { return Vec::new() };
     let endpoint = rest.split_once('/').map(|(first, _)| first).filter(|first| ENDPOINTS.contains(first));
     let mut paths = Vec::new();
-    // A project can have the name of an endpoint, so both readings count.
+    // The first segment may be an endpoint such as `data`, or a project with that name. Try both meanings.
     for start in [0].into_iter().chain(endpoint.map(|endpoint| endpoint.len() + 1)) {
         let (prefix, path) = rest.split_at(start);
         paths.extend(mount.other_paths(path).iter().map(|other| format!("{}{prefix}{other}", mount.path())));

@@ -18,7 +18,7 @@ pub struct HostInfo {
     cpu: Vec<HostCpu>,
     /// In bytes.
     memory: HostMemory,
-    /// That of the data directory, in bytes.
+    /// The disk of the data directory, in bytes.
     disk: Option<Vec<HostDisk>>,
     state: Option<AppliedState>,
 }

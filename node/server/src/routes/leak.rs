@@ -160,8 +160,8 @@ impl Incident<'_> {
         let deadline = Instant::now() + ENDING_TIME;
         let (mut found, mut txn) = self.step(leak, is_known).await?;
         leak.learn(&found);
-        // A login with a certificate names only that certificate, and not its maker. So search again once the
-        // created credentials are known.
+        // The token of a certificate login names only that certificate, and not the credential that had it
+        // issued. So search again once the created certificates are known.
         if found.created.first.iter().any(|created| !created.mount.is_auth()) {
             (found, txn) = self.step(leak, is_known).await?;
             leak.learn(&found);
@@ -306,8 +306,8 @@ fn warnings(found: &Extent, provenance: &Provenance, ends_batch_tokens: bool) ->
         ));
     }
 
-    // A credential with a recorded maker was issued by a release that records makers, so all its batch tokens
-    // name it.
+    // A release that records the makers of credentials also names the maker in each batch token. So if the
+    // credential has a recorded maker, all its batch tokens can be found.
     let is_recent = found.own.iter().any(|own| !own.credential.maker.is_unknown());
     if !(ends_batch_tokens && is_recent) && i128::from(provenance.batch_until_ns) > wall_clock_ns() {
         let until = conclave_kernel::finding::shown(provenance.batch_until_ns.unsigned_abs() / 1_000_000);

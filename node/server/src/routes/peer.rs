@@ -187,7 +187,8 @@ impl ClusterHandler for PeerService {
 
         let leader = cluster.leader();
         if leader == Some(cluster.node_id) {
-            // In a task of its own, so that a caller that disconnects does not leave the change half made.
+            // The readmission runs in a task of its own, so that a caller that disconnects does not leave it
+            // half made.
             let taking = tokio::spawn(async move { readmission::readmit(&cluster, peer, request).await });
             return taking.await.map_err(|error| Status::internal(error.to_string()))?;
         }

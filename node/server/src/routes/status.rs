@@ -87,7 +87,7 @@ pub struct NodeHealth {
     stale_for_ms: Option<u64>,
     #[api(omit_empty)]
     warnings: Vec<String>,
-    /// Only of an unsealed follower.
+    /// Set only at an unsealed follower.
     #[api(omit_empty)]
     ha_connection_healthy: Option<bool>,
     #[api(omit_empty)]

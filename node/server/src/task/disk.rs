@@ -35,7 +35,7 @@ pub async fn run(job: Job, node: Arc<Node>, volume: Volume) {
             Volume::Data => check_data_disk(&job, &measured),
             Volume::Audit => check_audit_disk(&measured),
         };
-        // On a thread that may block: a disk that hangs must not hold up other tasks.
+        // The check runs on a thread that may block, because a disk that hangs must not hold up other tasks.
         let error =
             tokio::task::spawn_blocking(measure).await.unwrap_or_else(|error| Err(error.into())).err();
 
@@ -95,7 +95,8 @@ fn check_data_disk(job: &Job, node: &Node) -> io::Result<()> {
         };
         node.disk.trend(Unit::Bytes).note_headroom(own.headroom_bytes - own.margin_bytes);
 
-        // If the audit files are on this disk, they must leave free what is not spare.
+        // If the audit files are on this disk, they may use only its spare bytes. Tell them how much to leave
+        // free.
         if let Some(spare) = spare_bytes(&own) {
             node.audit().give_way(space.bytes.free.saturating_add_signed(spare.saturating_neg()));
         }

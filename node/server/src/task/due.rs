@@ -148,7 +148,8 @@ fn next_entries(
 
 /// One entry that is being processed.
 struct DueWork {
-    /// Gets the failures to decide or commit. Failures in other systems have the finding `failing`.
+    /// Records the failures to decide or commit. Failures in other systems are reported by the finding
+    /// `failing` instead.
     job: Job,
     service: Arc<Service>,
     cluster: Arc<Cluster>,
@@ -263,8 +264,8 @@ impl DueWork {
             let (txn, effect) = match step {
                 Step::Settled => return None,
                 Step::Blocked(intent, effect) if intent.is_empty() => {
-                    // No commit proves that this node still leads, so the effect may run only if it was
-                    // decided on a confirmed state (I8).
+                    // Without an intent, no commit proves that this node still leads. So the effect may run
+                    // only if it was decided on a confirmed state (I8).
                     if at_ms.is_some() {
                         return Some(effect);
                     }

@@ -111,7 +111,7 @@ fn start_node_tasks(node: &Arc<Node>) -> Tasks {
     let node = || Arc::clone(node);
     let mut tasks = Tasks::default();
 
-    // Only simulated nodes have no metrics, and they do not use the real disk.
+    // A node without metrics is simulated, and has no real disk to measure.
     if node().prometheus.is_some() {
         for (name, volume) in
             [("reserving disk space", disk::Volume::Data), ("measuring the audit disk", disk::Volume::Audit)]
@@ -120,7 +120,8 @@ fn start_node_tasks(node: &Arc<Node>) -> Tasks {
         }
     }
 
-    // These tasks have the findings `certificate`, `seal-token` and `not-serving`.
+    // These tasks ignore their jobs: the findings `certificate`, `seal-token` and `not-serving` report their
+    // failures.
     for certificate in node().api_certificates() {
         tasks.spawn(jobs.add_own("watching the API's certificate"), |_| certificate.warn_of_expiry());
     }
@@ -139,13 +140,14 @@ fn start_member_tasks(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
     let mut tasks = Tasks::default();
 
     if node().prometheus.is_some() {
-        // This task has the finding `files-deleted`.
+        // This task ignores its job: the finding `files-deleted` reports its failures.
         tasks.spawn(own("guarding the data directory"), |_| storage::guard_files(node(), cluster()));
         tasks.spawn(own("freeing disk space"), |job| storage::reclaim_space(job, node(), cluster()));
     }
     tasks.spawn(own("repeating lost revocations"), |job| lost_revocations::run(job, service(), cluster()));
 
-    // These tasks have the findings `lag`, `node-down`, `node-sealed` and `not-serving`.
+    // These tasks ignore their jobs: the findings `lag`, `node-down`, `node-sealed` and `not-serving` report
+    // their failures.
     tasks.spawn(own("measuring the node's lag"), |_| behind::run(cluster()));
     tasks.spawn(own("probing the members"), |_| contact::run(node(), cluster()));
     tasks.spawn(own("introducing the node"), |_| introductions::run(cluster()));

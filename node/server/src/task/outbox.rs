@@ -74,7 +74,8 @@ fn work_name(receiver: &str) -> &'static str {
 
 /// Sends the messages of one receiver.
 struct Sender {
-    /// Gets the failures to plan or commit. A receiver's rejections have the finding `receiver` instead.
+    /// Records the failures to plan or commit. A receiver's rejections are reported by the finding `receiver`
+    /// instead.
     job: Job,
     cluster: Arc<Cluster>,
     client: Arc<ExternalClient>,
@@ -110,7 +111,8 @@ impl Sender {
             let (has_failed, retry_after) = match self.send_oldest().await {
                 Ok(Delivery::Nothing) => return,
                 Ok(Delivery::Accepted) => (false, None),
-                // A message that is to blame has been dropped, so the next one needs no backoff.
+                // The rejected message has been dropped if the fault was its own. The next message then needs
+                // no backoff.
                 Ok(Delivery::Rejected(rejection)) => {
                     (rejection.blame != Blame::Message, rejection.retry_after)
                 }

@@ -2,7 +2,7 @@
 //!
 //! The cluster serves meanwhile, so the merge is repeated for the keys that change. Writes are paused while
 //! the last changes are merged. The switch applies only if that pause is still in force, so the merge misses
-//! no acknowledged write.\n
+//! no acknowledged write.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -77,7 +77,7 @@ pub(super) struct Staging<'a> {
 
 impl<'a> Staging<'a> {
     /// Begins a restore by writing its note. Each transaction requires that `marker` is unchanged, because
-    /// after another switch of slots it would delete the records being served.\n
+    /// after another switch of slots it would delete the records being served.
     pub(super) async fn begin(
         cluster: &'a Cluster,
         marker: RestoreMarker,
@@ -178,7 +178,8 @@ impl<'a> Staging<'a> {
             let pause_revision = self.note_revision;
             self.merge_changes(merger).await?;
 
-            // The switch applies only if the pause has lasted until then.
+            // The switch requires the pause's record, so it conflicts if the pause has ended and writes have
+            // resumed.
             let mut txn = self
                 .cluster
                 .plan(&*newest_keys(self.cluster)?, |ctx| self.plan_keeping_keys(ctx, is_foreign))?;

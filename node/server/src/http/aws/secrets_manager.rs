@@ -87,7 +87,7 @@ impl<'a> Signed<'a> {
     }
 
     /// Performs an action for an ambiguous ARN. The end of the ARN may be its suffix (`target`), or part of
-    /// the secret's name (`fallback`).\n
+    /// the secret's name (`fallback`).
     async fn call_either(&mut self, target: &Target, fallback: &Target) -> Result<Vec<u8>, AwsError> {
         let is_elsewhere = |error: &AwsError| error.reason == Reason::Denied || error.has_code(NOT_FOUND);
 

@@ -47,7 +47,7 @@ const PLANS_MAX: usize = 32;
 /// The request of a node that wants to join.
 #[derive(Serialize, Deserialize)]
 pub struct JoinRequest {
-    /// Proves that the node has a join token, for this request: [`JoinProof`].
+    /// The proof that the node has a join token. It is a [`JoinProof`], valid only for this request.
     pub token: String,
     pub csr: String,
     pub name: String,

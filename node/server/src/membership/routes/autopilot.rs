@@ -45,7 +45,8 @@ impl Settings {
             last_contact_s: given_or(request.last_contact_threshold.get()?, self.last_contact_s),
             max_trailing_logs: given_or(request.max_trailing_logs, self.max_trailing_logs),
             min_quorum: given_or(request.min_quorum, self.min_quorum),
-            // Here 0 is taken as given, because it is the default and there must be a way back to it.
+            // For this setting, 0 counts as a value: it is the default, and an operator must be able to
+            // return to it.
             stabilization_s: request.server_stabilization_time.get()?.unwrap_or(self.stabilization_s),
             leader_zone: request.leader_zone.as_ref().unwrap_or(&self.leader_zone).trim().to_owned(),
             spare_after_s: given_or(request.spare_promotion_threshold.get()?, self.spare_after_s),

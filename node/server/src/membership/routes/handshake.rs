@@ -138,7 +138,7 @@ pub async fn greet(node: &Node, target: &Target, proposal: Option<ClusterId>) ->
     exchange(node, target, greeting).await
 }
 
-/// Has the node at `target` try these cluster ports.
+/// Asks the node at `target` to check that it can connect to each of these cluster ports.
 pub async fn try_ports(node: &Node, target: &Target, cluster_addrs: Vec<String>) -> Result<(), String> {
     let greeting = Greeting { name: node.config.node_name.clone(), proposal: None, cluster_addrs };
     exchange(node, target, greeting)
@@ -369,7 +369,8 @@ pub async fn state(
         instance: node.formation.prover.instance.clone(),
         cluster_addr: Some(node.address().cluster_addr),
         vote: vote.map_err(Failure::invalid)?,
-        // Read this after the vote, which is forgotten only once the node is a member.
+        // The cluster ID is read after the vote. A node forgets its vote only once it is a member, so it
+        // never reports that it has neither.
         cluster_id: node.tls.peer().ok().map(|peer| peer.cluster_id),
         members: None,
         epoch_began_ms: node.cluster().map_or(0, |cluster| cluster.epochs().current().began_ms),

@@ -68,7 +68,8 @@ async fn join_as_asked(
     token: Option<JoinToken>,
     request: RaftJoinRequest,
 ) -> Result<Answer<Bare<RaftJoinResult>>, Failure> {
-    // Anybody may send this, so it takes a token to bring back a node that an operator has removed.
+    // Anybody may send this request, so a node that an operator has removed joins again only with a join
+    // token.
     if token.is_none() && node.tls.peer().is_err() {
         return super::seal_join::raft_join(node, &request).await.map(answer);
     }
@@ -80,7 +81,8 @@ async fn join_as_asked(
         )
     })?;
 
-    // In a task of its own, so that a caller that disconnects does not leave the node between two clusters.
+    // The join runs in a task of its own, so that a caller that disconnects does not leave the node between
+    // two clusters.
     let node = Arc::clone(node);
     let joining = tokio::spawn(async move { join_at(&node, &request.leader_api_addr, &token).await });
     joining.await.map_err(Failure::internal)??;

@@ -51,7 +51,7 @@ pub fn load_ca(cluster: &Cluster, ctx: &Context<'_>) -> Result<Authorities, Fail
     Authorities::from_json(cluster.cluster_id, &opened.payload).map_err(|_| missing())
 }
 
-/// Stores the cluster's authority, in place of the one that `ctx` shows.
+/// Stores the cluster's certificate authority, in place of the one in the state that `ctx` reads.
 pub fn put_ca(
     ctx: &mut Context<'_>,
     ca: &ClusterCa,

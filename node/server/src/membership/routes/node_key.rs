@@ -98,7 +98,7 @@ pub fn is_certificate_due(node: &Node, cluster: &Cluster) -> bool {
         || identity.covers(&node.certificate_names()).is_ok_and(|covers| !covers)
 }
 
-/// Replaces the key if that is due, and returns when the present one is pinned.
+/// Replaces this node's key if that is due. Returns once the leader has pinned the key that the node uses.
 pub async fn refresh(node: &Node, cluster: &Cluster) -> Result<(), Failure> {
     let _one_at_a_time = cluster.replacing_key.lock().await;
     let names = node.certificate_names();
@@ -178,7 +178,7 @@ pub async fn have_pinned(node: &Node, cluster: &Cluster) -> Result<(), Failure> 
     }
 }
 
-/// Pins a member's key at the leader. The certificate is the proof, so any member may bring it.
+/// Pins a member's key at the leader. The new certificate proves whose key it is, so any member may send it.
 pub async fn pin(node: &Node, cluster: &Cluster, certificate_pem: &str) -> Result<(), Failure> {
     let certificate = certificate_der(certificate_pem).unwrap_or_default().into();
     let holder = node.tls.verify_peer(&certificate).map_err(invalid)?;

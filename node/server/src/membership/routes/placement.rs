@@ -1,4 +1,4 @@
-//! An operator moves votes: that of one member, or all to one zone.
+//! The requests by which an operator gives or takes one member's vote, or moves all votes to one zone.
 //!
 //! The request records what the members are meant to be, and then makes the changes. If it is interrupted after the first step,
 //! `membership/task/autopilot.rs` does the rest.
@@ -106,7 +106,8 @@ pub async fn switch(
     for voter in &voters {
         cluster.membership.promote(voter.node_id).await.map_err(report_as_pending)?;
     }
-    // A leader outside the zone ends here, by handing over. The request is then repeated at its successor.
+    // If the leader is outside the zone, it hands leadership over in this step, and the request is repeated
+    // at its successor.
     cluster.membership.demote_due().await.map_err(report_as_pending)?;
     let members = read_back(cluster, &suffrages).await?;
 

@@ -102,8 +102,9 @@ async fn check_address(
 ) -> Result<(), Failure> {
     let formation = &node.config.formation;
     let has_list = !formation.listed.is_empty() || !formation.admitted.is_empty();
-    // As in Vault, a seal block without any list admits any node that has the seal. A key file alone never
-    // does, but together with a member's data directory it opens the cluster's data anyway.
+    // As in Vault, a node that has the seal is admitted if the configuration lists no addresses. If the seal
+    // is a key file, the node also needs a member's data directory: with both, it could decrypt the cluster's
+    // data anyway.
     if !has_list && (!seal.is_key_file() || former_self(node, cluster, request).await?.is_some()) {
         return Ok(());
     }
@@ -145,7 +146,7 @@ async fn former_self(
 ) -> Result<Option<Member>, Failure> {
     let proven = request.former.as_ref().and_then(|proof| proof.verify(&node.tls, &request.sha256()));
     let Some(proven) = proven else { return Ok(None) };
-    // While the CA is replaced, its certificates may be forged.
+    // The CA may be replaced because its key has leaked, so no certificate counts as proof meanwhile.
     if KeySettings::load(cluster)?.authorities.trusts_both() {
         return Ok(None);
     }
@@ -168,7 +169,7 @@ async fn former_self(
 pub async fn decide(node: &Arc<Node>, request: Value) -> Result<Value, String> {
     let cluster = node.cluster().ok_or("the leader is starting")?;
     let node = Arc::clone(node);
-    // In a task of its own, so that a caller that disconnects does not leave the change half made.
+    // The admission runs in a task of its own, so that a caller that disconnects does not leave it half made.
     let decided = tokio::spawn(async move { replace_and_add(&node, &cluster, &request).await }).await;
     match decided.map_err(|error| error.to_string())? {
         Ok(response) => Ok(json!({ "Ok": response })),

@@ -125,7 +125,8 @@ pub async fn raft_join(node: &Arc<Node>, request: &RaftJoinRequest) -> Result<bo
     member.tls.key = pem(&request.leader_client_key);
     member.tls_client().map_err(Failure::invalid)?;
 
-    // In a task of its own, so that a caller that disconnects does not leave the node between two states.
+    // The join runs in a task of its own, so that a caller that disconnects does not leave the node between
+    // two states.
     let attempt = tokio::spawn(join_once(Arc::clone(node), member.clone()));
     let joined = match attempt.await.map_err(Failure::internal)? {
         Ok(Some(cluster)) => {

@@ -110,7 +110,8 @@ pub async fn report_copies(job: Job, cluster: Arc<Cluster>) {
         let copies = cluster.raft().roster().incarnations.duplicates();
         reported.retain(|start_id| copies.iter().any(|copy| copy.start_id == *start_id));
 
-        // One at a time, so that a flood of copies cannot push all other alerts out at once.
+        // Copies are reported one at a time, so that a flood of them cannot push all other alerts out at
+        // once.
         let Some(copy) = copies.iter().find(|copy| !reported.contains(&copy.start_id)) else {
             job.succeed();
             continue;

@@ -50,7 +50,8 @@ impl From<Failure> for Trouble {
 pub async fn run(service: Arc<Service>, cluster: Arc<Cluster>) {
     let mut last_logged = String::new();
     loop {
-        // Only a new cluster has the record, from its first transaction on.
+        // A cluster that needs this work has the record of its progress from its first transaction on. So if
+        // an unsealed and current node finds no record, nothing is left to do.
         let has_keys = cluster.is_initialized() && !cluster.seal.is_sealed();
         let outcome = match Progress::load(&cluster) {
             Ok(None) if has_keys && cluster.read_index.age().is_some() && !cluster.seal.is_sealed() => return,

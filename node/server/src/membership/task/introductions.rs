@@ -1,4 +1,5 @@
-//! Signs the membership for members that were away when this node joined, and therefore refuse it.
+//! Sends a signed copy of the membership to the members that refuse this node because they were away when it
+//! joined.
 
 use std::sync::Arc;
 use std::time::Duration;

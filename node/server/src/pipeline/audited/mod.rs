@@ -159,7 +159,7 @@ impl Service {
         // A node or the leader acts outside of any transaction, so the request must be recorded first.
         let acts_without_txn = lookup.as_ref().is_ok_and(|route| route.scope() != Scope::Replicated);
         if acts_without_txn && let Err(failure) = Box::pin(self.record_before_act(call)).await {
-            // No device accepted the record of the request, so none would accept that of the response.
+            // No device accepted the request's record, so none would accept the response's record either.
             if let Some(guard) = &mut guard {
                 guard.is_answered = true;
             }
@@ -467,7 +467,7 @@ impl AuditGuard<'_> {
         self.is_answered = true;
         let unrecorded = match self.trace.records.get() {
             Some(_) => Failure::AnswerUnrecorded,
-            // The request had no effect, or its record would have been written before that.
+            // A request is recorded before any effect. This one is not recorded yet, so it has had no effect.
             None => Failure::Unrecorded,
         };
 

@@ -94,7 +94,8 @@ impl Decision<'_> {
 
     fn is_import(&self) -> bool {
         let is_below = |folder| self.call.path.starts_with(folder);
-        // No other server has projects, so what is granted there is always the caller's own decision.
+        // No other server has projects, so a grant in a project is never imported: the caller has decided on
+        // it.
         (self.call.headers.is_import && !is_below("sys/projects/"))
             || is_below("sys/import/")
             || is_below("identity/import/")

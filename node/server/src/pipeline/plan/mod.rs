@@ -61,8 +61,8 @@ use crate::pipeline::envelope::Shape;
 use crate::registry::{ENGINES, METHODS};
 use crate::seal::Unsealed;
 
-/// A mount table that a decision has loaded. It is cached only afterwards, because an optimistic read may be
-/// repeated.
+/// A mount table that a decision has loaded. It is cached only after the decision, because an optimistic read
+/// may see inconsistent data and be repeated.
 type LoadedMounts = RefCell<Option<Arc<MountTable>>>;
 
 /// Returns the mount table of `view`, from the cache if that is still current.

@@ -207,8 +207,9 @@ pub fn offboard(
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&report) } })
 }
 
-/// Refuses to offboard a person who holds and has created nothing, if they are unknown or were offboarded before.
-/// With `revoke_created` that may be no mistake, because earlier steps may have revoked all that there was.
+/// Refuses to offboard a person who holds and has created nothing, if they are unknown or were offboarded
+/// before. With `revoke_created` the request is accepted, because its earlier steps may have revoked
+/// everything.
 fn check_standing(standing: &Standing, name: &str, dry_run: bool, revoke_created: bool) -> Result<(), Error> {
     match standing {
         Standing::Unknown if dry_run || !revoke_created => {

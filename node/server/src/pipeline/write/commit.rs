@@ -153,7 +153,8 @@ impl PendingWrite<'_> {
             Ok(Decided { blocked_by: Some(effect), plan, .. }) => {
                 self.run_effect(plan.txn, &effect, began).await?
             }
-            // The transaction's preconditions catch a stale state, but only for an answer that reports nothing else.
+            // A transaction that was planned on a stale state conflicts. So it may be proposed without a read
+            // barrier, if the answer only acknowledges the change.
             Ok(decided)
                 if !decided.plan.txn.is_empty() && (self.is_confirmed || decided.only_changes(self.call)) =>
             {
@@ -252,14 +253,15 @@ impl PendingWrite<'_> {
 
         self.plans += 1;
         self.check_room(&decided.plan.txn)?;
-        // Checked only now, so that unauthorized clients do not learn which releases run here.
+        // The format is checked only now, so that unauthorized clients do not learn which releases run here.
         self.check_format().await?;
 
         // Audit devices have time limits of their own, so this wait is added to the deadline.
         let began = Instant::now();
         self.service.record_before_effect(self.call).await?;
-        // Only the first plan of a change waits for a group. After a conflict, other writes wait for this
-        // one. And a read that writes is counted among the reads, so it would wait because of its own kind.
+        // Only the first plan of a change waits for a group of writes. A later plan holds a lock that other
+        // writes wait for. A read that writes does not wait either: it is counted among the reads that make
+        // writes wait.
         if self.plans == 1 && self.call.changes() {
             self.service.write_groups.gather().await;
         }

@@ -1,4 +1,4 @@
-//! Restores a mount that no longer exists, record by record, whatever its engine.\n
+//! Restores a mount that no longer exists, record by record, whatever its engine.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

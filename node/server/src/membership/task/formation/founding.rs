@@ -89,8 +89,8 @@ async fn all_reach_each_other(node: &Node, peers: &[Peer]) -> Result<(), String>
         else {
             continue;
         };
-        // Use this node's current address, because it may have found its entry in the list only through that
-        // answer.
+        // For this node, use its current address instead of the reported one. The node may have learned its
+        // address from the list only after it reported.
         let addr = if is_this_node(node, peer) { node.address().cluster_addr } else { reported_addr };
         if let Some(other) = by_addr.insert(addr.clone(), &peer.target) {
             let url = peer.target.url();

@@ -110,7 +110,8 @@ impl Rounds {
         }
 
         let mut peers = survey(&node, &targets, Some(own.cluster_id)).await;
-        // An old site that is not fenced yet has no say about this node.
+        // Ignore the members of an earlier epoch, such as an old site that is not fenced yet. They must not
+        // decide whether this node is still a member.
         let began_ms = node.epoch_began_ms().map_err(|error| error.to_string())?;
         peers.retain(|peer| {
             !peer.state.as_ref().is_ok_and(|state| state.members.is_some() && state.epoch_began_ms < began_ms)

@@ -9,8 +9,9 @@ use crate::raft::comparison::recovery::{Survey, Verdict, has_withdrawn, serves};
 pub fn for_verdict(survey: &Survey, verdict: &Verdict<'_>) -> Option<Advice> {
     match verdict {
         Verdict::NeedsOperator => Some(for_lost_majority(survey, &survey.unknown_voters())),
-        // A node from before a change of the members may not know the proposer, and then never makes way.
-        // It blocks the recovery for as long as it could elect a leader with the silent voters.
+        // A node whose data is from before a change of the members may not know the proposer, and then never
+        // makes way for it. That node blocks the recovery for as long as it could elect a leader with the
+        // silent voters.
         Verdict::Propose(None) if !survey.silent_voters().is_empty() => {
             Some(for_lost_majority(survey, &survey.silent_voters()))
         }
