@@ -246,7 +246,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: a client saturates a node ({{ $labels.resource }})"
-          description: "It is held back, and others are served first. `conclave doctor` names it."
+          description: "It is throttled, and others are served first. `conclave doctor` names it."
 
       - alert: ConclaveErrors
         expr: |

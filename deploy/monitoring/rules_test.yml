@@ -384,7 +384,7 @@ tests:
           - exp_labels: {severity: warning, job: conclave, resource: bodies}
             exp_annotations:
               summary: "conclave: a client saturates a node (bodies)"
-              description: "It is held back, and others are served first. `conclave doctor` names it."
+              description: "It is throttled, and others are served first. `conclave doctor` names it."
 
   - name: an issuer that nothing renews
     interval: 30s

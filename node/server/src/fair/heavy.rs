@@ -1,4 +1,4 @@
-//! The callers that a node has held back lately, for its log, its metrics, alerts and `doctor`.
+//! The callers that a node has throttled lately, for its log, its metrics, alerts and `doctor`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub struct HeavyCaller {
     pub held_back: u64,
     /// The value of `held_back` at the last report to the leader.
     reported: u64,
-    /// When a request of the caller was last held back.
+    /// When a request of the caller was last throttled.
     last: Instant,
 }
 
@@ -41,7 +41,7 @@ impl HeavyCallers {
         all
     }
 
-    /// Counts one request of `caller` that was held back.
+    /// Counts one request of `caller` that was throttled.
     pub(super) fn note(&self, resource: Resource, caller: &Arc<Caller>) {
         let mut all = self.recent();
         let now = Instant::now();
@@ -74,7 +74,7 @@ impl HeavyCallers {
         self.recent().clone()
     }
 
-    /// Returns what was held back since the last call, to be reported to the leader.
+    /// Returns what was throttled since the last call, to be reported to the leader.
     pub fn take_activities(&self) -> Vec<Activity> {
         let activity = |heavy: &mut HeavyCaller| {
             let client = heavy.caller.client.clone();

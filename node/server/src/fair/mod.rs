@@ -5,7 +5,7 @@
 //! ```
 //!
 //! `flows.rs` decides who is next, `queue.rs` decides who is refused, and `heavy.rs` remembers the callers
-//! that were held back, for operators.
+//! that were throttled, for operators.
 
 mod caller;
 mod flows;

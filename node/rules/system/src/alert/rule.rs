@@ -100,7 +100,7 @@ impl Rule {
             Self::AuditChanged => "An audit device was enabled or disabled.",
             Self::RevokedToken => "A token was used after it had been revoked.",
             Self::StaleReads => "A client read many secrets from a node that could not reach the others.",
-            Self::HeavyCaller => "A client saturated a node, and its requests were held back.",
+            Self::HeavyCaller => "A client saturated a node, and its requests were throttled.",
             Self::Emergency => {
                 "A client declared an emergency, and got access or changed secrets without an approval."
             }

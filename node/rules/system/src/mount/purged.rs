@@ -82,7 +82,7 @@ pub fn next_batch(
         return Ok(None);
     }
 
-    // Choose the mount as housekeeping does: the first dropped mount that has no secrets left.
+    // Choose the mount as housekeeping does: the first dropped mount that has no leases left.
     for uuid in &table.dropped {
         if !secret::has_any(ctx.view, ctx.barrier, uuid, None)? {
             let mut txn = batch_for(ctx, engines, methods, uuid)?;

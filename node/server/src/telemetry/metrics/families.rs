@@ -98,8 +98,8 @@ const GAUGES: &[(&str, &str)] = &[
         "How far the cluster's time is ahead of what most members' clocks agree on; negative if behind.",
     ),
     (super::QUEUED, "Requests that wait for their turn, by resource."),
-    ("conclave_heavy_callers", "Callers that were held back in the last minute, by resource."),
-    (super::HEAVY_CALLER, "Requests that were held back, by resource and caller. Needs a token."),
+    ("conclave_heavy_callers", "Callers that were throttled in the last minute, by resource."),
+    (super::HEAVY_CALLER, "Requests that were throttled, by resource and caller. Needs a token."),
     (super::LEASES, "Stored leases."),
     (super::LEASES_IRREVOCABLE, "Leases that keep failing to be revoked."),
     (
