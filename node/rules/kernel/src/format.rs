@@ -28,3 +28,6 @@ pub const IDENTITIES: u32 = 10;
 pub const TEAM_INVITATIONS: u32 = 10;
 /// Introduced the topic `changes` of receivers.
 pub const CHANGE_MESSAGES: u32 = 10;
+
+/// The newest of these formats, which allows every feature.
+pub const NEWEST: u32 = 10;

@@ -306,7 +306,6 @@ mod tests {
             (R::EntityImport, json!({ "name": "Eve" }), "id must consist of"),
             (R::EntityAliasImport, alias("a-1", "e-2", UP, "eve"), "alias ID is already"),
             (R::EntityAliasImport, alias("a-9", "e-2", UP, "Ann"), "another alias has this name"),
-            (R::EntityAliasImport, alias("a-9", "e-1", UP, "eve"), "already has an alias"),
             (R::EntityAliasImport, alias("a-9", "e-1", UP, "Ann"), "an alias of this name"),
             (R::GroupImport, json!({ "id": "g-1", "name": "new" }), "group ID is already"),
             (R::GroupImport, json!({ "id": "g-9", "name": "OPS" }), "group name is already"),
@@ -317,6 +316,17 @@ mod tests {
             let message = world.refused(request, "", body.clone());
             assert!(message.contains(words), "{body}: {message}");
         }
+    }
+
+    #[test]
+    fn a_second_alias_at_one_mount_waits_for_the_upgrade() {
+        let mut world = imported();
+        let second = alias("a-9", "e-1", UP, "eve");
+        world.state.older_format = Some(format::IMPORTED_LOGINS - 1);
+        assert!(world.refused(R::EntityAliasImport, "", second.clone()).contains("upgrade all nodes"));
+
+        world.state.older_format = None;
+        world.make(R::EntityAliasImport, second);
     }
 
     #[test]

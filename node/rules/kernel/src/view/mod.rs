@@ -56,7 +56,7 @@ pub trait View {
     /// Returns the storage format that every member is known to read. A view that wraps another view must
     /// delegate this method.
     fn format(&self) -> u32 {
-        crate::format::IDENTITIES
+        crate::format::NEWEST
     }
 
     /// Returns the pending jump of the nodes' clocks, if any. A view that wraps another view must delegate

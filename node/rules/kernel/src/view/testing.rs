@@ -103,7 +103,7 @@ impl MemoryView {
 
 impl View for MemoryView {
     fn format(&self) -> u32 {
-        self.older_format.unwrap_or(crate::format::HISTORY)
+        self.older_format.unwrap_or(crate::format::NEWEST)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Record>, ViewError> {
