@@ -50,7 +50,7 @@ function Download({ project, environment, column, isWhole }: Props) {
     return outcomeOf(`Downloaded ${counted(fields.size, "key")}`, isJson ? [] : envWarnings(fields));
   };
 
-  const hint = "For Docker, Compose or a shell, conclave env -for=… writes exactly what that tool reads.";
+  const hint = "To get exactly what Docker, Compose or a shell reads, use a command such as: conclave env -for=docker";
   return (
     <DialogForm verb="Download" inputs={{ format: { label: "Format", options: optionsOf([".env", "JSON"]), hint } }} submit={submit}>
       <p>The file has the values in plain text, with references expanded. Keep it out of git.</p>

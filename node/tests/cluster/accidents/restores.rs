@@ -270,7 +270,7 @@ async fn doctor_says_where_two_histories_part() {
         snapshots.cluster.nodes.iter().map(|node| format!("-data-dir={}", node.data_dir.display())),
     );
     let report = shell(&snapshots.cluster, 0).run(&format!("conclave doctor {}", flags.join(" ")), 2);
-    for part in ["two histories, which part after entry", "n1 and n2 wrote until", "n3 wrote until"] {
+    for part in ["two histories, which diverge after entry", "n1 and n2 wrote until", "n3 wrote until"] {
         assert!(report.contains(part), "{report}");
     }
     assert!(!report.contains("operator recover"), "{report}");
