@@ -128,7 +128,7 @@ test-setup: ## the setup of demo and test, and the console's bundling, in a bare
 test-fresh: ## demo and test of the committed code, in a bare Debian of each release in DEBIAN; needs root or sudo
 	@status=0; for release in $(DEBIAN); do deploy/build/bare-debian $$release 'CI=true make demo' 'CI=true make test' || status=1; done; exit $$status
 
-picture: $(if $(PROGRAM),,try) ## retake the README's picture of the console, in Chromium; PROGRAM names another build
+picture: setup $(if $(PROGRAM),,try) ## retake the README's picture of the console, in Chromium; PROGRAM names another build
 	deploy/build/console bundle
 	deploy/build/console journeys "$(or $(PROGRAM),$(TARGET_DIR)/try/conclave)" --proxy --nodes 1 --only '^picture' --write-picture
 
