@@ -8,7 +8,16 @@ from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
-from access_model import PREVIEWS, PROJECTS, ROOT, Model, Version, environment_of, holder_of, project_of
+from access_model import (
+    PREVIEWS,
+    PROJECTS,
+    ROOT,
+    Model,
+    Version,
+    environment_of,
+    holder_of,
+    project_of,
+)
 from access_model_cluster import Cluster, Refused
 from access_model_names import canonical
 from access_model_reports import TURNS, Changes, secret_at

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import product
 from pathlib import Path
+from typing import ClassVar
 
 from basics import check, equal
 from env_readers import COMPOSE, TARGET, by_libraries, variables
@@ -57,7 +58,7 @@ def bash(lead: Person, script: str) -> str:
 class Engine(BaseHTTPRequestHandler):
     """Stands in for Docker's engine, and keeps the variables of the last container that was created."""
 
-    created: Variables = {}
+    created: ClassVar[Variables] = {}
 
     def respond(self) -> None:
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))

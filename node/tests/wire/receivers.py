@@ -13,7 +13,7 @@ import time
 from collections import defaultdict
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 import certificates
 from jsonschema import Draft202012Validator
@@ -71,7 +71,7 @@ class Scripted(BaseHTTPRequestHandler):
     """A chat that gives each message the response of `respond`, and notes when it came."""
 
     respond = staticmethod(lambda body: (200, {}, "1"))
-    posts = []
+    posts: ClassVar[list] = []
 
     def do_POST(self):
         body = self.rfile.read(int(self.headers["Content-Length"])).decode()

@@ -14,7 +14,7 @@ from basics import check, equal
 from env_readers import by_compose, by_libraries, variables
 from team_dev import PROGRAM, ROOT, Person, api
 
-CASES = Path(__file__).resolve().parents[2] / "toolkit/src/interpolation.json"
+CASES = Path(__file__).resolve().parents[2] / "tools/toolkit/src/interpolation.json"
 PARTS = ["", "t", "1", " ", "#", "'", '"', "`", "$", "(true)", "\\", "\n", "\r", "\t", "é"]
 SHORT = [between.join(chosen) for between in ("", "${A}") for chosen in product(PARTS, repeat=2)]
 LONG = sorted({"".join(chosen) for chosen in product(PARTS, repeat=3)})

@@ -139,7 +139,7 @@ def filters_match_every_name() -> None:
 
     expected = [f"secret/data/{folder}/app" for folder in (*FOLDERS, "shop/live", "shop/live")] + ["secret/data/pointer"] * 2
     for device in devices:
-        eventually(lambda: len(recorded(device)) >= len(expected), f"the filter for the {device} name misses records")
+        eventually(lambda device=device: len(recorded(device)) >= len(expected), f"the filter for the {device} name misses records")
         equal(recorded(device), expected, f"the records of the filter for the {device} name")
         send("DELETE", f"sys/audit/{device}")
 

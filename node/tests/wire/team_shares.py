@@ -3,7 +3,17 @@
 import socket
 
 from basics import check, equal
-from team_calls import NODE, environments, log_in, member, read, refused, run, send, write
+from team_calls import (
+    NODE,
+    environments,
+    log_in,
+    member,
+    read,
+    refused,
+    run,
+    send,
+    write,
+)
 from wire import TOKEN, request
 
 
