@@ -42,6 +42,8 @@ async function previews(page: Page): Promise<void> {
   await press(page, "Add keys");
   await submit(page, "Review", { "Name of field 1": "EXTRA", "Value of EXTRA": "1" });
   await submit(page, "Save");
+  // The first edit's message may still be shown, so only the end of the dialog proves this one.
+  await closed(page);
   await see(page, "1 key saved in pr-1");
   assert.deepEqual(await stored("atlas/pr-1/app"), { ...(await stored("atlas/staging/app")), TRIAL: "changed", EXTRA: "1" });
   await inspect(page, "grid-preview");

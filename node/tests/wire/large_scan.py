@@ -17,7 +17,7 @@ from basics import equal
 from wire import NODES, environment, request
 
 PROGRAM = Path(os.environ["CONCLAVE"]).resolve()
-SOURCES = Path(__file__).resolve().parents[2] / "src"
+SOURCES = Path(__file__).resolve().parents[2] / "server/src"
 SECRETS, MEGABYTE = 1_000, 1_000_000
 RANDOM = random.Random(1)
 
