@@ -84,6 +84,32 @@ pub fn check_access(
     )))
 }
 
+/// Repeats [`check_access`] for each known login of the requester when their request is approved, because an
+/// administrator may have denied them the environment since they asked.
+pub fn check_approved_access(
+    ctx: &Context<'_>,
+    approver: &Actor<'_>,
+    project: &Project,
+    environment: &str,
+    requester: &Arc<ResolvedEntity>,
+) -> Result<(), Error> {
+    let reader = compile(ctx, &[&project.reader_policy(environment)], &Subject::default())?;
+    let review = Review { acl: approver.acl(), mounts: approver.mounts, methods: METHODS };
+    let logins = review.logins_of(ctx, requester, &mut Vec::new())?;
+
+    let of_entity = Vec::from_iter(requester.policies.iter().map(String::as_str));
+    for policies in logins.iter().map(|login| Vec::from_iter(login.policies())).chain([of_entity]) {
+        let own = compile(ctx, &policies, &requester.subject)?;
+        if let Some(paths) = overlap::lifted_denial(&own, &reader) {
+            return Err(Error::refused(format!(
+                "permission denied: a policy denies the requester {paths}, and no request can lift that. Refuse the \
+                 request, or ask an administrator to change the policy"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// A generated policy that gets new rules.
 struct Widened {
     name: String,

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::{api, group, member, team as teams};
 use crate::actor::Actor;
 use crate::draft::Draft;
-use crate::request::ask_for_access;
+use crate::request::{Verdict, ask_for_access, decide};
 use crate::testing::Team;
 
 fn orders() -> (Team, String) {
@@ -249,6 +249,34 @@ fn only_an_administrator_lifts_a_deny_by_a_role() {
         });
         assert_eq!(request.is_err(), is_lifted, "{denied}");
     }
+}
+
+#[test]
+fn an_approval_lifts_no_deny_that_was_written_after_the_request() {
+    let (mut team, mia) = orders();
+    let ann = team.member("orders", "ann", "viewer");
+    let id = team.world.identify(&ann).unwrap().entry.entity_id.clone();
+    write_group(&mut team, "contractors", json!({ "policies": "barred", "member_entity_ids": [id] }));
+    let asked = json!({ "environment": "prod", "reason": "an outage" });
+    let request = team
+        .act(&ann, |ctx, actor| {
+            ask_for_access(ctx, actor, "orders", Payload::new(asked.as_object().unwrap()))
+        })
+        .unwrap();
+    let approve = |team: &mut Team| {
+        team.act(&mia, |ctx, actor| {
+            let verdict = Verdict::Approve(actor.caller.identity.plain_caller());
+            let request = ("orders", request["id"].as_str().unwrap());
+            decide(ctx, actor, request, verdict, Payload::new(&serde_json::Map::new()))
+        })
+    };
+
+    write_policy(&mut team, "barred", r#"path "secret/data/+/prod/app" { capabilities = ["deny"] }"#);
+    assert_refused(approve(&mut team), "no request can lift that");
+
+    write_policy(&mut team, "barred", r#"path "secret/data/mail/*" { capabilities = ["deny"] }"#);
+    approve(&mut team).unwrap();
+    assert!(team.may(&ann, Read, "secret/data/orders/prod/app"));
 }
 
 #[test]

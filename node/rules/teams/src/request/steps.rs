@@ -1,5 +1,7 @@
 //! Opens and decides requests.
 
+use std::sync::Arc;
+
 use conclave_access::identity::ResolvedEntity;
 use conclave_access::identity::timed::{self, TimedAccess};
 use conclave_access::policy::Caller;
@@ -280,7 +282,17 @@ pub fn decide(
                     );
                     warnings.extend(effects.warnings);
                 }
-                (None, _) => grant(ctx, &mut txn, &project, &mut request, &requester)?,
+                (None, _) => {
+                    let requester = Arc::new(requester);
+                    precedence::check_approved_access(
+                        ctx,
+                        actor,
+                        &project,
+                        &request.environment,
+                        &requester,
+                    )?;
+                    grant(ctx, &mut txn, &project, &mut request, &requester)?;
+                }
             }
         }
         (Verdict::Refuse, true) => {
