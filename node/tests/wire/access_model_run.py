@@ -19,6 +19,7 @@ from access_model import (
     Model,
     Reading,
     Verdict,
+    allows,
     holder_of,
     project_of,
 )
@@ -132,7 +133,8 @@ class Trial:
         if step[0].startswith(WAYS_BACK):
             lines = [*(said.get("warnings") or []), *said["data"].get("warnings", [])] if isinstance(said, dict) else str(said).splitlines()
             for holder in self.cluster.logins:
-                if self.model.rights(holder) - before.rights(holder):
+                earlier = before.rights(holder)
+                if any(not allows(earlier, source) for source in self.model.rights(holder)):
                     self.must_name("who gains", [line for line in lines if GAINS in line], holder)
 
     def check_denies(self, step: Step, before: Model, warnings: list[str]) -> None:
