@@ -45,7 +45,7 @@ pub(crate) fn refuse_new(
             meta.targets(meta.current()).all(|known| present_path(rights.table, known) != **target)
         });
     }
-    let read = references::targets(ctx, rights.table, own)?.unwrap_or_default();
+    let read = references::targets(ctx, rights.table, own)?.used_targets();
     let Some(target) = new.into_iter().find(|target| read.iter().all(|known| known.path != **target)) else {
         return Ok(());
     };

@@ -105,7 +105,7 @@ pub fn share_warnings(
     let mut needed = BTreeSet::new();
     let searched =
         references::each_with_targets(ctx, &table, &format!("{}{folder}", project.mount), |secret| {
-            for target in references::targets(ctx, &table, secret)?.unwrap_or_default() {
+            for target in references::targets(ctx, &table, secret)?.used_targets() {
                 for key in &target.keys {
                     let gives = |one: &Shared| {
                         one.covers(&target.path) || one.shown() == format!("{}#{key}", target.path)

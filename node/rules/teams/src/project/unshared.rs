@@ -116,7 +116,7 @@ impl Unshared {
         (project, environment): Place<'_>,
         secret: &str,
     ) -> Result<BTreeSet<Self>, Error> {
-        let targets = references::targets(ctx, table, secret)?.unwrap_or_default();
+        let targets = references::targets(ctx, table, secret)?.used_targets();
         Ok(Readers::load(ctx, table, project, environment)?.lacking(secret, &targets))
     }
 

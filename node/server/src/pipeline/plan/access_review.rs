@@ -75,12 +75,12 @@ fn follow_references(
 ) -> Result<Vec<String>, Error> {
     let &Rights { caller, table } = rights;
     let mut notes = Vec::new();
-    let targets = references::targets(ctx, table, typed)?;
-    if targets.is_none() {
+    let trial = references::targets(ctx, table, typed)?;
+    if trial.is_broken {
         notes.push("One of its references is broken, so reads fail at present".to_owned());
     }
 
-    for target in targets.unwrap_or_default() {
+    for target in trial.targets {
         for read in all.iter_mut().filter(|probe| matches!(probe.verb, "read" | "read-replica")) {
             let probes = probes::for_path(routes, ctx, &target.path, table, caller)?;
             let found = probes.into_iter().find(|probe| probe.verb == "read");

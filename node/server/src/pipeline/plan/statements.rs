@@ -65,7 +65,7 @@ impl Decision<'_> {
             scope: &|caller, path, access, action| statements::scope(ctx, caller, path, access, action),
             targets: &|path| {
                 let Some(typed) = path.path_of_values() else { return Ok(Vec::new()) };
-                Ok(references::targets(ctx, table, &typed)?.unwrap_or_default())
+                Ok(references::targets(ctx, table, &typed)?.targets)
             },
         };
         report(caller, paths)

@@ -8,7 +8,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use conclave_access::policy::{Access, Acl, Caller};
 use conclave_api::kv::{ReferencesRequest, Referrer, SecretReferences};
-use conclave_kernel::backend::read_rights::{ReadRights, TargetRead};
+use conclave_kernel::backend::read_rights::ReadRights;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::event::Announcement;
 use conclave_kernel::finding::Finding;
@@ -22,6 +22,7 @@ use crate::reference_syntax::{self, format_target};
 use crate::rights::{self, Place};
 use crate::statements;
 use crate::store::{Location, Secret};
+pub use crate::v2::expansion::Trial;
 use crate::v2::expansion::{self, DEPTH_MAX, InheritedKeys, Origin};
 use crate::v2::reference_target::{self, Target, present_path};
 use crate::v2::{Meta, referrers};
@@ -226,26 +227,20 @@ pub(crate) fn find<'t>(
     }
 }
 
-/// The result of a trial read: the targets that it uses, or `None` if a reference is broken.
-pub type Trial = Option<Vec<TargetRead>>;
-
 /// Tries to read a secret's current version with these rights.
 fn try_secret(ctx: &Context<'_>, rights: &Rights<'_>, secret: &Secret<'_>) -> Result<Trial, Error> {
     let has_references = |number: &u64| secret.meta.as_ref().is_some_and(|meta| meta.has_references(*number));
     let Some(number) = secret.readable_version(ctx.now_ms).filter(has_references) else {
-        return Ok(Some(Vec::new()));
+        return Ok(Trial::default());
     };
     let origin = Origin { mount: secret.mount, path: &secret.path, is_current: true };
-    match expansion::read(ctx, Some(rights), origin, &mut secret.value(ctx, &secret.details()?, number)?) {
-        Err(Error::Invalid(_)) => Ok(None),
-        read => read.map(|targets| Some(targets.0)),
-    }
+    expansion::try_read(ctx, rights, origin, &secret.value(ctx, &secret.details()?, number)?)
 }
 
 /// Returns the targets that a read of `typed` needs, in the order in which the read meets them. No rights are
 /// checked.
 pub fn targets(ctx: &Context<'_>, table: &MountTable, typed: &str) -> Result<Trial, Error> {
-    let Some(secret) = find(ctx, table, typed)? else { return Ok(Some(Vec::new())) };
+    let Some(secret) = find(ctx, table, typed)? else { return Ok(Trial::default()) };
     try_secret(ctx, &Rights { caller: &Acl::root().into(), table }, &secret)
 }
 
@@ -410,7 +405,7 @@ pub(crate) fn findings(ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> 
     }
 
     Location { mount, path: None }.each(ctx, None, |secret| {
-        if try_secret(ctx, &root, &secret)?.is_none() {
+        if try_secret(ctx, &root, &secret)?.is_broken {
             let problem = format!("{} cannot be read, because one of its references is broken", secret.shown());
             let remedy = "'conclave kv get' names the reference. Restore its target, or correct it with 'conclave kv edit'";
             let finding = Finding::new("broken-reference", problem, remedy);

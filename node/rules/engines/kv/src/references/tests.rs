@@ -214,6 +214,25 @@ fn readers_writers_and_copiers_need_every_target() {
 }
 
 #[test]
+fn a_trial_read_names_the_target_of_a_broken_reference() {
+    let mut store = Store::new();
+    let trial = |store: &mut Store| {
+        let table = store.harness.table();
+        let trial = targets(&store.harness.context(), &table, "v2/app").unwrap();
+        let needed = trial.targets.into_iter().map(|target| (target.path, target.keys));
+        (trial.is_broken, json!(Vec::from_iter(needed)))
+    };
+    let needed = json!([["v2/db", ["password"]]]);
+    assert_eq!(trial(&mut store), (false, needed.clone()));
+
+    store.put("db", json!({ "port": 5432 })).unwrap();
+    assert_eq!(trial(&mut store), (true, needed.clone()));
+
+    store.harness.send("DELETE v2/data/db");
+    assert_eq!(trial(&mut store), (true, needed));
+}
+
+#[test]
 fn the_index_and_the_flag_follow_the_versions() {
     let mut store = Store::new();
     store.harness.send(r#"POST v2/metadata/app {"max_versions":2}"#);

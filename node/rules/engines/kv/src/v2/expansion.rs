@@ -18,6 +18,7 @@ use conclave_proto::key_name;
 use conclave_proto::path::SecretPath;
 use conclave_proto::wire::RECORD_BYTES_MAX;
 use serde_json::{Map, Value as Json};
+use zeroize::Zeroizing;
 
 use super::reference_target::{Target, locate, present_path, require_target, unreadable};
 use super::value::Value;
@@ -96,6 +97,41 @@ pub(crate) fn read(
     value.json = json.into_bytes();
     value.has_references = false;
     Ok(targets)
+}
+
+/// What a read of a version would need.
+#[derive(Default)]
+pub struct Trial {
+    /// The targets, in the order in which the read meets them. If a reference is broken, the list ends with
+    /// the target of that reference, even if the target is missing.
+    pub targets: Vec<TargetRead>,
+    pub is_broken: bool,
+}
+
+impl Trial {
+    /// Returns the targets that a successful read uses, and none if the read fails.
+    pub fn used_targets(self) -> Vec<TargetRead> {
+        if self.is_broken { Vec::new() } else { self.targets }
+    }
+}
+
+/// Expands a version that has references, only to learn what a read of it needs.
+pub(crate) fn try_read(
+    ctx: &Context<'_>,
+    rights: &dyn ReadRights,
+    origin: Origin<'_>,
+    value: &Value,
+) -> Result<Trial, Error> {
+    let mut expansion = Expansion::new(ctx, rights, origin, WipedValue::parse(&value.json)?);
+    let is_broken = match expansion.write_origin() {
+        Ok(_) => false,
+        Err(Error::Invalid(_)) => true,
+        Err(error) => return Err(error),
+    };
+
+    let mut targets = expansion.targets;
+    targets.extend(expansion.missing);
+    Ok(Trial { targets, is_broken })
 }
 
 /// Refuses a new version that its writer could not read, and returns its targets. Clears `has_references` if
@@ -291,6 +327,31 @@ impl Source {
     }
 }
 
+/// The version of a target that references use.
+struct CurrentVersion {
+    json: Zeroizing<Vec<u8>>,
+    /// `None` if the target's mount keeps no versions.
+    number: Option<u64>,
+    has_references: bool,
+}
+
+impl CurrentVersion {
+    /// Returns `None` if the secret does not exist, or if its current version is deleted or destroyed.
+    fn load(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<Self>, Error> {
+        if !mount.is_versioned() {
+            let json =
+                v1::export(ctx, mount, path)?.and_then(|mut whole| whole.versions.remove(&Meta::FIRST));
+            return Ok(json.map(|json| Self { json, number: None, has_references: false }));
+        }
+
+        let slot = Slot::load(ctx, mount, path)?;
+        let Some(meta) = &slot.meta else { return Ok(None) };
+        let Some(number) = meta.readable_version(ctx.now_ms) else { return Ok(None) };
+        let json = data::read_version(ctx, &slot, number)?.payload;
+        Ok(Some(Self { json, number: Some(number), has_references: meta.has_references(number) }))
+    }
+}
+
 /// A field that is being expanded, linked to the field whose reference led to it.
 struct Link<'a> {
     source: usize,
@@ -306,6 +367,8 @@ struct Expansion<'a, 'c> {
     /// The origin, followed by one source for each item of `targets`.
     sources: Vec<Rc<Source>>,
     targets: Vec<TargetRead>,
+    /// The target that has ended the expansion, because it has no readable version.
+    missing: Option<TargetRead>,
     inherited: InheritedKeys,
     references_left: usize,
     bytes_left: usize,
@@ -326,6 +389,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
             origin,
             sources,
             targets: Vec::with_capacity(TARGETS_EXPECTED),
+            missing: None,
             inherited: InheritedKeys::new(),
             references_left: REFERENCES_MAX,
             bytes_left: RECORD_BYTES_MAX,
@@ -623,16 +687,12 @@ impl<'a, 'c> Expansion<'a, 'c> {
             return Err(too_much(TARGETS_MAX, "secrets"));
         }
 
-        let missing = || missing_target(reference, &path);
-        let (json, version, has_references) = if mount.is_versioned() {
-            let slot = Slot::load(ctx, mount, &path)?;
-            let meta = slot.meta.as_ref().ok_or_else(missing)?;
-            let number = meta.readable_version(ctx.now_ms).ok_or_else(missing)?;
-            (data::read_version(ctx, &slot, number)?.payload, Some(number), meta.has_references(number))
-        } else {
-            let found =
-                v1::export(ctx, mount, &path)?.and_then(|mut whole| whole.versions.remove(&Meta::FIRST));
-            (found.ok_or_else(missing)?, None, false)
+        let mut target = TargetRead { path: typed.into_owned(), data_path, names, ..TargetRead::default() };
+        let Some(CurrentVersion { json, number, has_references }) = CurrentVersion::load(ctx, mount, &path)?
+        else {
+            target.keys.insert(reference.field.to_owned());
+            self.missing = Some(target);
+            return Err(missing_target(reference, &path));
         };
 
         ctx.view.spend(json.len() / BYTES_PER_STEP)?;
@@ -642,13 +702,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
             is_readable,
             is_inherited,
         }));
-        self.targets.push(TargetRead {
-            path: typed.into_owned(),
-            data_path,
-            version,
-            names,
-            ..TargetRead::default()
-        });
+        self.targets.push(TargetRead { version: number, ..target });
         Ok(self.targets.len())
     }
 
