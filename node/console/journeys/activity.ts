@@ -6,19 +6,19 @@ import { api, put, stored } from "./cluster.ts";
 import { member } from "./seed.ts";
 
 const set = (token: string, environment: string, change: object) =>
-  api("POST", "sys/projects/kiosk/changes", { environment, changes: [change] }, token);
+  api("POST", "sys/projects/ledgers/changes", { environment, changes: [change] }, token);
 
 async function whatHasChanged(): Promise<void> {
-  await api("POST", "sys/projects/kiosk", {});
-  for (let count = 0; count < 45; count++) await put(`kiosk/staging/old-${count}`, { KEY: CANARY });
-  const [maintainer, developer] = [await member("kiosk", "kim", "maintainer"), await member("kiosk", "kai", "developer")];
+  await api("POST", "sys/projects/ledgers", {});
+  for (let count = 0; count < 45; count++) await put(`ledgers/staging/old-${count}`, { KEY: CANARY });
+  const [maintainer, developer] = [await member("ledgers", "kim", "maintainer"), await member("ledgers", "kai", "developer")];
   await set(maintainer, "prod", { set: { STRIPE_KEY: `live-${CANARY}` } });
-  await api("POST", "sys/projects/kiosk/services/prod/web", {}, maintainer);
+  await api("POST", "sys/projects/ledgers/services/prod/web", {}, maintainer);
   await set(developer, "dev", { set: { TIMEOUT: `30-${CANARY}`, DEBUG: CANARY } });
   await set(developer, "dev", { set: { TIMEOUT: `3-${CANARY}`, "<b>RETRIES": CANARY }, remove: ["DEBUG"] });
   await set(maintainer, "prod", { set: { STRIPE_KEY: `new-${CANARY}` } });
 
-  const page = await visit("/ui/projects/kiosk", developer);
+  const page = await visit("/ui/projects/ledgers", developer);
   await follow(page, "Activity");
   await see(page.locator("tbody tr").first(), "kim");
   await see(page.locator("tbody tr").first(), "STRIPE_KEY");
@@ -29,14 +29,14 @@ async function whatHasChanged(): Promise<void> {
   await inspect(page, "activity");
 
   await press(page, "Older");
-  await see(page, "project kiosk");
+  await see(page, "project ledgers");
   await field(page, "Environment").selectOption("dev");
   await press(page, "Roll back TIMEOUT in dev to version 1");
   await button(page.getByRole("dialog"), "Save").waitFor();
   await inspect(page, "activity-rollback");
   await submit(page, "Save");
   await button(page, "Roll back TIMEOUT in dev to version 2").waitFor();
-  assert.deepEqual(await stored("kiosk/dev/app"), { TIMEOUT: `30-${CANARY}`, "<b>RETRIES": CANARY });
+  assert.deepEqual(await stored("ledgers/dev/app"), { TIMEOUT: `30-${CANARY}`, "<b>RETRIES": CANARY });
   assert.equal(await page.getByText("STRIPE_KEY").count(), 0);
 }
 

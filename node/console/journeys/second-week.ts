@@ -189,7 +189,8 @@ async function teams(): Promise<void> {
   await press(page, "More actions");
   await press(page, "Delete the team…");
   await submit(page, "Delete");
-  await see(page, "No teams yet");
+  await see(page, "Deleted finance");
+  assert.equal(await statusOf("sys/teams/finance"), 400);
 }
 
 async function servicesAndShares(): Promise<void> {
