@@ -29,6 +29,8 @@ pub struct Duration;
 pub struct Time;
 /// The format of `#[api(drop_blanks)]`.
 pub struct DropBlanks;
+/// The format of `#[api(paths)]`.
+pub struct Paths;
 
 /// Implements [`Input`]. Each row is `RUST_TYPE, FORMAT => DESCRIBED_TYPE, READER;`.
 macro_rules! inputs {
@@ -55,6 +57,7 @@ inputs! {
     Zeroizing<String>, Plain => Secret, |body, name| Ok(lenient::text(body, name)?.map(Zeroizing::new));
     Vec<String>, Plain => Texts, lenient::texts;
     Vec<String>, DropBlanks => Texts, lenient::filled_texts;
+    Vec<String>, Paths => Texts, lenient::paths;
     Vec<IpNet>, Plain => Texts, lenient::networks;
     BTreeMap<String, String>, Plain => Pairs, lenient::pairs;
     Cow<'body, Object>, Plain => Object, lenient::object;

@@ -192,6 +192,18 @@ pub fn filled_texts(body: &Object, name: &str) -> Result<Option<Vec<String>>, In
     Ok(Some(items))
 }
 
+/// Reads a list like [`texts`], but keeps the spaces around the items of a JSON list. The name of a secret may
+/// begin or end with a space, and without it the path would name another secret.
+pub fn paths(body: &Object, name: &str) -> Result<Option<Vec<String>>, Invalid> {
+    if let Some(Value::Array(items)) = body.get(name) {
+        let exact: Option<Vec<_>> = items.iter().map(|item| item.as_str().map(str::to_owned)).collect();
+        if exact.as_ref().is_some_and(|paths| paths.iter().all(|path| !path.trim().is_empty())) {
+            return Ok(exact);
+        }
+    }
+    texts(body, name)
+}
+
 /// Reads the trimmed items of a list, including the blank ones.
 fn items(body: &Object, name: &str) -> Result<Option<Vec<String>>, Invalid> {
     let refuse = || conversion_error(name, "expected a list of strings");
@@ -335,6 +347,14 @@ mod tests {
         assert_eq!(text(body, "a").unwrap().unwrap(), "-----BEGIN A\n-----BEGIN B");
         assert_eq!(pems(body, "a").unwrap(), ["-----BEGIN A\n-----BEGIN B"]);
         assert_eq!(text(body, "b").unwrap().unwrap(), "\u{feff}x");
+    }
+
+    #[test]
+    fn the_paths_of_a_list_keep_their_spaces() {
+        let read = |value| paths(&body(&value), "field").unwrap().unwrap();
+        assert_eq!(read(json!(["kv/db ", "kv/db"])), ["kv/db ", "kv/db"]);
+        assert_eq!(read(json!("kv/a, kv/b")), ["kv/a", "kv/b"]);
+        assert_eq!(read(json!([" "])), [""]);
     }
 
     #[test]

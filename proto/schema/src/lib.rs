@@ -32,6 +32,7 @@
 //! |---|---|
 //! | `duration`, `time` | the number is seconds, also as `1h30m`; or Unix milliseconds, from RFC 3339 or seconds |
 //! | `drop_blanks` | `[""]` is an empty list. Only for lists that lift no restriction by being empty: see [`lenient::texts`] |
+//! | `paths` | the items of a list are not trimmed, because they may name secrets: see [`lenient::paths`] |
 //! | `null_is_default` | in `settings`, `null` restores the default of this duration, `bool` or list too |
 //! | `default = VALUE` | for an absent field |
 //! | `bytes_max = N` | longer text is refused |

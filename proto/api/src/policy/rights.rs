@@ -9,8 +9,10 @@ use zeroize::Zeroizing;
 #[api(client)]
 pub struct CapabilitiesRequest {
     /// The API paths to ask about.
+    #[api(paths)]
     pub paths: Vec<String>,
     /// An older name of `paths`.
+    #[api(paths)]
     pub path: Deferred<Vec<String>>,
 }
 

@@ -12,6 +12,7 @@ pub const AUDIT_ROWS_MAX: u64 = 50_000;
 #[api(client)]
 pub struct AuditQueryRequest {
     /// Only requests about these secrets or API paths. A final `*` means all below.
+    #[api(paths)]
     pub paths: Vec<String>,
     /// Only these versions: for each secret's path, a list of numbers.
     #[api(with = versions, kind = Object)]

@@ -102,6 +102,7 @@ impl Options {
             "duration" => self.format = Some(quote!(Duration)),
             "time" => self.format = Some(quote!(Time)),
             "drop_blanks" => self.format = Some(quote!(DropBlanks)),
+            "paths" => self.format = Some(quote!(Paths)),
             "null_is_default" => self.null_is_default = true,
 
             // Which type the field's description names.
