@@ -190,7 +190,7 @@ async function teams(): Promise<void> {
   await press(page, "Delete the team…");
   await submit(page, "Delete");
   await see(page, "Deleted finance");
-  assert.equal(await statusOf("sys/teams/finance"), 400);
+  assert(!JSON.stringify((await api("GET", "sys/teams")).data).includes("finance"));
 }
 
 async function servicesAndShares(): Promise<void> {

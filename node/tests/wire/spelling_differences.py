@@ -26,6 +26,7 @@ DIFFERENT = [
      "a list that only adds something may be blank"),
 
     # Conclave accepts more.
+    (r"^sys/capabilities\S* paths? \(padded\) stored otherwise", "a secret's name may begin or end with a space, so paths are not trimmed"),
     (r"\((null|empty)\) accepted here", "an empty value selects the default or changes nothing; OpenBao refuses it"),
     (r" (\w*metadata|claim_mappings|default_extensions) \(empty\) clears", "an empty string is an empty map; OpenBao refuses it"),
     (r"^auth/approle/role/{}/[\w-]+ \w+ \(empty list\) (clears|accepted here)", "an empty list of networks is a choice, as in a write of the whole role"),
