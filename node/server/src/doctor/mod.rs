@@ -1,4 +1,4 @@
-//! What is wrong with a node or its cluster: the node's [`health`], its [`warnings`], and the findings of
+//! What is wrong with a node or its cluster: the node's [`health`], its `warnings`, and the findings of
 //! `sys/doctor`.
 //!
 //! `routes/` examines the cluster on request, and `task.rs` does so for the receivers of findings.

@@ -205,7 +205,7 @@ impl Loss {
 /// before it takes part.
 ///
 /// # Errors
-/// The errors of [`Store::open`]. Damage is an error only if the node cannot rejoin by itself.
+/// The errors of `Store::open`. Damage is an error only if the node cannot rejoin by itself.
 pub(crate) fn open_storage(
     data_dir: &Path,
     open: impl Fn() -> Result<Box<Opened>, StorageError>,

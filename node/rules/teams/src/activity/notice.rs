@@ -1,6 +1,6 @@
 //! Messages about a project's changes, for the receivers of the topic `changes`. No message contains a secret's value.
 //!
-//! Writes do not queue these messages. Instead, the leader compares the project with a [`Progress`] record of
+//! Writes do not queue these messages. Instead, the leader compares the project with a `Progress` record of
 //! what the receiver has been told. One transaction queues the message and saves the new progress, so each
 //! change is queued once, whichever node leads.
 

@@ -43,7 +43,7 @@ impl Scope {
 /// The claims of these scopes about `subject`.
 ///
 /// # Errors
-/// [`Refusal`]: two scopes have a claim of the same name.
+/// `Refusal`: two scopes have a claim of the same name.
 pub fn collect_claims(
     table: &Table,
     scopes: &[String],

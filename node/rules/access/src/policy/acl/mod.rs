@@ -8,7 +8,7 @@
 //! pattern give or deny together. Grants are looked up by their *key*, which is a checksum of the head. The
 //! heads that a path begins with are visited from the longest to the shortest.
 //!
-//! An ACL has two parts. Most rules are in a [`RuleIndex`], which all callers with the same policies share. The
+//! An ACL has two parts. Most rules are in a `RuleIndex`, which all callers with the same policies share. The
 //! rules that depend on the caller or on the time are the ACL's own.
 
 use std::collections::{BTreeMap, BTreeSet};
