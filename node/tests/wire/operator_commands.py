@@ -190,7 +190,7 @@ def stop_with_a_monitor() -> None:
     eventually(lambda: "a client monitors the log" in output.read_text(), "the monitor has begun")
     os.kill(NODES[2]["pid"], signal.SIGTERM)
     log = Path(NODES[2]["log"])
-    eventually(lambda: ": stopped\n" in log.read_text(), "the node stops")
+    eventually(lambda: "conclave_server::command: stopped\n" in log.read_text(), "the node stops")
     check("still under way" not in log.read_text(), "without waiting for the monitor")
     equal(process.wait(30), 2, "which ends, too")
 
