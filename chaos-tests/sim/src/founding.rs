@@ -74,20 +74,17 @@ pub fn run(seed: u64, directory: &Path, counts: &mut Counts) -> Result<()> {
     let settings = Settings { snapshot_after_entries: 50, entries_kept: 10, waits_as_default: false };
     counts.first_starts += 1;
 
-    let (kept, empties) = (dice.range(0, count) as usize, dice.chance(700));
+    let kept = dice.range(0, count) as usize;
+    let empties = dice.chance(700);
     let starts: Vec<_> = (0..count).map(|_| dice.range(0, STARTS_US)).collect();
     let mut schedule = Schedule::new(dice.split(), 0);
     let mut next_emptying_us = dice.range(EMPTYING_PAUSE_US.0, EMPTYING_PAUSE_US.1);
 
     while start.fleet.now_us < TROUBLE_US {
-        for (host, _) in start
-            .fleet
-            .hosts
-            .iter_mut()
-            .zip(&starts)
-            .filter(|(host, at)| host.lives == 0 && **at <= start.fleet.now_us)
-        {
-            host.start(&settings, start.fleet.now_us)?;
+        for (host, starts_us) in start.fleet.hosts.iter_mut().zip(&starts) {
+            if host.lives == 0 && *starts_us <= start.fleet.now_us {
+                host.start(&settings, start.fleet.now_us)?;
+            }
         }
 
         schedule.step(start.fleet.now_us, &mut start.fleet.hosts, &start.fleet.net, &settings)?;
@@ -127,11 +124,11 @@ impl FirstStart {
     fn tick(&mut self) -> Result<()> {
         self.fleet.tick()?;
         for host in &self.fleet.hosts {
-            let Some(node) =
-                host.node().filter(|_| host.cluster().is_some_and(|cluster| !cluster.seal.is_sealed()))
-            else {
+            if host.cluster().is_none_or(|cluster| cluster.seal.is_sealed()) {
                 continue;
-            };
+            }
+
+            let Some(node) = host.node() else { continue };
             let identity = node.tls.identity();
             let first = self.authority.get_or_insert_with(|| identity.ca_pem().to_owned());
             ensure!(
@@ -186,7 +183,7 @@ impl FirstStart {
         self.check_root_token(deadline + FORMING_US)
     }
 
-    /// Checks that the root token is refused in the cluster that has formed.
+    /// Checks that the root token is refused in the cluster that has formed, because founding revokes it.
     fn check_root_token(&mut self, deadline: u64) -> Result<()> {
         let host = self.fleet.hosts.iter().find(|host| !host.lost).context("all nodes are lost")?;
         let slot = host.ask(request::call(&Method::GET, "sys/mounts", &[], &Value::Null)?);

@@ -24,7 +24,7 @@ use crate::random::Dice;
 use crate::request;
 
 const FOUNDING_US: u64 = 60_000_000;
-/// The chance per tick that a fenced node is emptied. So it stays as it is for some hundred ticks.
+/// The chance per tick that a fenced node's disk is emptied. Such a node thus keeps its data for some hundred ticks.
 const EMPTIED_IN_THOUSAND: u64 = 3;
 
 struct Sites {
@@ -146,7 +146,8 @@ impl Testbed for Sites {
             let vote = cluster.raft_metrics().vote.leader_id;
             drop(cluster);
 
-            // A node leaves its epoch by a vote for node 0. Any other vote of a later epoch came with a message from there.
+            // A node leaves its epoch by storing a vote for node 0. Any other vote of a later epoch shows that the
+            // node has accepted a message from that epoch.
             ensure!(
                 vote.node_id == 0 || number_of(vote.term) <= epoch.number,
                 "{}: node {} is in epoch {}, but has taken a vote of epoch {}",

@@ -51,8 +51,9 @@ async function people(): Promise<void> {
   await inspect(page, "people");
   const token = await logIn("eve");
   await api("GET", "secret/data/shop/staging/mail", undefined, token);
-  for (const [tab, text] of Object.entries({ Roles: "orders", Groups: "developers", Tokens: "user eve at", Policies: "default" })) {
+  for (const [tab, text] of Object.entries({ Roles: "orders", Groups: "developers", Tokens: "user eve at", Policies: "support" })) {
     await follow(page.getByRole("main"), tab);
+    if (tab === "Policies") await fill(page, { Filter: text });
     await see(page, text);
     await inspect(page, tab.toLowerCase());
   }
@@ -90,7 +91,9 @@ async function policy(): Promise<void> {
   await press(page, "Save");
   await see(page, "Saved the policy shop-rw");
   assert.equal((await api("GET", "sys/policies/acl/shop-rw")).data.expiration, undefined);
-  await turnTo(page, "/ui/access/policies/support");
+  await follow(page, "Policies");
+  await fill(page, { Filter: "support" });
+  await follow(page, "support");
   await fill(page, { "Text of the policy": 'path "secret/data/shop/*" {\n  capabilities = ["raed"]\n}' });
   await see(page, "line 2: invalid capability");
   await fill(page, { "Text of the policy": 'path "secret/shop/*" {\n  capabilities = ["read"]\n}' });

@@ -15,7 +15,7 @@ use crate::database::CREATE;
 /// The mount at which agents log in.
 pub const LOGINS: &str = "agents";
 
-/// How an agent learns that something has ended.
+/// The settings that decide how an agent learns of a revoked credential: by events, or by renewals.
 pub struct Profile {
     /// The name of the agent, and also of its roles, its policy and its secret.
     pub name: &'static str,
@@ -61,7 +61,9 @@ impl Agent {
     async fn admit(&self, api: &Api, has_database: bool) -> anyhow::Result<()> {
         let Profile { name, may_watch, lifetimes: (ttl, max_ttl), .. } = *self.profile;
         let mut paths = vec![self.secret(), self.creds()];
-        paths.extend(may_watch.then(|| "sys/events/subscribe/*".to_owned()));
+        if may_watch {
+            paths.push("sys/events/subscribe/*".to_owned());
+        }
         let rules: Vec<_> =
             paths.iter().map(|path| format!("path \"{path}\" {{ capabilities = [\"read\"] }}")).collect();
 

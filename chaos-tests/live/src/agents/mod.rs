@@ -55,7 +55,9 @@ impl Agents {
         let urls: Vec<_> = (0..cluster.nodes()).map(|node| cluster.url(node)).collect();
         nodes[0].call(Method::POST, &format!("sys/auth/{LOGINS}"), Some(&json!({"type": "approle"}))).await?;
 
-        let (mut all, began, clock) = (Vec::new(), Timestamp::now(), Instant::now());
+        let began = Timestamp::now();
+        let clock = Instant::now();
+        let mut all = Vec::new();
         for profile in &PROFILES {
             let places = (cluster.program(), cluster.folder());
             let agent = Agent::start(profile, places, (&nodes[0], &urls), database.is_some()).await?;
@@ -65,7 +67,7 @@ impl Agents {
     }
 
     /// Looks at all files until `stop` is set and the applications have everything, then ends the agents. Returns the
-    /// violations that are not the oracle's business.
+    /// violations that the oracle cannot see in the samples, such as an agent that has exited.
     pub async fn observe(&self, stop: &AtomicBool, slower: u32) -> anyhow::Result<Vec<String>> {
         let each = self.all.iter().map(|observer| observe(observer, stop, PAUSE_MAX.min(PAUSE * slower)));
         Ok(futures::future::try_join_all(each).await?.concat())
@@ -78,6 +80,7 @@ impl Agents {
             let (agent, samples) = (&observer.agent, observer.samples());
             let lines: Result<Vec<_>, _> = samples.iter().map(serde_json::to_string).collect();
             std::fs::write(agent.folder().join("samples.jsonl"), lines?.join("\n"))?;
+
             let verdict = delivery::judge(&samples);
             let (name, began) = (agent.profile.name, self.began);
             violations.extend(
@@ -105,9 +108,13 @@ impl Agents {
     }
 }
 
+/// Does the work of [`Agents::observe`] for one agent.
 async fn observe(observer: &Observer, stop: &AtomicBool, pause: Duration) -> anyhow::Result<Vec<String>> {
-    let (name, mut memory) = (observer.agent.profile.name, Memory::default());
-    let (mut violations, mut stopped) = (Vec::new(), None);
+    let name = observer.agent.profile.name;
+    let mut memory = Memory::default();
+    let mut violations = Vec::new();
+    let mut stopped = None;
+
     loop {
         if let Some(how) = observer.agent.revive()?
             && violations.is_empty()

@@ -30,7 +30,7 @@ pub struct Observer {
     worked: Mutex<Option<Instant>>,
 }
 
-/// What one look leaves for the next.
+/// The state that [`Observer::look`] keeps between its calls.
 #[derive(Default)]
 pub struct Memory {
     /// The node that is asked, until it fails.
@@ -65,13 +65,17 @@ impl Observer {
     pub async fn look(&self, memory: &mut Memory) -> bool {
         let api = &self.nodes[memory.node % self.nodes.len()];
         let serves = matches!(ask(api, Method::POST, PROBE, json!({"data": {}})).await, Some((200, _)));
-        memory.node += usize::from(!serves);
+        if !serves {
+            memory.node += 1;
+        }
 
         let (began, mut all_work) = (Instant::now(), true);
         for credential in self.credentials() {
             let (at_us, now) = (self.now_us(), self.agent.read(credential));
             let is_there = now.is_some();
-            memory.held.extend(now.map(|text| (credential, text)));
+            if let Some(text) = now {
+                memory.held.insert(credential, text);
+            }
             let validity = match memory.held.get(&credential) {
                 Some(text) => self.try_out(serves.then_some(api), credential, text).await,
                 None => Validity::Unknown,
@@ -134,7 +138,8 @@ impl Observer {
         is_alive.map_or(Validity::Unknown, |is_alive| if is_alive { Validity::Alive } else { Validity::Dead })
     }
 
-    /// Notes that the harness may have ended this credential: the cache need not give it until it was seen alive again.
+    /// Notes that the harness may have revoked or replaced this credential. The agent's cache then need not
+    /// deliver the credential until a sample has shown it to be alive again.
     pub fn doubt(&self, credential: Credential) {
         let (at_us, is_there) = (self.now_us(), self.agent.read(credential).is_some());
         let sample = Sample { at_us, credential, is_there, validity: Validity::Dead, cluster_serves: false };

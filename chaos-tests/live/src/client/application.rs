@@ -1,5 +1,5 @@
-//! Applications that read a secret of their own through `conclave agent`: once they have had it, no read may fail, whatever becomes of the
-//! cluster, and an answer that is not marked as an old one must be the newest.
+//! Applications that each read a secret of their own through `conclave agent`. After the first successful read, no
+//! read may fail, whatever happens to the cluster. A response that is not marked as stale must have the newest version.
 
 use std::path::Path;
 use std::process::Command;
@@ -83,8 +83,10 @@ impl Versions {
         if version < had {
             return Some(format!("version {version} is read after {had}"));
         }
-        (version < written && !is_stale)
-            .then(|| format!("version {version} is not marked as old: {written} is there"))
+        if version < written && !is_stale {
+            return Some(format!("version {version} is not marked as old: {written} is there"));
+        }
+        None
     }
 }
 

@@ -1,5 +1,5 @@
-//! Clients of a database whose users the cluster makes: each has users of its own, and a service
-//! that logs in with a password that is replaced again and again. They judge the answers themselves.
+//! Clients of the database engine. Each client requests, renews and revokes database users, and also logs in with
+//! the password of a static role, which is rotated again and again. The clients report violations without the oracle.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -94,14 +94,14 @@ impl Witness for Consumer {
 impl Consumer {
     async fn create(&mut self) {
         let Some((node, 200, answer)) = self.ask(Method::GET, CREDS, None).await else { return };
-        let Some(user) = User::of(&answer) else { return self.found(node, "an answer has no user") };
+        let Some(user) = User::of(&answer) else { return self.report(node, "an answer has no user") };
         if self.database.login(&user.name, &user.password).await == Login::Refused {
-            self.found(node, &format!("the new user {} cannot log in", user.name));
+            self.report(node, &format!("the new user {} cannot log in", user.name));
         }
         self.users.push_back(user);
     }
 
-    /// Has many users made, and ends all their leases at once.
+    /// Requests many users, and revokes all their leases at once.
     async fn crowd(&mut self) {
         let node = self.connection.node();
         for _ in 0..CROWD / CROWD_AT_ONCE {
@@ -121,7 +121,7 @@ impl Consumer {
         }
         let user = &self.users[self.connection.random.index(self.users.len())];
         if self.database.login(&user.name, &user.password).await == Login::Refused {
-            self.found(0, &format!("the user {} has a lease and cannot log in", user.name));
+            self.report(0, &format!("the user {} has a lease and cannot log in", user.name));
         }
     }
 
@@ -131,7 +131,7 @@ impl Consumer {
         if let Some((node, 400, answer)) = self.ask(Method::PUT, "sys/leases/renew", Some(body)).await
             && answer.to_string().contains("not found")
         {
-            self.found(node, &format!("the lease {lease} is gone: {}", answer["errors"]));
+            self.report(node, &format!("the lease {lease} is gone: {}", answer["errors"]));
         }
     }
 
@@ -142,7 +142,7 @@ impl Consumer {
             return;
         };
         if self.database.login(&user.name, &user.password).await == Login::Accepted {
-            self.found(node, &format!("the user {} was revoked and can log in", user.name));
+            self.report(node, &format!("the user {} was revoked and can log in", user.name));
         }
     }
 
@@ -157,11 +157,11 @@ impl Consumer {
             }
             tokio::time::sleep(PASSWORD_PAUSE).await;
         }
-        self.found(0, "the password of the static role does not hold");
+        self.report(0, "the password of the static role does not hold");
     }
 
     /// Reports a violation.
-    fn found(&self, node: usize, finding: &str) {
+    fn report(&self, node: usize, finding: &str) {
         let checker = Checker::ExternalUsers.name();
         self.connection.shared.accuse(format!("{checker}: {finding} (asked at {})", name(node)));
     }

@@ -1,4 +1,4 @@
-//! Real servers, each in its namespace: made into a cluster, broken, and mended.
+//! Runs a cluster of real servers, each in its own network namespace, and starts, kills, pauses and heals them.
 
 mod api;
 mod bootstrap;
@@ -42,8 +42,8 @@ pub const OPEN_FILES_MAX: usize = 1_024;
 pub const AUDIT_LOG: &str = "audit.log";
 /// If the run's folder has this configuration file, it replaces the default audit settings.
 pub const AUDIT_CONFIG: &str = "audit.toml";
-/// A node that is still sealed this long after its start is not unsealed by its peers: it needs the
-/// key shares. Joining may take as long.
+/// How long the harness waits for a node to join, or to be unsealed by its peers, before it steps in as an
+/// operator would.
 const PEERS_UNSEAL: Duration = Duration::from_secs(5);
 /// A damaged node has this long to notice it and to rejoin before the harness replaces it.
 const REJOINS: Duration = Duration::from_secs(20);
@@ -55,8 +55,8 @@ const HEALED: &str = "secret/data/harness/healed";
 /// Longest wait until a stopped process has come back from the kernel: a sync on a busy disk takes its time.
 const REST_MAX: Duration = Duration::from_secs(20);
 const REST_POLL: Duration = Duration::from_millis(1);
-/// Entries after which a node makes a snapshot, and entries that a node may miss without needing
-/// one: few, so that snapshots are made and sent during faults.
+/// The values of `--snapshot-after-entries` and `--entries-kept`. They are low, so that snapshots are made
+/// and sent during faults.
 const SNAPSHOTS: (&str, &str) = ("500", "100");
 /// The same two numbers for runs with fail points. They are so low that every step of a snapshot happens
 /// every second.
@@ -99,7 +99,7 @@ pub struct Cluster {
     pub disks: Disks,
     syncs: Option<Syncs>,
     keys: Mutex<Keys>,
-    /// Servers that ended although nobody killed them: node and how.
+    /// A description of each server that exited although nobody killed it.
     deaths: Mutex<Vec<String>>,
     /// When nodes ended at fail points.
     crashed: Mutex<Vec<Instant>>,
@@ -375,9 +375,8 @@ impl Cluster {
         self.api(leader).call(Method::POST, HEALED, Some(&body)).await.is_ok()
     }
 
-    /// Applies the operator's remedy to a node that does not come back by itself. The caller repeats this
-    /// until it works. Returns whether anything was done, because the remedy takes time, and interrupting it
-    /// would do harm.
+    /// Applies the operator's remedy to a node that does not come back by itself. Returns whether a remedy was
+    /// tried. If so, the caller restarts `waited`, so that the remedy has time to work before it is repeated.
     async fn help(&self, node: usize, health: Health, waited: Duration, again: bool) -> bool {
         let helped = match health {
             _ if self.spoiled(node) == Some(Spoiled::Untrusted) => {
@@ -403,6 +402,8 @@ impl Cluster {
             }
             _ => return false,
         };
+
+        // A remedy may fail because of another fault. It is then tried again.
         drop(helped);
         true
     }

@@ -39,8 +39,8 @@ initialize "first" {
 }
 "#;
 
-/// Restores and inits together may take the time of the crashes under load, divided by this number.
-const SHARE: u32 = 4;
+/// Each kind of crash here may go on for the duration of the crashes under load, divided by this number.
+const DURATION_DIVISOR: u32 = 8;
 
 /// Crashes nodes at the fail points of restores and initialisation, at least once at each, and then as often
 /// as at the other points. Returns the violations found afterwards. The cluster is unusable after this.
@@ -50,7 +50,8 @@ pub async fn play(cluster: &Cluster, plan: &mut Plan, lasts: Duration) -> Vec<St
         for count in 0.. {
             let level = plan.lowest(|trigger| !trigger.needs_quiet());
             let behind = plan.lowest(|trigger| trigger == wanted) < level;
-            let goes_on = count < plan.count(wanted) || (behind && began.elapsed() < lasts / SHARE / 2);
+            let goes_on =
+                count < plan.count(wanted) || (behind && began.elapsed() < lasts / DURATION_DIVISOR);
             if !goes_on {
                 break;
             }
@@ -88,7 +89,7 @@ impl Stage<'_> {
             self.cluster.api(self.node).call(Method::POST, path, Some(&body)).await
         };
 
-        // Prepare a backup with a secret, a token and a key.
+        // The backup has a secret, a token and a key.
         drop(
             self.cluster
                 .api(self.node)

@@ -238,7 +238,8 @@ impl World {
 
         let settings = Settings {
             snapshot_after_entries: dice.range(20, 200),
-            // A follower that gets a snapshot cannot tell its clients what became of their writes.
+            // Runs that judge availability keep the usual log, because a follower that gets a snapshot cannot tell
+            // its clients what became of their writes.
             entries_kept: if plan.only_availability {
                 RaftOptions::default().entries_kept
             } else {
@@ -346,6 +347,7 @@ impl World {
             };
             self.admit(node_id, &address)?;
         }
+
         let voters = self.hosts.len() - 1;
         self.until(FOUNDING_US, "all nodes vote and are unsealed", |world| {
             let sealed = |host: &Host| host.cluster().is_none_or(|cluster| cluster.seal.is_sealed());
@@ -384,6 +386,14 @@ impl World {
         }
     }
 
+    /// Whether all nodes that still have their data are at the same applied index.
+    fn all_have_applied_the_same(&self) -> bool {
+        let members = self.hosts.iter().filter(|host| !host.lost);
+        let mut applied = members.map(|host| host.cluster().map(|cluster| cluster.reader.applied_index()));
+        let first = applied.next();
+        applied.all(|other| Some(other) == first)
+    }
+
     /// Checks that the cluster recovers fully once the faults have ended.
     fn heal(&mut self, clients: &mut Clients) -> Result<()> {
         let deadline = self.now_us + HEALING_US;
@@ -415,11 +425,8 @@ impl World {
             }
         }
 
-        let applied = |host: &Host| host.cluster().map(|cluster| cluster.reader.applied_index());
         self.until(HEALING_US, "every node has applied everything", |world| {
-            let mut applied = world.hosts.iter().filter(|host| !host.lost).map(applied);
-            let first = applied.next();
-            Ok(applied.all(|other| Some(other) == first))
+            Ok(world.all_have_applied_the_same())
         })?;
 
         // All leases end, so every database user must be dropped.
@@ -447,9 +454,7 @@ impl World {
 
         // In the end, all nodes must have the same state.
         self.until(HEALING_US, "every node has applied that too", |world| {
-            let mut applied = world.hosts.iter().filter(|host| !host.lost).map(applied);
-            let first = applied.next();
-            Ok(applied.all(|other| Some(other) == first))
+            Ok(world.all_have_applied_the_same())
         })?;
         let members = self.hosts.iter().filter(|host| !host.lost);
         let hashes: Result<Vec<_>> =

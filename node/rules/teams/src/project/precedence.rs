@@ -27,6 +27,13 @@ pub(super) fn compile(ctx: &Context<'_>, policies: &[&str], subject: &Subject) -
     Acl::compile(&named, subject, ctx.now_ms)
 }
 
+/// Returns each list of policies that a person may act with: one for each known login, and the entity's own list.
+fn policy_lists<'a>(person: &'a ResolvedEntity, logins: &'a [Principal]) -> Vec<Vec<&'a str>> {
+    let mut lists = Vec::from_iter(logins.iter().map(|login| Vec::from_iter(login.policies())));
+    lists.push(person.policies.iter().map(String::as_str).collect());
+    lists
+}
+
 /// Checks new roles on one view. Caches the policies and login roles that the checks of several people share.
 #[derive(Default)]
 pub(super) struct RoleCheck {
@@ -50,8 +57,7 @@ impl RoleCheck {
         let review = Review { acl: actor.acl(), mounts: actor.mounts, methods: METHODS };
         let logins = review.logins_among(ctx, &mut self.subjects, &who, &mut Vec::new())?;
 
-        let of_logins = logins.iter().map(|login| Vec::from_iter(login.policies()));
-        for mut policies in of_logins.chain([Vec::from_iter(who.policies.iter().map(String::as_str))]) {
+        for mut policies in policy_lists(&who, &logins) {
             policies.retain(|name| !name.starts_with("project."));
             let own = self.policies.acl(ctx, &policies, &who.subject)?;
             if lock_out::administers(&own, policies.into_iter()) {
@@ -97,8 +103,7 @@ pub fn check_approved_access(
     let review = Review { acl: approver.acl(), mounts: approver.mounts, methods: METHODS };
     let logins = review.logins_of(ctx, requester, &mut Vec::new())?;
 
-    let of_entity = Vec::from_iter(requester.policies.iter().map(String::as_str));
-    for policies in logins.iter().map(|login| Vec::from_iter(login.policies())).chain([of_entity]) {
+    for policies in policy_lists(requester, &logins) {
         let own = compile(ctx, &policies, &requester.subject)?;
         if let Some(paths) = overlap::lifted_denial(&own, &reader) {
             return Err(Error::refused(format!(
