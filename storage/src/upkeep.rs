@@ -72,9 +72,9 @@ impl Upkeep {
             let _deleted_or_failing = files::sync_file(&rocks.path().join(high_water::FILE));
         }
 
-        // Only the state shows which entries are committed. If all machines are later restored from disk
-        // snapshots, the node with the newest data must be able to show that. So the state is synced within a
-        // round of each write.
+        // The log stores its committed ID only with the next append, so only the state shows that the last entries
+        // are committed. If all machines are later restored from disk snapshots, the node with the newest data must
+        // be able to show that. So the state is synced within a round of each write.
         if has_room && self.idle_rounds <= 1 {
             let _next_write_reports_it = self.reader.shared().state().db().sync();
         }

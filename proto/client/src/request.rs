@@ -139,7 +139,8 @@ impl Request {
         self
     }
 
-    /// Lets one node take the client's whole time limit, as a search may. Otherwise the next node is asked after 10 seconds.
+    /// Lets one node take the client's whole time limit, as a search may. Otherwise a request that can safely be
+    /// repeated goes to the next node after 10 seconds.
     #[must_use]
     pub fn long_running(mut self) -> Self {
         self.long_running = true;

@@ -121,7 +121,8 @@ pub fn explain_to_holder(error: &CertificateError) -> Option<String> {
     if has_valid_signatures { Some(explain_certificate(error)) } else { None }
 }
 
-/// A rule that is violated by a path with valid signatures, and for which rustls has no error variant.
+/// The error for a certificate chain that has valid signatures, but violates a constraint for which rustls has no
+/// error variant.
 #[derive(Debug)]
 struct BrokenLimit(String);
 

@@ -61,8 +61,8 @@ impl Lease {
         plant!(LeaseNeverExpires => return Duration::MAX);
         plant!(LeaseWithoutVote => return promised);
 
-        // A leader that is no voter, or is about to lose its vote, has no lease. The remaining voter may be the
-        // only one, and a sole voter elects itself without sending a vote that a promise could hold back.
+        // A leader that is no voter, or is about to lose its vote, has no lease. The change may leave a single
+        // voter, which elects itself without asking for votes, so no promise could delay its election.
         let keeps_vote = voter_sets.last().is_some_and(|voters| voters.contains(&self.node_id));
         if keeps_vote { promised } else { Duration::ZERO }
     }

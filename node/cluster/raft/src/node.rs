@@ -405,7 +405,8 @@ impl RaftNode {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// Replaces the last snapshot by one of the present state.
+    /// Replaces the last snapshot by one of the present state. Does nothing while the last snapshot is held for a
+    /// member that catches up.
     pub async fn renew_snapshot(&self) {
         let _stopped = self.raft.trigger().snapshot().await;
     }

@@ -19,7 +19,8 @@ use parking_lot::Mutex;
 const SHARDS: usize = 16;
 /// Maximum number of clients in one shard. The requests of further clients are not counted.
 const CLIENTS_MAX: usize = 1_024;
-/// Maximum number of read paths that are kept for one client. Further reads are counted without their paths.
+/// Maximum number of read paths that are kept for one client. Reads of further paths share one entry, and alerts
+/// judge them all by the path of the first of them.
 const PATHS_MAX: usize = 256;
 /// Maximum number of paths that are kept for all clients of one shard together.
 const SHARD_PATHS_MAX: usize = 4_096;

@@ -197,8 +197,8 @@ pub struct PutBack {
     pub txn: Txn,
     /// Messages about the parts that were not restored, and what to do about them.
     pub warnings: Vec<String>,
-    /// Other paths that ordinary requests would have to write for the same effect. The caller needs the
-    /// rights to write these too.
+    /// Other paths that ordinary requests would have to write for the same effect. The client's token must be
+    /// allowed to write these too.
     pub also_writes: Vec<String>,
 }
 

@@ -20,7 +20,8 @@ use crate::certificates::{FileCertificate, IdentityStore};
 use crate::config::listener::ListenerSettings;
 use crate::config::{ApiTls, CheckFormat, Config, ConfigError};
 
-/// The result of the check. Each message begins with the setting that it concerns.
+/// The result of the check. Messages from `fail` and `warn` begin with their setting. Messages from loading the
+/// configuration are kept as they are.
 #[derive(Default)]
 pub struct Verdict {
     /// Problems with which the node would not start, or a configured part would not work.

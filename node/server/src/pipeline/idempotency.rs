@@ -95,7 +95,8 @@ impl Name {
             None => format!("{:?}", call.operation),
             Some(ttl_s) => format!("{:?} wrapped for {ttl_s} s", call.operation),
         };
-        // A repeat of a login must prove all that the first one did.
+        // The fingerprint includes the MFA codes and client certificates, so that a repeated login gets the stored
+        // token only if it presents them again.
         let codes = call.headers.codes.to_headers();
         let mut parts = vec![operation.as_bytes(), call.uri.as_bytes(), &call.body];
         parts.extend(codes.iter().map(|code| code.as_bytes()));

@@ -138,7 +138,8 @@ async fn import_connection(importer: &mut Importer, hold: &mut Hold<'_>, path: &
     let mut details = set_members(&there.connection_details);
     let mut advice = format!("conclave write {path} password=-");
 
-    // Vault shows `key=value` pairs as if they were the path of a URL.
+    // Vault percent-encodes a connection string of `key=value` pairs, as if it were a URL's path. Decoding gives
+    // the original string.
     if let Some(Value::String(url)) = details.get_mut("connection_url")
         && url.split_once('=').is_some_and(|(key, _)| !key.contains(['/', ':', '@']))
         && !url.contains(' ')

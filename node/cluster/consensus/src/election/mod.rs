@@ -98,8 +98,8 @@ impl Machine {
         self.role = if raft.vote.is_committed && leader.node_id == self.node_id {
             self.promise.turn_to(leader);
             match self.role {
-                // Raft may have received the order to hand over only in this new term. So the handover keeps
-                // its deadline.
+                // The order to hand over may have reached Raft after this new term began, so Raft may still be
+                // handing over. Keep the deadline, because Raft never gives up a handover by itself.
                 Role::Leading(duty @ Duty::HandingOver { .. }) => Role::Leading(duty),
                 _ => Role::Leading(Duty::Serving),
             }

@@ -74,7 +74,8 @@ pub struct Roster {
     raft: OnceLock<Followed>,
     /// A committed membership that another member has reported, and that was newer than Raft's at the time.
     vouched: RwLock<Option<StoredMembership>>,
-    /// Addresses of nodes that no known membership has, such as those that Raft supplies with a node to call.
+    /// Fallback addresses for nodes that are in no known membership. Raft, for example, supplies one when it asks
+    /// for a client to a node.
     hints: RwLock<BTreeMap<u64, Node>>,
     whereabouts: ReportedAddresses,
     introductions: Introductions,
@@ -199,8 +200,8 @@ impl Roster {
             .admit(node_id, headers, origin, || matches!(self.access(node_id), Access::Refused { .. }))
     }
 
-    /// Whether this node has just joined, and has not yet seen a membership that includes it. `known` and
-    /// `effective` are looked at too. Once the node has seen one, this stays `false`.
+    /// Whether this node has just joined, and has not yet seen a membership that includes it. If `known` or
+    /// `effective` includes the node, this records that, and returns `false` from then on.
     fn awaits_own_membership(&self, known: &StoredMembership, effective: &StoredMembership) -> bool {
         let Some(Followed { newcomer: Some(this), arrived, .. }) = self.raft.get() else { return false };
         if !arrived.load(Ordering::Acquire) && (contains(known, *this) || contains(effective, *this)) {

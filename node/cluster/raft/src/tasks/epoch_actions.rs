@@ -118,8 +118,8 @@ impl Driver {
         raft.append_entries(request).await.map_err(action_error)?.map_err(action_error)?;
         hit(Point::EpochAppended);
 
-        // Vote once more, because the node would otherwise take the made-up sender for its leader until the
-        // election.
+        // The message above made Raft take `NOBODY` for its leader. A vote in a higher term leaves it without a
+        // leader until the election.
         self.vote_for_nobody(term + 2).await.map(drop)
     }
 

@@ -198,8 +198,8 @@ fn truncate_sha256(args: &[Value]) -> Result<Value, TemplateError> {
     Ok(format!("{kept}{}", hash.as_str().unwrap_or_default()).into())
 }
 
-/// Formats a time in Unix milliseconds with a Go layout such as `20060102`. If the time consists of markers,
-/// each element of the layout becomes markers too.
+/// Formats a time in Unix milliseconds with a Go layout such as `20060102`. If `millis` is not a valid time, as
+/// when a template runs with [`UNKNOWN`] markers, each element of the layout becomes a run of these markers.
 fn timestamp(millis: &str, layout: &str) -> String {
     match millis.parse().ok().and_then(|millis| Timestamp::from_millisecond(millis).ok()) {
         Some(time) => time_layout::format(time, layout),

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! ask the database for its users -> compare -> report them
-//!                                           -> record each as about to be made -> drop them -> forget them, and report
+//!                                           -> record a lease intent for each -> drop them -> delete the leases
 //! ```
 //!
 //! Each user that is to be dropped is first recorded as the intent of a lease. An intent that is never completed is
@@ -122,7 +122,7 @@ pub fn reconcile(
     }
 }
 
-/// Records each orphan as the intent of a new lease, and builds the change that drops the orphans.
+/// Records up to [`DROPPED_MAX`] orphans as intents of new leases, and builds the change that drops these orphans.
 fn begin(
     ctx: &mut Context<'_>,
     mount: &Mount,

@@ -276,7 +276,8 @@ pub fn decrypt(
     })
 }
 
-/// `rewrap/NAME`: re-encrypts a ciphertext with the latest version, without revealing the plaintext.
+/// `rewrap/NAME`: re-encrypts a ciphertext with the requested key version, by default the latest, without revealing
+/// the plaintext.
 pub fn rewrap(
     ctx: &mut Context<'_>,
     mount: &Mount,

@@ -85,7 +85,8 @@ pub struct Keyring {
     retired: Vec<Retired>,
 }
 
-/// A root key that was replaced. It is kept only to recognise the backups that were made while it was in use.
+/// A root key that was replaced. It is kept to open the keyrings that it wrapped, in backups and in data that was
+/// set aside. The other fields select the term from which the replaceable sub-keys are derived.
 #[derive(Clone)]
 struct Retired {
     root_key: RootKey,

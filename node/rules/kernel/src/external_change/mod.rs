@@ -89,9 +89,9 @@ pub struct ExternalChange {
     pub revokes: Vec<RevokedUser>,
     /// A password to set instead of running statements, for systems where the user must be looked up first.
     pub sets_password: Option<NewPassword>,
-    /// Whether this only tests the password of a user other than the cluster's own. The driver logs in with
-    /// the system's `username` and `password`, whatever the URL says, and stops as soon as it knows that the
-    /// password is right.
+    /// Whether this only tests the password of a user other than the cluster's own. `system.username` and
+    /// `system.password` then hold that user's credentials, and override those in the URL. The driver stops as soon
+    /// as it knows that the password is right.
     pub is_trial: bool,
     /// Data for the decision that follows the change, such as a new password. It is stored nowhere else.
     pub memo: Zeroizing<Vec<u8>>,

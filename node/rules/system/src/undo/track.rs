@@ -171,7 +171,9 @@ impl Tracker<'_> {
         Ok(())
     }
 
-    /// Moves lost objects to the trash, unless that is off or skipped. Returns a message for the client.
+    /// Moves deleted objects to the trash, and also the earlier form of objects that lose a key or a rotated
+    /// password. Keeps nothing if the trash is off or the client skips it. Returns the undo hint or a warning for
+    /// the client, if there is one.
     fn dispose(
         &self,
         ctx: &mut Context<'_>,

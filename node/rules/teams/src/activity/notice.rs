@@ -98,9 +98,10 @@ struct Progress {
 #[derive(Response)]
 struct Notice {
     project: String,
-    /// All environments that have changed, also those whose entries are left out.
+    /// All environments that have changed. An entry that is left out adds its environment even if it wrote the same
+    /// values again, because its versions are not opened.
     environments: BTreeSet<String>,
-    /// The changes, newest first.
+    /// The changes that have events, newest first, followed by the changes that left no event.
     entries: Vec<ActivityEntry>,
     /// Whether entries or keys are left out.
     truncated: bool,

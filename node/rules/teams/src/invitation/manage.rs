@@ -58,7 +58,7 @@ pub fn create(
     let first = names.first().ok_or_else(|| Error::invalid("name at least one person to invite"))?;
 
     let mut draft = Draft::of(actor);
-    let (common, mount) = requested(ctx, actor, &mut draft, first, &request)?;
+    let (common, mount) = build_template(ctx, actor, &mut draft, first, &request)?;
     if names.len() * (common.projects.len() + common.teams.len()) > MEMBERSHIPS_MAX {
         return Err(Error::invalid(format!(
             "the number of people times the number of projects and teams can be at most {MEMBERSHIPS_MAX}: invite fewer \
@@ -76,8 +76,8 @@ pub fn create(
             replace(ctx, actor, &mut draft, old, &invitation)?;
         }
 
-        // Rehearse the account in a draft that is thrown away, so that a link that would be refused is not
-        // created.
+        // Plan the account's creation in a draft that is thrown away, so that no link is made that would be refused
+        // when it is used.
         draft.step(ctx, "sys/invitations", |ctx, _, txn| {
             let mut rehearsal = Draft::of(actor);
             let enrolment = account::plan(ctx, &mut rehearsal, &mount, &invitation)?;
@@ -138,7 +138,7 @@ fn user_name(typed: &str) -> Result<String, Error> {
 
 /// Builds the invitation for `name`, without an ID, as the template for all invited people. Adds the login
 /// mount and the administrators' policy to `draft` where needed, and also returns that mount.
-fn requested(
+fn build_template(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
     draft: &mut Draft<'_>,

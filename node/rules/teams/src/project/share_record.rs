@@ -263,7 +263,8 @@ impl Shared {
         Ok(Some(present.moved(mounts).unwrap_or(present)))
     }
 
-    /// Whether the project or the environment that first had a name in this path has released that name.
+    /// Whether the path's project name or environment name has been released: it is still the fixed name of a
+    /// renamed project or environment, but no longer leads there.
     fn has_released_name(&self, ctx: &Context<'_>) -> Result<bool, Error> {
         let [project, environment, _] = self.segments();
         let owner = super::index::owner(ctx, project)?;

@@ -81,7 +81,8 @@ pub fn for_path(
     };
     let mut probes: Vec<_> = ways.iter().map(probe).collect();
 
-    // If no way is served at the path yet, all probes stay, and the policy rules alone count.
+    // Drop the probes of operations that are impossible at this path. If none is possible, as before a mount
+    // exists, keep them all, so that the review shows what the policies would allow.
     if probes.iter().any(|(is_possible, _)| *is_possible) {
         probes.retain(|(is_possible, _)| *is_possible);
     }

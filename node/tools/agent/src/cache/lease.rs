@@ -146,7 +146,8 @@ impl Lease {
     fn apply_lookup(mut self, data: &Json) -> Option<Self> {
         let info: LeaseInfo = lenient(data);
         let left = seconds(info.ttl);
-        // A lookup also finds a lease whose revocation is pending.
+        // A lookup still succeeds while a lease's revocation is pending. Such a lease has no time left, or is
+        // reported as not renewable although it was renewable before.
         if left.is_zero() || (self.is_renewable && info.renewable == Some(false)) {
             return None;
         }

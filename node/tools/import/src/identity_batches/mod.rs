@@ -71,8 +71,8 @@ struct Results {
     failed: BTreeSet<String>,
     /// Entities and groups that the target has with [`HELD_BACK`].
     held_back: BTreeSet<String>,
-    /// Entities that are held back only as members of an external group, and whose other groups lack nothing. A
-    /// login can end that membership, so the group cannot hold them back for any other missing restriction.
+    /// Entities that are held back only through an external group, and have no group gap that is left open. A login
+    /// can end that membership, so such an entity does not count as held back if it also has a gap of its own.
     held_while_member: BTreeSet<String>,
 }
 

@@ -152,7 +152,8 @@ fn mounts(store: &Store, is_auth: bool) -> Value {
     super::folders(store).filter(|folder| folder.path.starts_with("auth/") == is_auth).map(shown).collect()
 }
 
-/// Translates the autopilot's settings. Only those that were set are returned: the rest are stored as zero.
+/// Translates the autopilot's settings. Durations and counts that are stored as zero were never set, and are left
+/// out.
 fn autopilot(stored: &Value) -> Value {
     let names = [
         "dead_server_last_contact_threshold",

@@ -21,8 +21,9 @@ const SOURCE_IN_PATH: &[Field] =
 const EXPORT_IN_PATH: &[Field] =
     &[choice("exported", "internal exported", "Whether the private key is returned.")];
 
-/// Declares an endpoint that issues certificates. It is marked `only_reads`, because with `no_store` it writes nothing.
-/// If it does write, its plan is committed without being made again, so a certificate is signed only once.
+/// Declares an endpoint that issues certificates. It is marked `only_reads`, because with `no_store` it writes
+/// nothing. If it does write, the server commits that plan instead of running the handler a second time, so a
+/// certificate is signed only once.
 const fn issuing(pattern: &'static str, summary: &'static str, handlers: &'static [Handler]) -> Endpoint {
     Endpoint::new(pattern, summary, handlers).only_reads().shares_no_record()
 }

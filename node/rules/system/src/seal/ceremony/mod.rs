@@ -98,7 +98,8 @@ impl Step {
     }
 }
 
-/// The function that plans a step, with the body and the response that its signature names.
+/// The function that plans a step, with the schemas of its request body and response. Both are derived from the
+/// function's parameter and return types.
 struct Handler {
     function: AnyFunction,
     call: CallHandler,

@@ -167,7 +167,8 @@ pub async fn changes(
             })
         };
 
-        // A node that was behind lacks records without having deleted them.
+        // Compare only if the folder has entries after the cut. Otherwise, records that it never received would
+        // look like deletions.
         if folder.index > folder.cut_index {
             folder.view(compare)?;
         }

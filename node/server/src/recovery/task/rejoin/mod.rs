@@ -1,5 +1,5 @@
-//! Brings a node back whose data its cluster cannot use (I12), and a cluster whose nodes' data does not fit
-//! together.
+//! Gets a node readmitted when its cluster cannot use its data (I12), and recovers a cluster whose nodes have
+//! diverging data.
 //!
 //! A node's acknowledgements and votes count for its Raft id, so after a loss of data it must never act under
 //! that id again. It proves its identity with its certificate. The leader removes the old id and gives it a new
@@ -75,8 +75,8 @@ pub async fn readmit(
     }
 }
 
-/// Asks until the cluster readmits the node, or the node recovers the cluster. Returns the next loss, if the
-/// node has met one at once.
+/// Asks until the cluster readmits the node, or the node recovers the cluster. Returns a new `Loss` if the recovery
+/// ends in one.
 ///
 /// # Errors
 /// This node itself has failed, so asking again would not help.
@@ -350,7 +350,8 @@ async fn ask_members(
     if let Some(join) = &node.config.join
         && let Ok(found) = discovery::ask(&node.config, &node.tls, &join.addr, Dates::Checked).await
     {
-        // Pushed last so that it is asked first; that member's old address is then skipped.
+        // `waiting` is a stack, so this address is tried before the stored ones, and that member's old address is
+        // then skipped.
         let address =
             Address { name: join.addr.clone(), cluster_addr: found.cluster_addr, ..Address::default() };
         waiting.push((found.node_id, address));

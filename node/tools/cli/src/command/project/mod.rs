@@ -119,7 +119,7 @@ pub struct Settings {
     /// All environments in which changes need approval; empty for none
     #[arg(long, value_name = "NAMES")]
     approve_changes: Option<String>,
-    /// Who may skip an approval, which raises an alert; with developers-read, developers may only to read [default: maintainers]
+    /// Who may skip an approval, which raises an alert; with developers-read, developers may skip it only to read [default: maintainers]
     #[arg(long, value_name = "WHO", value_parser = ["maintainers", "developers-read", "developers", "nobody"])]
     emergency: Option<String>,
     /// What the project is for
