@@ -31,15 +31,10 @@ impl Comparison {
     }
 }
 
-/// Returns the claim `name`, which is a JSON pointer (RFC 6901) if it begins with a slash. A single audience
-/// is returned as a list.
+/// Returns the claim `name`, which is a JSON pointer (RFC 6901) if it begins with a slash.
 pub fn find(claims: &Value, name: &str) -> Option<Value> {
-    let found = if name.starts_with('/') { claims.pointer(name) } else { claims.get(name) }?;
-    match found {
-        Value::Null => None,
-        Value::String(_) if name == "aud" => Some(Value::Array(vec![found.clone()])),
-        found => Some(found.clone()),
-    }
+    let found = if name.starts_with('/') { claims.pointer(name) } else { claims.get(name) };
+    found.filter(|claim| !claim.is_null()).cloned()
 }
 
 /// Returns the values of a claim, with a single value as a list of one. Returns `None` for an object or null.
@@ -182,10 +177,11 @@ mod tests {
 
     #[test]
     fn claims_become_metadata_if_they_are_texts() {
-        let claims = json!({ "a": "x", "deep": { "er": "y" }, "n": 5 });
+        let claims = json!({ "a": "x", "deep": { "er": "y" }, "n": 5, "aud": "me" });
         let map = |mappings: Value| metadata(&serde_json::from_value(mappings).unwrap(), &claims);
         let found = map(json!({ "a": "first", "/deep/er": "second", "missing": "third" })).unwrap();
         assert_eq!(json!(found), json!({ "first": "x", "second": "y" }));
+        assert_eq!(json!(map(json!({ "aud": "audience" })).unwrap()), json!({ "audience": "me" }));
         assert!(map(json!({ "n": "first" })).is_err() && map(json!({ "deep": "first" })).is_err());
     }
 }
