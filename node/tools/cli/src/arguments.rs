@@ -1,5 +1,6 @@
 //! The command line: commands, flags and their spellings.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::sync::LazyLock;
@@ -254,8 +255,13 @@ pub fn with_two_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
         args.insert(at, "--".into());
     }
 
+    // Some names, such as `--remove`, are a switch in one command and take a value in another.
+    let with_values = LazyCell::new(|| flags_with_values(&args));
+    let is_switch = |name: &str| SWITCHES.contains(name) && !with_values.contains(name);
+
     let mut is_after_separator = false;
-    args.into_iter()
+    args.iter()
+        .cloned()
         .filter_map(|argument| {
             is_after_separator |= argument == "--";
             if is_after_separator {
@@ -265,16 +271,28 @@ pub fn with_two_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
             let Some(text) = argument.to_str() else { return Some(argument) };
             let text = if is_long_flag_with_one_dash(text) { format!("-{text}") } else { text.to_owned() };
             match text.split_once('=') {
-                Some((name, "true" | "True" | "TRUE" | "t" | "T" | "1")) if SWITCHES.contains(name) => {
+                Some((name, "true" | "True" | "TRUE" | "t" | "T" | "1")) if is_switch(name) => {
                     Some(name.into())
                 }
-                Some((name, "false" | "False" | "FALSE" | "f" | "F" | "0")) if SWITCHES.contains(name) => {
-                    None
-                }
+                Some((name, "false" | "False" | "FALSE" | "f" | "F" | "0")) if is_switch(name) => None,
                 _ => Some(text.into()),
             }
         })
         .collect()
+}
+
+/// Returns the long flags that take a value in the command that `args` select.
+fn flags_with_values(args: &[OsString]) -> BTreeSet<String> {
+    let root = Arguments::command();
+    let mut command = &root;
+    for word in args.iter().skip(1) {
+        if let Some(subcommand) = command.find_subcommand(word) {
+            command = subcommand;
+        }
+    }
+
+    let flags = command.get_arguments().filter(|argument| argument.get_action().takes_values());
+    flags.filter_map(|flag| Some(format!("--{}", flag.get_long()?))).collect()
 }
 
 /// Collects the long flags that take no value, from `command` and all its subcommands.
@@ -421,6 +439,18 @@ mod tests {
             ("c ssh -no-exec -role a b@c -tt ls -la", "c ssh --no-exec --role a -- b@c -tt ls -la"),
             ("c -address=x ssh -role=a -- -vv b@c", "c --address=x ssh --role=a -- -vv b@c"),
             ("c secrets enable ssh -path=a b", "c secrets enable ssh --path=a b"),
+        ] {
+            let words = with_two_dashes(line.split(' ').map(OsString::from).collect());
+            assert_eq!(words, expected.split(' ').collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_name_that_is_a_switch_elsewhere_keeps_its_value() {
+        for (line, expected) in [
+            ("c project propose -remove=F -remove=T", "c project propose --remove=F --remove=T"),
+            ("c -address x join-token -replace=0", "c --address x join-token --replace=0"),
+            ("c auth totp -remove=T ann", "c auth totp --remove ann"),
         ] {
             let words = with_two_dashes(line.split(' ').map(OsString::from).collect());
             assert_eq!(words, expected.split(' ').collect::<Vec<_>>());
