@@ -75,6 +75,26 @@ async fn a_repeat_under_an_idempotency_key_is_applied_once_and_answered_the_same
 }
 
 #[tokio::test]
+async fn a_repeat_under_an_idempotency_key_names_the_same_lease() {
+    let cluster = Cluster::start(1);
+    cluster.call(0, "POST", "sys/mounts/ssh", json!({ "type": "ssh" })).await.expect(204);
+    let role = json!({ "key_type": "otp", "default_user": "app", "cidr_list": "127.0.0.0/8" });
+    cluster.call(0, "POST", "ssh/roles/otp", role).await.expect(204);
+
+    let key = [("X-Conclave-Idempotency-Key", "password-1")];
+    let mut leases = Vec::new();
+    for _ in 0..2 {
+        let body = json!({ "ip": "127.0.0.1" });
+        let answer =
+            cluster.try_call(0, "POST", "ssh/creds/otp", body, &key).await.unwrap().expect(200).json();
+        leases.push((answer["lease_id"].clone(), answer["lease_duration"].clone()));
+    }
+
+    assert!(leases[0].0.as_str().unwrap().starts_with("ssh/creds/otp/"), "{leases:?}");
+    assert_eq!(leases[0], leases[1]);
+}
+
+#[tokio::test]
 async fn answers_carry_the_index_and_the_node() {
     let cluster = Cluster::start(3);
     let index =

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{Kind, NONCE_BYTES, TAG_BYTES, cipher, decrypt_in_place, encrypt_in_place};
-use conclave_kernel::plan::RawBody;
+use conclave_kernel::plan::{RawBody, ReplyLease};
 use conclave_kernel::{Context, Error, Plan, Reply, format};
 use conclave_system::cloud_api::signature::SKEW_MS_MAX;
 use serde::{Deserialize, Serialize};
@@ -139,7 +139,7 @@ impl Name {
     /// Adds the record of `plan`'s reply to its transaction.
     pub fn remember(&self, ctx: &mut Context<'_>, plan: &mut Plan) -> Result<(), Failure> {
         let mut payload = Zeroizing::new(self.fingerprint.to_vec());
-        encode_reply(&plan.reply, &mut payload);
+        encode_reply(&plan.reply, ctx.view.format(), &mut payload);
 
         // Members of earlier releases cannot read an encrypted reply.
         if let Some(key) = &self.reply_key
@@ -186,19 +186,40 @@ const WRAP_INFO: u8 = 2;
 #[serde(untagged)]
 enum Tail {
     Warnings(Vec<String>),
-    Whole { warnings: Vec<String>, raw: Option<Box<RawBody>>, headers: Vec<(String, String)> },
+    Whole {
+        warnings: Vec<String>,
+        raw: Option<Box<RawBody>>,
+        headers: Vec<(String, String)>,
+        /// Releases before 0.6.0 do not write this field, and ignore it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        lease: Option<ReplyLease>,
+    },
 }
 
 /// Appends a reply in its stored form: `status u16`, then two parts (the data, and the auth or wrap info) as
 /// `kind u8, length u32, JSON`, then the [`Tail`] as JSON.
-fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
-    out.extend_from_slice(&reply.status.to_be_bytes());
+fn encode_reply(reply: &Reply, cluster_format: u32, out: &mut Vec<u8>) {
+    // Every field is named here, so that a new field cannot be left out of stored replies by mistake. The
+    // ignored fields are not sent to the client of a finished write.
+    let Reply {
+        status,
+        data,
+        auth,
+        wrap_info,
+        warnings,
+        raw,
+        headers,
+        lease,
+        granted: _,
+        access_ttl_ms: _,
+        renamed_paths: _,
+        has_more_steps: _,
+        data_type: _,
+    } = reply;
+    out.extend_from_slice(&status.to_be_bytes());
 
-    let second = match &reply.wrap_info {
-        Some(_) => (&reply.wrap_info, WRAP_INFO),
-        None => (&reply.auth, PRESENT),
-    };
-    for (part, tag) in [(&reply.data, PRESENT), second] {
+    let second = if wrap_info.is_some() { (wrap_info, WRAP_INFO) } else { (auth, PRESENT) };
+    for (part, tag) in [(data, PRESENT), second] {
         let text = part.as_deref().map(Vec::as_slice);
         out.push(if text.is_some() { tag } else { ABSENT });
         let text = text.unwrap_or_default();
@@ -206,10 +227,13 @@ fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         out.extend_from_slice(text);
     }
 
-    let warnings = reply.warnings.clone();
-    let tail = match (&reply.raw, reply.headers.as_slice()) {
-        (None, []) => Tail::Warnings(warnings),
-        _ => Tail::Whole { warnings, raw: reply.raw.clone(), headers: reply.headers.clone() },
+    // In a cluster with an older format, a member may be unable to read `Tail::Whole`.
+    let keeps_lease = *lease != ReplyLease::default() && cluster_format >= format::HISTORY;
+    let tail = if raw.is_none() && headers.is_empty() && !keeps_lease {
+        Tail::Warnings(warnings.clone())
+    } else {
+        let lease = keeps_lease.then(|| lease.clone());
+        Tail::Whole { warnings: warnings.clone(), raw: raw.clone(), headers: headers.clone(), lease }
     };
     out.extend_from_slice(&serde_json::to_vec(&tail).unwrap_or_default());
 }
@@ -222,11 +246,13 @@ fn decode_reply(bytes: &[u8]) -> Result<Reply, Failure> {
     let (tag, second, tail) = decode_part(rest)?;
     let (auth, wrap_info) = if tag == WRAP_INFO { (None, second) } else { (second, None) };
 
-    let (warnings, raw, headers) = match serde_json::from_slice(tail).map_err(|_| corrupt_record())? {
-        Tail::Warnings(warnings) => (warnings, None, Vec::new()),
-        Tail::Whole { warnings, raw, headers } => (warnings, raw, headers),
-    };
-    Ok(Reply { data, auth, wrap_info, warnings, raw, headers, ..Reply::empty(status) })
+    let reply = Reply { data, auth, wrap_info, ..Reply::empty(status) };
+    Ok(match serde_json::from_slice(tail).map_err(|_| corrupt_record())? {
+        Tail::Warnings(warnings) => Reply { warnings, ..reply },
+        Tail::Whole { warnings, raw, headers, lease } => {
+            Reply { warnings, raw, headers, lease: lease.unwrap_or_default(), ..reply }
+        }
+    })
 }
 
 type Part = Option<Zeroizing<Vec<u8>>>;
@@ -261,7 +287,7 @@ mod tests {
             ..Reply::empty(200)
         };
         let mut bytes = Vec::new();
-        encode_reply(&reply, &mut bytes);
+        encode_reply(&reply, format::NEWEST, &mut bytes);
         let back = decode_reply(&bytes).unwrap();
         assert_eq!((back.status, back.data, back.warnings), (reply.status, reply.data, reply.warnings));
         assert_eq!(back.auth, reply.auth);
@@ -271,7 +297,7 @@ mod tests {
         let wrapped =
             Reply { wrap_info: Some(Zeroizing::new(br#"{"ttl":60}"#.to_vec())), ..Reply::empty(200) };
         let mut bytes = Vec::new();
-        encode_reply(&wrapped, &mut bytes);
+        encode_reply(&wrapped, format::NEWEST, &mut bytes);
         let back = decode_reply(&bytes).unwrap();
         assert_eq!((back.data, back.auth, back.wrap_info), (None, None, wrapped.wrap_info));
     }
