@@ -1,8 +1,8 @@
 //! Shared code for engines that create a short-lived user in another system for one caller.
 //!
 //! The engine records the user as a lease (`conclave_kernel::lease::secret`), and builds the change that
-//! creates the user with [`NewUser::made_by`]. [`hand_out`] turns the result into the response. The user's
-//! secret is stored only as a keyed hash, by which the lease of a leaked secret can be found.
+//! creates the user with [`NewUser::made_by`]. [`hand_out`] turns the result into the response. The lease keeps only a
+//! keyed hash of the user's secret, by which the lease of a leaked secret can be found.
 
 use std::sync::Arc;
 

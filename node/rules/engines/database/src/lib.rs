@@ -10,7 +10,7 @@
 //!
 //! A user is recorded before it is created (`conclave_kernel::lease::secret`). `creds/ROLE` (credentials.rs)
 //! commits the intent, makes the leader run the role's statements, and returns the password together with the
-//! lease. The password is stored nowhere.
+//! lease. The lease keeps only a keyed hash of the password.
 
 mod announcement;
 mod connection;

@@ -2,7 +2,8 @@
 //! request as a `Question` for statements to decide. Also removes the secrets that statements hide from lists and
 //! events.
 //!
-//! Nothing here reads a record unless the caller has statements, or the mount has had a secret with a resource policy.
+//! The decision about a caller's request reads no record here unless the caller has statements, or the mount has had a
+//! secret with a resource policy.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The certificates that a mount has issued. Each is one record, which expires by itself.
+//! The certificates that a mount stores, which excludes those issued with `no_store`. Each is one record, which expires
+//! by itself.
 
 use std::ops::ControlFlow;
 

@@ -4,8 +4,8 @@
 //! IssuingCa::resolve -> Leaf::prepare (role, validity, name constraints) -> generate a key, if any -> Leaf::issue
 //! ```
 //!
-//! Issuing only requires the catalog and the role, and writes one record under a random serial number. So
-//! requests on different nodes never conflict.
+//! Issuing reads the catalog and the role, but changes neither. Unless the role has `no_store`, it stores the
+//! certificate under its random serial number. So requests on different nodes do not conflict over these records.
 
 use conclave_access::identity::ResolvedEntity;
 use conclave_api::pki::{NotAfterBehavior, UrlLists};

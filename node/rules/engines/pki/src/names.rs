@@ -1,4 +1,4 @@
-//! Gathers the names of a certificate from a request and its CSR. Nothing is checked against a role here: see `policy.rs`.
+//! Gathers the names of a certificate from a request and its CSR. `policy.rs` checks whether the role allows them.
 
 use std::net::IpAddr;
 

@@ -58,7 +58,8 @@ pub struct Results<'r, T> {
 ///
 /// # Errors
 /// Without a batch, the error of `process`. In a batch, only [`Error::Corrupt`] and [`Error::View`] of an item
-/// fail the whole request, and so does a `batch_input` that is malformed or too long.
+/// fail the whole request, and so does a `batch_input` that is malformed, empty or too long, or in which only some
+/// items have a context.
 pub fn answer<T: Serialize>(
     ctx: &mut Context<'_>,
     body: &Map<String, Value>,

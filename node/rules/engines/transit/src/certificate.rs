@@ -1,4 +1,4 @@
-//! `keys/NAME/csr` and `keys/NAME/set-certificate`: certificates for keys that never leave the cluster.
+//! `keys/NAME/csr` and `keys/NAME/set-certificate`: certificates for keys, without exporting the private key.
 
 use std::sync::Arc;
 

@@ -540,7 +540,8 @@ pub fn fall_due(
         return advance(ctx, mount_uuid, name, found, changed).map(|(step, _)| step);
     }
 
-    // While a promotion holds the mount, a role falls due only for its password check.
+    // A promotion's hold lets a role through when its password check is due. The check must then come first, or
+    // the steps below could start a rotation that the hold forbids.
     if verification::next_ms(&found.value) <= ctx.now_ms && hold::of_promotion(ctx)?.is_some() {
         return verify(ctx, mount_uuid, name, found);
     }

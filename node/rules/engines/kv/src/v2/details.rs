@@ -1,5 +1,5 @@
-//! The part of a secret's metadata that only the clouds' APIs write. It is stored encoded, because Vault's
-//! reads do not need it.
+//! The part of a secret's metadata that serves the clouds' APIs. It is stored encoded, because Vault's reads of a value
+//! do not need it.
 //!
 //! Missing details are derived, so a secret has an ARN, version IDs and labels even if these APIs have never
 //! written it.

@@ -113,8 +113,8 @@ pub(crate) struct Meta {
     /// The versions that have references. Since format 8.
     #[prost(message, repeated, tag = "27")]
     pub(crate) references: Vec<Run>,
-    /// The link to the primary, if this secret is a replica. A replica changes only together with its
-    /// primary.
+    /// The link to the primary, if this secret is a replica. While it has this link, a replica changes only to follow
+    /// its primary.
     #[prost(message, optional, boxed, tag = "30")]
     pub(crate) primary: Option<Box<Link>>,
     #[prost(message, repeated, tag = "31")]
@@ -356,8 +356,9 @@ impl Meta {
         }
     }
 
-    /// Drops all versions except the newest `keep` and those with a label. Returns the numbers of the dropped
-    /// versions that still have data, which the caller must delete.
+    /// Drops all versions except the newest `keep` and those with a label. `AWSPREVIOUS` counts as a label only if
+    /// `keep` is more than 1. Returns the numbers of the dropped versions that still have data, which the caller must
+    /// delete.
     pub(crate) fn prune(&mut self, keep: u32) -> Vec<u64> {
         let surplus =
             self.version_created_after_ms.len().saturating_sub(usize::try_from(keep).unwrap_or(usize::MAX));

@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! KvMeta  [mount uuid, path...]           per secret: its settings and the state of each version
-//! KvData  [mount uuid, path..., version]  the JSON text of one version, exactly as it is returned
+//! KvData  [mount uuid, path..., version]  the JSON text of one version, with its references unexpanded
 //! ```
 //!
-//! A read decrypts both records and splices the text into the response without parsing it. A write reads the
-//! metadata and encrypts both. A version's record is never rewritten, only deleted, and always together with
-//! a change of the metadata. So the metadata's revision also guards all versions.
+//! A read decrypts both records and splices the text into the response without parsing it, unless it has references to
+//! expand. A write reads the metadata and encrypts both. A version's record is deleted, or replaced as by an import,
+//! only in a transaction that also writes or deletes the metadata. So the metadata's revision also guards all versions.
 
 mod authors;
 mod config;

@@ -1,5 +1,7 @@
 //! Replicas of a secret at the same path in other mounts. The transaction that changes the primary also
-//! changes its replicas, whichever API asked for the change. Nothing else can change a replica.
+//! changes its replicas, whichever API asked for the change. No request can change a replica directly, except to
+//! promote it to a secret of its own. `stale_replicas.rs` updates the replicas in a trashed mount that have missed a
+//! change.
 //!
 //! Both ends store the link in their metadata, and a replica is written only if both agree. A replica stays
 //! current while its mount is in the trash, so that versions that are destroyed meanwhile do not come back

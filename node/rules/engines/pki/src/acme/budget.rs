@@ -1,5 +1,5 @@
 //! Limits the accounts and orders that lead to no certificate. They are charged to a budget when they are
-//! created, and refunded when the certificate is issued, so a working client never meets a limit.
+//! created, and refunded when the certificate is issued, so successful orders do not use up a budget.
 //!
 //! A budget refills within a day. Its record holds the time at which the budget is full again, and expires at
 //! that time.

@@ -224,7 +224,7 @@ fn join_all(ctx: &Context<'_>, mount: &Mount) -> Result<Option<String>, Error> {
 }
 
 /// Builds the response for a CRL that has not been signed again since a restore. Such a CRL may lack
-/// revocations, so it is never served.
+/// revocations, so it is not served for an issuer that has a key, nor among the CRLs of all issuers.
 fn try_later<T>() -> Reply<T> {
     let body = r#"{"errors":["the CRL is being signed again after a restore: try again in a moment"]}"#;
     Reply { status: 503, ..Reply::raw("application/json", body.into()) }.with_header("retry-after", "1")

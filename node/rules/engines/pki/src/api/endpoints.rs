@@ -1,4 +1,5 @@
-//! The table of the engine's endpoints. The endpoints that need no token only read.
+//! The table of the engine's endpoints, apart from those in `acme/endpoints.rs`. In this table, the endpoints that need
+//! no token only read.
 
 use conclave_api::pki::ExpiringRequest;
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Write};
