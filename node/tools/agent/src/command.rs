@@ -48,8 +48,8 @@ enum Mode {
     ChartHook(Hook),
 }
 
-/// Runs the agent until a signal stops it or, with `exit_after_auth`, until all sinks and templates are written.
-/// `environment` says how to reach the cluster.
+/// Runs the agent until a signal stops it or, if it has a child process, until that exits. Without a child process,
+/// `exit_after_auth` ends it once all sinks and templates are written. `environment` says how to reach the cluster.
 pub async fn run_agent(args: Agent, environment: Environment) -> Result<(), Failure> {
     let hangups =
         signal(SignalKind::hangup()).map_err(|error| Failure::local(format!("cannot start: {error}")))?;

@@ -21,7 +21,8 @@ use crate::{delivery, proxy, sink};
 const OFFLINE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Runs the login, the proxy and the deliveries, and returns an exit code. `environment` already includes the
-/// command line's flags. If `exits` is set, the agent returns once all sinks and templates are written.
+/// command line's flags. If `exits` is set and no child process is configured, the agent returns once all sinks and
+/// templates are written.
 pub async fn run(
     mut config: Config,
     environment: Environment,

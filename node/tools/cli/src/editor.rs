@@ -1,8 +1,8 @@
 //! Lets a person edit a secret text in their editor, without writing it to a disk.
 //!
-//! The file is in a private folder in memory (tmpfs), and exists only while the editor runs. It needs a
-//! folder of its own because editors put their swap and backup files beside the file, and many save by
-//! renaming.
+//! The file is in a private folder in memory (tmpfs), and exists only while the editor runs. It needs a folder of
+//! its own because editors put their swap and backup files beside the file, and many save by renaming. On macOS,
+//! the folder that the user names is trusted to be in memory.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;

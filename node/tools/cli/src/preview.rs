@@ -30,8 +30,8 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
     }
 }
 
-/// Whether the command does nothing but send requests to the cluster. Other commands cannot be previewed,
-/// because they would change this machine or another server although no request is sent.
+/// Whether the command changes nothing if its requests to the cluster are held back. Other commands cannot be
+/// previewed, because they would change this machine or another server although no request is sent.
 fn only_sends_requests(command: &Command) -> bool {
     use Command as C;
     match command {

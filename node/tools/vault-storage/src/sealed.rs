@@ -1,5 +1,5 @@
-//! Copies an input and then opens it. Opening unseals it, finds its namespaces, and decrypts each entry once
-//! to verify it.
+//! Copies an input and then opens it. Opening unseals it, finds its namespaces, and verifies each entry of the
+//! wanted namespace and of its ancestors by decrypting it.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -9,8 +9,8 @@ use super::answer::Answer;
 use super::backoff::Backoff;
 use super::fault::Fault;
 
-/// The first pause before a failed request is repeated. Deliveries use the same backoff, so that each of
-/// their retries finds a newer result.
+/// The first pause before a failed request is repeated. Deliveries use the same backoff after a failed read, so
+/// that each of their retries finds a newer result.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// The length of the change log. If more changes arrive while a request is in flight, the request is
@@ -78,8 +78,8 @@ impl Entry {
         self.has_lease() || self.answer.as_ref().is_none_or(Answer::can_be_checked)
     }
 
-    /// Schedules a new read, or a lookup of the lease or certificate, no later than `due`. Invalidation never
-    /// causes a new credential to be issued.
+    /// Schedules a new read, or a lookup of the lease or certificate, no later than `due`. A cached credential is
+    /// replaced only if that lookup shows that it can no longer be used.
     pub fn invalidate(&mut self, due: Instant) {
         if self.can_be_checked() {
             self.is_invalidated = true;

@@ -261,8 +261,9 @@ impl<Q: Query> Store<Q> {
         }
     }
 
-    /// Returns a caller that accepts stale reads, if the query has never had an answer. In any other case, a
-    /// node that is cut off could return data that is older than what the cache has already seen.
+    /// Returns a caller that accepts stale reads, if the entry has no answer, and has read none since it was
+    /// created or cleared. In any other case, a node that is cut off could return data that is older than what the
+    /// cache has already seen.
     fn caller_accepting_stale(&self, query: &Q, caller: &Caller) -> Option<Caller> {
         let is_unanswered = |entry: &Entry| entry.answer.is_none() && entry.read_at.is_none();
         if !self.entries.lock().get(query).is_some_and(is_unanswered) {

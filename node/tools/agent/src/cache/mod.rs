@@ -4,8 +4,9 @@
 //! get, fresh, last <- store: answers in memory and on disk <- maintenance: refreshes, watches, renews <- cluster
 //! ```
 //!
-//! Requests are sent by the maintenance task, so a caller that stops waiting cancels none: it takes the cached answer, and
-//! is notified of the new one.
+//! Requests are sent by the maintenance task, so a caller that stops waiting cancels none: it takes the cached
+//! answer, and is notified of the new one. The proxy is the exception: it sends its clients' requests, and confirms
+//! their leases, itself.
 
 mod answer;
 mod backoff;
@@ -392,7 +393,8 @@ impl<Q: Query> Cache<Q> {
         self.store.fail(query, fault);
     }
 
-    /// Refreshes an entry now, unless a request is in flight or the last one has failed.
+    /// Refreshes an entry now, unless a request is in flight, the last one has failed, or a refresh would replace a
+    /// credential that is in use.
     pub fn revalidate(&self, query: &Q) {
         if let Some(entry) = self.store.entries.lock().get_mut(query)
             && entry.fault.is_none()

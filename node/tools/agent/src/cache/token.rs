@@ -117,7 +117,7 @@ impl TokenState {
         *self.login_failure.lock() = fault.cloned();
     }
 
-    /// Returns the fault that all queries get while the token or the login is refused.
+    /// Returns the fault for a refused token or login. A query gets it unless the query has a fault of its own.
     pub fn refusal(&self) -> Fault {
         let unexplained = "the cluster refuses the token or the login, so no cached secret is used";
         let message = self.login_failure().unwrap_or_else(|| unexplained.to_owned());

@@ -25,8 +25,8 @@ use crate::usage::UsageReports;
 /// How often the files that templates include are checked for changes.
 const INCLUDED_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Writes all sinks and renders all templates of the configuration, for as long as the agent runs, or only
-/// once if `exits` is set. Returns an exit code.
+/// Writes all sinks and renders all templates of the configuration, for as long as the agent runs, or only once if
+/// `exits` is set and no child process is configured. Returns an exit code.
 pub async fn deliver(
     config: &Config,
     upstream: &Upstream,

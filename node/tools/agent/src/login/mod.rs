@@ -66,8 +66,8 @@ enum TokenEnd {
 /// Builds the body of each login, for a credential that does not come from the configuration.
 pub type Proof = Box<dyn Fn() -> BoxFuture<'static, Result<Value, Fault>> + Send + Sync>;
 
-/// Starts a task that keeps a valid token in `upstream`. The failure of the first login is not logged,
-/// because the caller gets it from its cache.
+/// Starts a task that keeps a valid token in `upstream`. Failed logins are not logged until there has been a token,
+/// because the caller gets the failure from its cache.
 pub fn spawn(
     method: Method,
     proof: Proof,

@@ -1,8 +1,8 @@
 //! The interface of AWS's agent for Secrets Manager: `GET /secretsmanager/get?secretId=...`. The response
 //! comes from the server's `GetSecretValue`, and passes through the cache like any other read.
 //!
-//! To prevent request forgery by a web page or a server that fetches URLs, each request needs the token from a file,
-//! and must not have passed a proxy.
+//! To prevent request forgery by a web page or a server that fetches URLs, each request except `/ping` needs the
+//! token from a file, and a request with `X-Forwarded-For` is refused.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The functions of Vault Agent's templates that need nothing but their arguments. A value comes last, so that it can be piped in.
+//! The functions of Vault Agent's templates that need no state of a rendering, such as its secrets. Most take their
+//! value last, so that it can be piped in.
 
 use std::sync::Arc;
 

@@ -4,7 +4,8 @@
 //! The servers run in no special mode, so an operator could do the same by hand. The command keeps its state in
 //! `DIR/cluster.json`, which it writes when the cluster is ready. If that file exists, the cluster is restarted.
 //!
-//! The command must never signal a process that it cannot prove to be its own.
+//! Before the command signals a process of an earlier run, it checks by the command line that the process is still
+//! that node. Without `/proc`, it can only check that the process exists.
 
 mod api;
 mod bootstrap;

@@ -1,4 +1,5 @@
-//! Requests that change something and have no other result. "Success" is printed only if something changed.
+//! Requests that change something and have no other result. `report` prints no "Success" if the server says that
+//! nothing changed.
 
 use conclave_client::{Answer, Client, Error, Request};
 use conclave_proto::wire::{HEADER_WARNINGS, WARNING_NOTHING_CHANGED, WARNING_TRASH_OFF, WARNINGS_ALL};

@@ -236,7 +236,7 @@ fn key_lines(made: &NewKeyShares) -> String {
     text
 }
 
-/// Reports the new keys, which are shown here and never again.
+/// Reports the new keys. They cannot be shown again, unless the cluster keeps a copy (`--backup`).
 fn new_keys(answer: &Value, target: Target) -> Result<Report, Failure> {
     let made = NewKeyShares::from_json(answer)?;
     let mut text = key_lines(&made);

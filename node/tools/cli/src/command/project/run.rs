@@ -25,7 +25,7 @@ use crate::{git, git_hook};
 
 /// Name pattern of the files of personal overrides. The star stands for the environment's name.
 pub const OVERRIDES: &str = ".conclave.*.local";
-/// Time limit for a request that only improves an error message.
+/// Time limit for a request that only improves a message.
 const HINT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Args)]

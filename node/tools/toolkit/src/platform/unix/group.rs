@@ -1,4 +1,5 @@
-//! A child process with all its descendants, so that they can be signalled and stopped together.
+//! A child process with its descendants, so that they can be signalled and stopped together. A descendant that has
+//! left the process group counts as a daemon, and is left alone.
 //!
 //! The processes get a process group of their own, unless there is a terminal. Only the foreground group can read a terminal
 //! and gets Ctrl-C and Ctrl-Z, so at a terminal they stay in this process's group, and are found through their parents.
@@ -54,8 +55,8 @@ impl Group {
             && Process::read(self.leader).is_some_and(|child| child.group == child.foreground_group)
     }
 
-    /// Signals the child and all its descendants. Errors are ignored, because they mean that a process has
-    /// just exited.
+    /// Signals the child and its descendants. Errors are ignored: they mean that a process has just exited, or runs
+    /// as another user.
     pub fn signal(&mut self, signal: Signal) {
         if self.is_own_group {
             let _ended = kill_process_group(self.leader, signal);
@@ -73,7 +74,7 @@ impl Group {
         let _ended = kill_process(self.leader, signal);
     }
 
-    /// Resolves when the child and all its descendants have exited.
+    /// Resolves when the child and its descendants have exited.
     pub async fn ended(&mut self) {
         while !self.members().is_empty() {
             tokio::time::sleep(POLL_INTERVAL).await;
