@@ -7,7 +7,7 @@ use zeroize::Zeroize;
 
 /// A secret value: zeroed when dropped, without `Display`, and with a `Debug` that shows only its type.
 ///
-/// The only access to the value is [`Secret::expose`], so that every use can be found.
+/// The only way to obtain the value is [`Secret::expose`], so that every use can be found.
 #[derive(Clone)]
 pub struct Secret<T: Zeroize>(T);
 

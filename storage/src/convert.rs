@@ -1,8 +1,8 @@
 //! Converts openraft's types to and from protobuf, for the disk and the network between nodes.
 //!
-//! Encoding cannot fail. Decoding rejects messages with missing fields or contradictions, because
-//! the bytes come from a disk or from another node. It must never panic, and never replace a
-//! missing field by a default.
+//! Encoding cannot fail. Decoding rejects messages with missing parts or contradictions, because the bytes come
+//! from a disk or from another node. It must never panic, and never replace a missing log ID or payload by a
+//! default. Protobuf itself reads an absent number or text as zero or empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 

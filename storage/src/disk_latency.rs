@@ -26,7 +26,7 @@ impl Samples {
 }
 
 impl DiskLatency {
-    /// A disk counts as slow if its latency is at least this. All faster disks are treated alike.
+    /// A disk counts as slow if its latency is at least this.
     pub const NOTICEABLE: Duration = Duration::from_millis(40);
 
     /// Returns the duration of the fastest of the last syncs, or of a running operation if that is longer. So

@@ -10,8 +10,9 @@
 //! - [`Upkeep`], [`reclaim`]: restore files that are deleted by accident, and free the disk space of deleted data;
 //! - [`reader`]: consistent views for all other parts.
 //!
-//! This crate receives only keyed hashes as keys, and ciphertext as values (invariant I1): it never
-//! sees a path, a secret or an encryption key, and prints neither keys nor values.
+//! This crate never sees a path, a secret or an encryption key in clear (invariant I1). Keys contain keyed
+//! hashes instead of paths, and values are ciphertext, except for a few without secrets, such as the seal's
+//! configuration. The crate prints neither keys nor values.
 
 pub mod apply;
 mod batch;

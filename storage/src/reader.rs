@@ -335,7 +335,7 @@ impl<'a> StateView<'a> {
         self.cursor().seek(from)
     }
 
-    /// Passes every record to `write` in key order, still encrypted, and returns their number. Does
+    /// Passes every unexpired record to `write` in key order, still encrypted, and returns their number. Does
     /// not fill the block cache.
     pub fn export<E: From<StorageError>>(
         &self,

@@ -1,9 +1,9 @@
 //! Recovery from loss of quorum: makes a member the only voter, while Raft does not run.
 //!
-//! Raft cannot do that, because a change of membership requires the lost quorum. So an entry that
-//! makes this node the only voter is appended to the log, in a term that no other node has seen.
-//! Nothing is removed: entries that are not known to be committed stay, since any of them may have
-//! been acknowledged. Writes that only the lost nodes received are lost, and cannot be determined.
+//! Raft cannot do that, because a change of membership requires the lost quorum. So an entry that makes this
+//! node the only voter is appended to the log, in a term above all that this node has seen. Nothing is removed:
+//! entries that are not known to be committed stay, since any of them may have been acknowledged. Writes that
+//! only the lost nodes received are lost, and cannot be determined.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -199,9 +199,9 @@ fn check_agreement(
     let current = snapshots.current();
     let snapshot = current.as_ref().and_then(|snapshot| snapshot.meta().last_log_id.as_ref());
 
-    // The state may be ahead of the log only if a snapshot was just installed. All other applied entries were
-    // once durable in the log. If they are missing now, the node may have lost entries that it has
-    // acknowledged.
+    // The state may be ahead of the log only if a snapshot was just installed. The caller has already repaired
+    // the loss of entries that were applied before their sync, and all other applied entries were once durable
+    // in the log. If they are missing now, the node may have lost entries that it has acknowledged.
     let last = log.last();
     if let Some(applied) = applied
         && last.as_ref().max(snapshot) < Some(applied)

@@ -91,7 +91,7 @@ pub struct Node {
 pub enum Suffrage {
     #[default]
     Voter,
-    /// Votes only if an operator says so.
+    /// Votes only if an operator says so, or for a while after it has recovered the cluster from its data.
     NonVoter,
     /// Takes the place of a voter that has died.
     Spare,

@@ -188,7 +188,8 @@ impl Builder {
         self
     }
 
-    /// Whether each change gets an idempotency key, so that it can be retried safely (default: yes).
+    /// Whether changes get an idempotency key, so that they can be retried safely (default: yes). Uploads and
+    /// requests that are marked with `Request::once` get none.
     #[must_use]
     pub fn idempotency(mut self, on: bool) -> Self {
         self.idempotency = on;
@@ -348,7 +349,8 @@ fn connector(verify: Verify, identity: Option<&Identity>, is_local: bool) -> Con
     })
 }
 
-/// Builds the headers that the client sends with every request.
+/// Builds the headers that the client sends with its requests. Forwarded requests and health queries do not get
+/// them.
 fn headers(
     token: Option<&Secret<String>>,
     stale: Option<Staleness>,

@@ -41,7 +41,7 @@ pub struct Client {
     pub(crate) addresses: Arc<[Address]>,
     pub(crate) preferred: Arc<Preference>,
     pub(crate) timeout: Duration,
-    /// Whether each change gets an idempotency key.
+    /// Whether a change gets a new idempotency key, unless its request has one or is sent only once.
     pub(crate) idempotency: bool,
     pub(crate) rounds_max: usize,
     pub(crate) listener: Option<Listener>,
@@ -140,7 +140,8 @@ impl Client {
         Self { offline_cache: Some(cache), ..self.clone() }
     }
 
-    /// A copy of this client that sends this header with each request, as a proxy in front of the nodes may demand.
+    /// A copy of this client that sends this header with each request, as a proxy in front of the nodes may
+    /// demand. Forwarded requests and the client's own health queries do not get the header.
     ///
     /// # Errors
     /// [`Error::Configuration`]: the name or the value has characters that are invalid in a header.

@@ -29,8 +29,9 @@ const HOP_HEADERS: [HeaderName; 7] =
 pub type Body = reqwest::Body;
 
 impl Client {
-    /// Sends another client's request, with only that client's headers and token, and returns the API's response, even a
-    /// refusal. A refusal gets the header `X-Conclave-Error` if the server has not sent it. Retries as [`Client::send`] does.
+    /// Sends another client's request, with that client's headers and token instead of this client's, and
+    /// returns the API's response, even a refusal. A refusal gets the header `X-Conclave-Error` if the server
+    /// has not sent it. Retries as [`Client::send`] does.
     ///
     /// # Errors
     /// As [`Client::send`]. [`Error::Refused`]: no node could serve the request (5xx).

@@ -41,7 +41,7 @@ pub struct Request {
     pub(crate) path: String,
     pub(crate) query: Vec<(String, String)>,
     pub(crate) headers: Vec<(&'static str, &'static str)>,
-    /// Shared, since a request is cloned for each retry.
+    /// Shared, so that cloning a request does not copy its body.
     pub(crate) body: Option<Arc<Value>>,
     pub(crate) any_status: bool,
     pub(crate) unwrapped: bool,

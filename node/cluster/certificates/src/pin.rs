@@ -1,5 +1,5 @@
-//! Key pins, which say which of a member's keys is current. The membership has a pin for each member, and the
-//! member's earlier keys are refused.
+//! Key pins, which say which of a member's keys is current. The membership has a pin for each member that has
+//! replaced its first key, and that member's earlier keys are refused.
 //!
 //! A key of a later generation than the pinned one is accepted, because the CA has certified it. So a node
 //! that crashes between saving and pinning a key stays a member, and a node that was offline can verify the

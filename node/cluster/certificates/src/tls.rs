@@ -4,12 +4,13 @@
 //! - API port: TLS 1.2 and 1.3. The chain includes the authority's certificate, so that a join token can pin it.
 //! - Joining: no authority is known yet; the chain must end in the one whose fingerprint the join token carries.
 //!
-//! No configuration here ever skips verification, and none resumes a cluster session: a resumed session would skip
-//! the certificate check.
+//! Every server's certificate is verified, and so is every client's at the cluster port. By default the API
+//! port accepts any client certificate, which a login verifies later. No cluster session is resumed, because a
+//! resumed session would skip the certificate check.
 //!
 //! Between members the dates of a certificate are ignored, so that nodes which were off for months find each
-//! other and can renew. This is safe, because the membership says which nodes and keys are accepted. Where the
-//! peer is not checked against the membership, dates are checked.
+//! other and can renew. This is safe, because the membership says which nodes and keys are accepted. Dates are
+//! also ignored when nodes compare their data. A joining node checks them, because it knows no membership yet.
 
 use std::fmt;
 use std::sync::Arc;
@@ -48,7 +49,7 @@ const ALPN_PINNED: &[u8] = b"conclave-pinned/1";
 /// The two are served by different runtimes, so that forwarded requests never delay a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Link {
-    /// Raft's own messages, and requests for the read index.
+    /// Raft's own messages, pings, proposals, and requests for the read index.
     Raft,
     /// Everything else that nodes ask each other.
     Calls,

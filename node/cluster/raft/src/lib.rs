@@ -10,7 +10,8 @@
 //!
 //! Nothing here knows HTTP, tokens or plaintext. Nothing here relies on a belief that this node is the leader:
 //! reads are confirmed by the leader lease or by a quorum (I4). Callers are checked against the membership at
-//! every message (I10). A write whose outcome is not known is reported as unknown (I5).
+//! every message (I10), with the exceptions that `server/service.rs` names. A write whose outcome is not known
+//! is reported as unknown (I5).
 
 pub mod comparison;
 mod dependencies;

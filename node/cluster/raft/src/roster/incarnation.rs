@@ -1,8 +1,8 @@
 //! Tells the processes apart that speak under one node id: each start of a node is an *incarnation* (I12).
 //!
-//! A recent copy of a data directory has the node's current key, so its certificate proves nothing. Every call
-//! and every answer therefore names the sender's incarnation, and the progress that the sender had on its disk
-//! when it started. A member admits a new incarnation only if
+//! A recent copy of a data directory has the node's current key, so its certificate proves nothing. Apart from
+//! comparisons of data, calls and answers therefore name the sender's incarnation, and the progress that the
+//! sender had on its disk when it started. A member admits a new incarnation only if
 //!
 //! - the one before it is no longer connected: else the new one is a duplicate;
 //! - it has all the progress that the earlier ones have reported ([`crate::roster::progress`]): else it is an older copy.

@@ -13,10 +13,11 @@ use tonic::Status;
 
 use crate::comparison::DataReporter;
 
-/// Answers the calls of members. `peer` is the caller's Raft node id, proven by its certificate; the server has
-/// checked that it is a member at this moment.
+/// Answers the calls of members. `peer` is the caller's Raft node id, proven by its certificate; except for
+/// `rejoin` and `has_forked_from`, the server has checked that it is a member at this moment.
 ///
-/// `read_index` and `propose` run on Raft's runtime and must not block or compute; the others run on the API's.
+/// `is_sealed`, `has_forked_from`, `read_index` and `propose` run on Raft's runtime and must not block or
+/// compute; the others run on the API's.
 ///
 /// The status of an error decides what the caller may do. `Unavailable`, `FailedPrecondition`, `InvalidArgument`,
 /// `PermissionDenied` and `ResourceExhausted` mean that nothing was done, so that the caller may try again

@@ -1,5 +1,7 @@
 //! The gRPC services of the cluster port. Calls are authorised by the membership that is current at that moment
-//! (I10).
+//! (I10). Non-members with a certificate of the cluster may still ask to rejoin, ask for this node's standing,
+//! and compare data (`comparison.rs`). A new node that knows no membership yet accepts Raft's messages from
+//! them too.
 //!
 //! The caller's node id comes from its certificate and from nowhere else; a Raft message that claims to be from
 //! another node is refused. Streams are checked at each message, so that a node that is removed is cut off in the

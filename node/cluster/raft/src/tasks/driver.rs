@@ -95,7 +95,8 @@ impl Driver {
         }
     }
 
-    /// Steps the machine and carries out its actions until none is left, refreshing `situation` after each.
+    /// Steps the machine and carries out its actions until none is left, or one continues in the background.
+    /// Refreshes `situation` between the steps.
     async fn take_steps(&self, situation: &mut Situation, pre_votes: &mut PreVotes) -> Result<(), Status> {
         let Dependencies { leadership, raft, .. } = &self.dependencies;
         while let Some(action) = leadership.with(|machine| machine.step(situation)) {

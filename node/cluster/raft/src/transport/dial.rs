@@ -1,5 +1,5 @@
-//! Connections to other nodes. Each uses mutual TLS, goes to the node's current address, and accepts only that
-//! node.
+//! Connections to other nodes. Each channel uses mutual TLS, goes to the node's current address, and accepts
+//! only that node.
 //!
 //! A channel connects when it is first used, and again whenever its connection broke; it looks the address up each
 //! time, so that a node that moved is found. Channels are kept by node and purpose: heartbeats, replication and

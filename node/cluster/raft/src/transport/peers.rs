@@ -1,8 +1,8 @@
 //! Requests to other nodes that are not Raft: forwarding, unsealing, certificates, status, the read index.
 //!
-//! Every call has a deadline, which long links extend. Every failure says whether the peer may have acted,
-//! because a caller must never blindly repeat a request that may have been carried out. In case of doubt, the
-//! peer may have acted.
+//! Every call has a deadline. Long links extend it, except in an exchange of standings. Every failure says
+//! whether the peer may have acted, because a caller must never blindly repeat a request that may have been
+//! carried out. In case of doubt, the peer may have acted.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -83,8 +83,8 @@ pub(crate) fn answer(
     with_acknowledged(heard, metrics, peer)
 }
 
-/// Opens when this node takes part. The node votes, acknowledges and answers only once it has asked the other
-/// members about its data.
+/// Opens when this node takes part. The node votes and acknowledges entries only once it has asked the other
+/// members about its data. Until then it answers only the calls that starting nodes need of each other.
 #[derive(Clone)]
 pub struct StartupGate {
     open: Arc<AtomicBool>,

@@ -1,4 +1,5 @@
-//! Raft's messages to and from `peer.proto`. Decoding refuses a message that lacks a field; it never fills in a default.
+//! Raft's messages to and from `peer.proto`. Decoding refuses a message that lacks a required part, such as its
+//! vote, instead of filling in a default.
 
 use conclave_proto::peer;
 use conclave_storage::convert::{
