@@ -1,6 +1,6 @@
-//! The `file` device, which appends lines to one file in the audit folder. Only the file's owner may read it,
-//! and its group if so configured. The file is rotated between two writes, so the lines that share a hash are
-//! in one file.
+//! The `file` device, which appends lines to one file, by default in the audit folder. Only the file's owner may
+//! read it, and its group if so configured. The file is rotated between two writes, so the lines that share a hash
+//! are in one file.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};

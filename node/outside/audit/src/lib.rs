@@ -1,4 +1,5 @@
-//! The audit log: every request leaves a record before its effect and one before its answer (I9).
+//! The audit log: every request to an audited route leaves a record before its effect and one before its answer
+//! (I9).
 //!
 //! ```text
 //! the request pipeline -> Devices::offer -> each device's queue -> its writer: chain, write, sync once for many

@@ -1,9 +1,9 @@
 //! Connections to collectors: opened when there is something to send, and reopened after they break.
 //!
-//! A successful write means that the operating system has the line, not that the other side received it; only
-//! the `http` device knows that. So before each use a stream is checked for having been closed by the other
-//! side, and lines that may have been lost with a broken connection are sent again. A collector may get a
-//! line twice, but misses none.
+//! A successful write means that the operating system has the line, not that the other side received it; only the
+//! `http` device knows that. So before each use a stream is checked for having been closed by the other side, and
+//! lines that may have been lost with a broken connection are sent again. A collector may then get a line twice.
+//! Datagrams are not checked, and may be lost.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream, UdpSocket};

@@ -1,5 +1,5 @@
-//! The clock of another server. A server that hangs executes what it was sent later, when nobody waits for it
-//! any more. So each change carries the latest time, by this clock, at which it may begin.
+//! The clock of another server. A server that hangs executes what it was sent later, when nobody waits for it any
+//! more. So each change in PostgreSQL or MySQL carries the latest time, by this clock, at which it may begin.
 
 use tokio::time::Instant;
 

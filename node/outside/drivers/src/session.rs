@@ -12,7 +12,8 @@ pub trait Session: Send {
     /// Whether the connection is still open, as far as is known.
     fn is_open(&self) -> bool;
 
-    /// Executes the statements, all or none if the system has transactions.
+    /// Executes the statements in order. PostgreSQL runs them in one transaction. In other systems, the statements
+    /// before a failed one stay in effect.
     fn run<'a>(
         &'a mut self,
         _statements: &'a [Zeroizing<String>],

@@ -1,5 +1,6 @@
-//! Makes events from the records that a node applies, so every node has the same ones. They name a secret and never have its value.
-//! Their form is that of Vault's event notifications, which is [CloudEvents](https://cloudevents.io).
+//! Makes events from the records that a node applies, so every node has the same ones. An event may name a secret,
+//! but never has its value. Their form is that of Vault's event notifications, which is
+//! [CloudEvents](https://cloudevents.io).
 
 use bytes::Bytes;
 use conclave_kernel::backend::Engines;

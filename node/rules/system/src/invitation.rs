@@ -1,5 +1,5 @@
 //! The record of an invitation or reset link, and how restores, offboarding and the response to a leak treat that
-//! record. `conclave-teams` has all other code for invitations.
+//! record. `conclave-teams` creates and accepts invitations.
 
 use std::collections::{BTreeMap, BTreeSet};
 

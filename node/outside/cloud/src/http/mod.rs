@@ -1,11 +1,12 @@
-//! The HTTP client for all other servers: clouds, identity providers, stores, collectors, and the member
-//! through which a node joins.
+//! The HTTP client for other servers: clouds, identity providers, stores, collectors, and the member through which
+//! a node joins.
 //!
 //! ```text
 //! Request -> Client -> proxy: directly, or through which? -> Answer or Error -> retry: again, and when?
 //! ```
 //!
-//! Whatever a server answers is bounded in time and bytes. No error repeats an answer, or the path or password of a URL.
+//! A response is bounded in time and bytes, unless it is downloaded to a file. No error repeats more of a response
+//! than a short code. No error has the path or password of a URL.
 
 mod answer;
 mod client;

@@ -1,9 +1,9 @@
 //! Connects to servers by name, and tolerates unreliable name servers and networks.
 //!
-//! If a name server does not answer, connections to servers that were reached before still work: the last
-//! working address is used until the name can be resolved again. The addresses of a name are tried in
-//! parallel (RFC 8305), so that an unreachable one causes only a short delay. Each connection looks the name
-//! up anew, so that a server that moved is found.
+//! If a name server does not answer, connections to servers that were reached before still work: the last working
+//! address is used until the name can be resolved again. The addresses of a name are tried in parallel (RFC 8305),
+//! so that an unreachable one causes only a short delay. A connection looks the name up anew unless the last lookup
+//! is less than a second old, so that a server that moved is found.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -113,7 +113,7 @@ impl Names {
     /// `limit` applies to each address separately, and covers connecting and the handshake.
     ///
     /// # Errors
-    /// The name cannot be looked up, or the error of the address that was tried last.
+    /// The name cannot be looked up, or the error of the attempt that failed last.
     pub async fn connect<T, F>(
         &self,
         authority: &str,

@@ -1,8 +1,8 @@
 //! Keyed hashes, which stand for secrets in the audit log: equal values have equal hashes, and
 //! nothing else is revealed.
 //!
-//! JSON is rewritten as it is read, without a tree of values in between: every string that is a
-//! value is replaced, unless it is a time; names of members, numbers, `true`, `false` and `null`
+//! JSON is rewritten as it is read, without a tree of values in between: every string that is a value is replaced,
+//! unless it is a time or its member is exempt from hashing. Names of members, numbers, `true`, `false` and `null`
 //! stay, as in Vault's records. Text that is not understood is refused and never copied.
 
 use std::fmt;

@@ -1,10 +1,10 @@
 //! The pure part of the audit log: the content of a record, the keyed hashes that stand for
 //! secrets, and the hash chain over the lines.
 //!
-//! A record is one line of JSON in Vault's schema. Names, paths, times and warnings are recorded in
-//! clear; all other strings that a caller sent or received are recorded as keyed hashes ([`Salt`]).
-//! The last member of each line ties it to the others ([`Chain`]), and [`Verifier`] finds what has
-//! been changed since.
+//! A record is one line of JSON in Vault's schema. Names, paths, times and warnings are recorded in clear, as are
+//! the fields and headers that an operator has exempted from hashing. All other strings that a caller sent or
+//! received are recorded as keyed hashes ([`Salt`]). The last member of each line ties it to the others
+//! ([`Chain`]), and [`Verifier`] finds what has been changed since.
 
 mod alert;
 mod anchors;

@@ -1,7 +1,7 @@
 //! What the clouds' APIs need beside the secrets themselves: their settings, and the credentials of their callers.
 //!
-//! Each credential stands for a token that its holder never sees. So policies, revocation, offboarding and audit records work as
-//! for any other caller.
+//! Each credential stands for a token, which the credential does not reveal. So policies, revocation, offboarding
+//! and audit records work as for any other caller.
 
 pub mod access_key;
 pub(crate) mod record_types;

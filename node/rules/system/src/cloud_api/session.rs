@@ -1,5 +1,5 @@
-//! STS's temporary credentials. Nothing is stored: the session token carries the secret key and the token of the
-//! login in encrypted form.
+//! STS's temporary credentials. A session has no record of its own: the session token carries the secret key and
+//! the token of the login in encrypted form.
 
 use std::ops::RangeInclusive;
 

@@ -1,5 +1,5 @@
-//! `cubbyhole/`: private storage of each token, which no other token can read, not even root. Every
-//! token has one, so it is in no mount table and cannot be moved or disabled.
+//! `cubbyhole/`: private storage of each token, which no other token can read, not even root. Every service token
+//! has one, but a batch token has none. `cubbyhole/` is in no mount table, and cannot be moved or disabled.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Plans that change the mount table: enable, disable, tune and move a mount.
 //!
-//! Error messages name mount paths, as Vault's do: the caller sent them. They never name anything
-//! below a mount.
+//! Error messages name mount paths, as Vault's do: the caller sent them. They name nothing below a mount, except a
+//! folder whose changes need approval.
 
 use conclave_access::policy::Permit;
 use conclave_access::token;

@@ -1,8 +1,8 @@
 //! Rate limits: how many requests a client may send to a path per interval. Rules are replicated;
 //! each node counts the requests that it receives.
 //!
-//! Of all rules that match a path, only the most specific one applies, as in Vault. Lease-count
-//! quotas: [`conclave_kernel::lease::quota`].
+//! Of all rules that match a path, only the most specific one applies, as in Vault. In a renamed folder, each name
+//! of the path can add a rule. Lease-count quotas: [`conclave_kernel::lease::quota`].
 
 pub mod api;
 pub mod lease_api;

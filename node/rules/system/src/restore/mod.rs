@@ -56,7 +56,8 @@ pub type RestoredNamesFn = fn(&mut Context<'_>, &dyn View) -> Result<Txn, Error>
 
 #[derive(Debug, Clone, Copy)]
 pub struct Mode {
-    /// Whether the restore is exact: only records that mirror other systems are merged.
+    /// Whether the restore is exact. It then applies the merge rules only of record types that mirror other
+    /// systems. Leases and due work are merged too.
     pub is_exact: bool,
     pub is_dry_run: bool,
     /// Whether the present state descends from the backup, so that it can tell what has ended since.

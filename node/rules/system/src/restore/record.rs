@@ -37,9 +37,9 @@ impl Merger {
             return self.carry_rolled_back(ctx, present, pair.key);
         };
 
-        // An earlier release may have switched to the restored state without a merge. Then only keys, revocations
-        // and the record types with `is_always_merged` are merged, and records written since the switch are
-        // skipped.
+        // An earlier release may have switched to the restored state without a merge. Then only leases of secrets,
+        // due work, keys, revocations and the record types with `is_always_merged` are merged, and records written
+        // since the switch are skipped.
         let is_served = self.mode.served_since != 0;
         let is_rewritten = is_served
             && pair.restored.as_ref().is_some_and(|record| record.revision >= self.mode.served_since);

@@ -1,8 +1,9 @@
-//! Counts the encryptions under the active key term, cluster-wide, and never too low.
+//! Counts the encryptions under the active key term, cluster-wide. The leader counts its own encryptions, and the
+//! values in the transactions that other nodes send to it.
 //!
-//! Writing the count at every encryption would double the writes. So a leader reserves ahead: it commits an
-//! upper bound, and then encrypts within that bound. What a dead leader had reserved counts as used. A count
-//! that is too high only causes an earlier rotation, but one that is too low would allow more random nonces
+//! Writing the count at every encryption would double the writes. So a leader reserves ahead: it commits an upper
+//! bound, and raises that bound before its count gets there. What a dead leader had reserved counts as used. A
+//! count that is too high only causes an earlier rotation, but one that is too low would allow more random nonces
 //! under one key than are safe.
 
 use conclave_kernel::crypto::{Kind, plain_key};
@@ -26,9 +27,9 @@ pub struct Reservation {
     pub until: u64,
 }
 
-/// Reserves [`SEALS_RESERVED_AT_ONCE`] more encryptions under the active term. They may be used only once the
-/// transaction is applied, which conflicts if another leader has reserved meanwhile. A new term starts from
-/// zero.
+/// Reserves [`SEALS_RESERVED_AT_ONCE`] more encryptions under the active term. The reservation counts only once the
+/// transaction is applied. The transaction conflicts if another leader has reserved meanwhile. A new term starts
+/// from zero.
 ///
 /// # Errors
 /// [`Error::Corrupt`], [`Error::View`]: the count cannot be read. [`Error::Invalid`]: the active term allows no

@@ -7,7 +7,8 @@
 //!        [receiver, "changes", project] the changes that it knows of
 //! ```
 //!
-//! The transaction that a message reports on also queues that message, once for each receiver. The leader deletes a
+//! The transaction that records an alert or a request also queues its message, once for each receiver. A message
+//! about findings or changes is queued together with the record of what the receiver knows. The leader deletes a
 //! copy once its receiver has accepted it. So a failover loses no message, though one may arrive twice, and a
 //! receiver that fails holds up no other.
 
@@ -134,7 +135,7 @@ pub struct Waiting {
     pub message: Message,
 }
 
-/// Queues messages for all receivers of their topic.
+/// Queues messages for all receivers of their topic. Alerts are dropped for a receiver whose queue is full.
 pub fn plan(
     ctx: &mut Context<'_>,
     txn: &mut Txn,

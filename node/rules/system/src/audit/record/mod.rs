@@ -73,7 +73,8 @@ pub struct AuditedRequest<'a> {
     /// Whether the request needs no token. Its credentials, if any, are then in its body.
     pub proves_identity_in_body: bool,
     pub mount: Option<MountPoint<'a>>,
-    /// The body as JSON, known to be well formed; never that of an unauthenticated client.
+    /// The body as JSON, known to be well formed. An unauthenticated client's body is included only if the route
+    /// needs no token because the body has the credentials, as at a login.
     pub body: Option<&'a [u8]>,
     pub query: &'a [(String, String)],
     /// The lifetime of the wrapping token that the caller asks for, in seconds.

@@ -1,15 +1,16 @@
 //! Operations that need a quorum of key shares: a new root token, new key shares, and a change of
 //! the automatic seals.
 //!
-//! A ceremony is a record of the replicated state, so it continues under another leader and at any node. The
-//! record contains no share: each share is checked on its own against its hash in the seal configuration, and
-//! only its number is stored. An unsealed node already has the root key, so the shares need not be combined:
-//! they only authorize the operation.
+//! A ceremony is a record of the replicated state, so it continues under another leader and at any node. The record
+//! contains no submitted share: each is checked on its own against its hash in the seal configuration, and only its
+//! number is stored. An unsealed node already has the root key, so the shares need not be combined: they only
+//! authorize the operation.
 //!
-//! Every step is one transaction that requires the ceremony and the seal to be unchanged. So if two final
-//! shares arrive at once, one ends the ceremony and the other finds no ceremony.
+//! Every step that writes is one transaction that requires the ceremony and the seal to be unchanged. So if two
+//! final shares arrive at once, one ends the ceremony and the other finds no ceremony.
 //!
-//! Only the caller who began a ceremony, or one with `sudo` at its path, may cancel it.
+//! Only the caller who began a ceremony, or one with `sudo` at its path, may cancel it. Callers without a token
+//! cannot be told apart, so any holder of a share may cancel a ceremony that was begun without a token.
 
 mod quorum;
 mod rekey;
@@ -77,7 +78,8 @@ impl Step {
     /// Returns the description of the reply's `data`.
     pub const fn response(self, form: Form) -> &'static Schema {
         match (self, form) {
-            // Only this endpoint makes a cluster's first shares, which it returns at once.
+            // Only this endpoint makes the first shares of a cluster that was initialized without any. It
+            // returns them at once.
             (Self::RekeyInit(Target::Recovery), Form::OpenBao) => self.handler().response,
             (Self::RekeyInit(_), _) => RekeyStatus::SCHEMA,
             _ => self.handler().response,

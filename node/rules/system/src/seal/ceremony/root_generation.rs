@@ -1,9 +1,9 @@
 //! A new root token, for the holders of a quorum of key shares: `sys/generate-root`, and
 //! `sys/generate-root-token` as OpenBao names it.
 //!
-//! The token is returned XORed with a one-time password that only the caller who began the ceremony knows, or
-//! encrypted to their PGP key. So neither the holder of the last share nor anybody on the network path gets
-//! the token.
+//! The token is returned XORed with a one-time password that only the cluster and the caller who began the ceremony
+//! know, or encrypted to that caller's PGP key. So the response to the last share does not reveal the token to the
+//! share's holder, or to anybody else who sees it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};

@@ -1,9 +1,9 @@
 //! Adds an automatic seal, or removes one, while the cluster serves requests: `sys/seals`, and `sys/static-seal`
 //! for the key file.
 //!
-//! The seal's key comes from the settings of the node at which the change begins, and is never sent. The
-//! ceremony stores the future seal configuration: the root key wrapped by that key, which is no secret. The
-//! change takes effect only with a quorum of key shares. So operators who add a key of their own had the
+//! The seal's key comes from the settings of the node at which the change begins, and is never sent. The ceremony
+//! stores the future seal configuration: the root key wrapped by that key, which is no secret. If the cluster has
+//! key shares, the change takes effect only with a quorum of them. So operators who add a key of their own had the
 //! shares already, and operators who remove a seal have shown that the shares still open the cluster.
 
 use conclave_api::cluster::ceremony::KeyShareRequest;
