@@ -4,7 +4,7 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The request is wrong, or cannot be carried out in the present state. The message says what to correct,
-    /// and never repeats a value.
+    /// and never repeats a secret.
     #[error("{0}")]
     Invalid(String),
     /// The caller is not known or not allowed.

@@ -3,7 +3,8 @@
 //!
 //! The rules are pure. Nothing here or in the crates on top does IO, knows HTTP, Raft or RocksDB, or asks for the time or for
 //! randomness: all of that is an argument. Rules read one [`view::View`] and return a [`plan::Plan`]; the server commits it and then
-//! answers. The one exception: the libraries that make ECDSA and RSA signatures take their randomness from the system.
+//! answers. The one exception: the libraries that sign with ECDSA and RSA, pad RSA's ciphertexts and make RSA keys
+//! take their randomness from the system.
 
 pub mod backend;
 pub mod base62;

@@ -209,7 +209,7 @@ pub struct Reply<T = Undeclared> {
     /// The `auth` field for audit records. It has members that the token's holder does not get, and it is set
     /// even if the response is wrapped.
     pub granted: Option<Zeroizing<Vec<u8>>>,
-    /// The `wrap_info` field as JSON text, if the answer is wrapped: then the other fields are empty.
+    /// The `wrap_info` field as JSON text, if the answer is wrapped: then `data`, `auth` and `lease` are empty.
     pub wrap_info: Option<Zeroizing<Vec<u8>>>,
     pub warnings: Vec<String>,
     /// The lease that the envelope reports.

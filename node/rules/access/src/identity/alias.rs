@@ -1,7 +1,7 @@
 //! `identity/entity-alias`: the names of entities at login mounts.
 //!
-//! A name at a mount belongs to one entity, and an entity has one name at a mount: logins by one
-//! name always lead to the same entity, and a template that names the mount has one value.
+//! A name at a mount belongs to one entity, so logins by one name always lead to the same entity. An entity has
+//! one name at a mount, unless an import gave it several. A template that names the mount reads the first.
 
 use std::collections::BTreeMap;
 

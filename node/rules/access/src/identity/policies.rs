@@ -9,8 +9,8 @@ use crate::policy::name;
 /// Maximum number of policies of one entity or group.
 pub const POLICIES_MAX: usize = 256;
 
-/// Validates the policies of a request, and returns them sorted and without duplicates. Only key shares or a
-/// root token can grant `root`: an entity cannot have it, however it is spelled.
+/// Validates the policies of a request, and returns them sorted and without duplicates. An entity or a group
+/// cannot have `root`, however it is spelled.
 pub fn checked(asked: &[String]) -> Result<Vec<String>, Error> {
     if asked.len() > POLICIES_MAX {
         return Err(Error::invalid(format!("an entity or a group has at most {POLICIES_MAX} policies")));

@@ -1,5 +1,5 @@
-//! TOTP secrets, which an entity's device shares with the cluster. A secret is generated here and
-//! returned once; later only codes are checked against it.
+//! TOTP secrets, which an entity's device shares with the cluster. A secret is generated here, comes from a
+//! person's enrolment, or is imported. A stored secret is not shown again: only codes are checked against it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -7,7 +7,8 @@ use conclave_proto::policy_name::is_valid;
 pub use conclave_proto::policy_name::{BYTES_MAX as NAME_BYTES_MAX, HELD_BACK};
 use serde::{Deserialize, Serialize};
 
-/// The policy that allows everything. Only `init` and a quorum of key shares can create a token with it.
+/// The policy that allows everything. A token with it comes from `init`, a quorum of key shares, a recovery
+/// with a node's data and its seal, or another root token.
 pub const ROOT: &str = "root";
 /// The policy that a token has unless it is created without it. It can be changed but not deleted.
 pub const DEFAULT: &str = "default";

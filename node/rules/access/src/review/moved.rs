@@ -60,7 +60,8 @@ impl Excerpts<'_> {
             return Ok(());
         }
 
-        // Keep all rules that deny, because a denial of another path may apply too, such as the path before a rename.
+        // Keep all rules that deny, because a denial of another path may apply too. For example, a denial of a
+        // secret's `data/` keeps statements from allowing changes through the API's other folders.
         let Policy { rules, only_paths, document } = &*named.policy;
         let concerned =
             rules.iter().filter(|rule| rule.capabilities.denies() || rule_may_matter(rule, self.paths));

@@ -51,8 +51,8 @@ pub struct TokenEntry {
     /// limit.
     #[serde(rename = "xt", default, skip_serializing_if = "is_default")]
     pub explicit_max_ttl_ms: u64,
-    /// The renewal period in milliseconds; the token never expires while it is renewed within the
-    /// period. 0: it is not periodic.
+    /// The renewal period in milliseconds; the token lasts while it is renewed within the period, up to
+    /// `explicit_max_ttl_ms`. 0: it is not periodic.
     #[serde(rename = "pt", default, skip_serializing_if = "is_default")]
     pub period_ms: u64,
     /// The number of remaining uses; 0: unlimited.

@@ -1,6 +1,6 @@
 //! Tokens: creates, looks up, renews and revokes them.
 //!
-//! A token is never stored. Its record is stored under a keyed hash of it, encrypted like any
+//! A token's record does not contain the token. It is stored under a keyed hash of it, encrypted like any
 //! other; reading the disk reveals neither tokens nor how many belong to one holder. A token is
 //! valid as long as its record and those of all its ancestors exist, so revoking a token revokes
 //! its descendants in the same write. Their records are deleted afterwards ([`clear`]). A batch

@@ -5,7 +5,9 @@
 //!     -> its handler(ctx, mount, Request) -> PlanOutcome: a Reply, or an Effect whose result it needs first
 //! ```
 //!
-//! A backend neither commits a transaction nor reads a clock, and its errors never contain a path or a value.
+//! A backend neither commits a transaction nor reads a clock. Its errors may name a role or another object, but
+//! never contain a secret.
+//!
 //! A plan requires the revisions of all records that it was decided from, including the mount table, so that
 //! no write lands in a mount that is gone (I7).
 //!

@@ -1,4 +1,4 @@
-//! Seals data that its holder carries, in place of a stored record: a batch token, or the state of
+//! Seals data that its holder carries, in place of a stored record, such as a batch token or the state of
 //! a login at another provider.
 //!
 //! ```text

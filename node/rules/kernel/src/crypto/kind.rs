@@ -294,8 +294,8 @@ impl Kind {
     }
 }
 
-/// Returns the key of the only record of `kind`. Computing it needs no key material, so a sealed node can
-/// find the record.
+/// Returns the key of the record of `kind` that has no path. It is also the prefix of all keys of that kind.
+/// Computing it needs no key material, so a sealed node can find the record.
 ///
 /// The key equals [`Barrier::key`](crate::crypto::Barrier::key) without segments. The records that a sealed
 /// node must read ([`Kind::SealConfig`], [`Kind::Keyring`]) have such keys, and are not sealed by the

@@ -32,12 +32,13 @@ pub enum Backup {
     /// Each such kind has a [`RecordType`](crate::backend::RecordType), which says how it merges with the
     /// present state.
     Restored(&'static str),
-    /// The keys that open the other records. They are restored only into another cluster, and replace
-    /// its keys.
+    /// The keys that open the other records. They are restored only into a cluster that has other keys, and
+    /// replace those.
     Keys,
-    /// The running cluster's own data, which no restore changes: its CA, its register of nodes, its monitoring,
-    /// its backup schedules and its hold. Backups do not contain these records. When another cluster's backup
-    /// is restored, only each kind's record without a path is handed over, so a kind must keep such data there.
+    /// The running cluster's own data, which no restore takes from the backup: its CA, its register of nodes, its
+    /// monitoring, its backup schedules and its hold. Backups do not contain these records. When a backup with
+    /// other keys is restored, only each kind's record without a path is handed over to those keys, so a kind must
+    /// keep such data there.
     Own,
     /// Records that must not come back from an earlier time, such as single-use codes, running operations,
     /// requests and alerts. Backups do not contain them.

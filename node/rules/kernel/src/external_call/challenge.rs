@@ -27,8 +27,8 @@ pub struct Probe {
     pub challenge_type: ChallengeType,
     /// The DNS resolver to ask. `None` selects the name servers of the node's system.
     pub resolver: Option<SocketAddr>,
-    /// The networks that may be connected to. If empty, all addresses are allowed except the node's own and
-    /// link-local ones.
+    /// The networks that may be connected to. If empty, all addresses are allowed except loopback, link-local
+    /// and multicast ones, and the clouds' metadata services. The node's other addresses are allowed too.
     pub permitted: Vec<IpNet>,
     /// The networks that must not be connected to, even if they are permitted.
     pub excluded: Vec<IpNet>,

@@ -6,7 +6,8 @@
 //!
 //! The key decides which algorithms it can be used with, never the token; `none` and shared secrets
 //! are not supported. Key locations in a token (`jku`, `x5u`, `jwk`, `x5c`) are ignored, and tokens
-//! with unsupported critical headers (`crit`) are refused.
+//! with critical headers (`crit`) are refused. ACME parses its own headers, including `jwk`, and uses only the
+//! algorithms and keys of this module.
 
 mod algorithm;
 mod claims;

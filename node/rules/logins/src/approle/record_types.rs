@@ -1,5 +1,5 @@
 //! The record and credential types of `approle`. A role's settings have a history and are rolled back by a
-//! restore. Replaced role IDs and revoked secret IDs never come back.
+//! restore. A merge with a newer present state brings back no replaced role ID and no revoked secret ID.
 
 use std::ops::ControlFlow;
 

@@ -1,8 +1,9 @@
 //! Counts wrong passwords in the replicated state, so that the count is the same at every node and
 //! survives a change of leader.
 //!
-//! A name is locked out when its count reaches the threshold, and stays so until the count's record expires. Names
-//! without a user are counted too, because otherwise a client could learn which names exist.
+//! A name is locked out when its count reaches the threshold, and stays so until the count's record expires or is
+//! deleted, as by an unlock. Names without a user are counted too, because otherwise a client could learn which
+//! names exist.
 
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::Kind;

@@ -130,8 +130,9 @@ impl Acl {
         self.expires_ms
     }
 
-    /// Returns all grants, one for each pattern, in the order of the policies and their rules. The grants stay
-    /// in memory with the ACL, so prefer [`Acl::grants_near`] or [`Acl::each_grant`] for a request's caller.
+    /// Returns all grants, in the order of the policies and their rules. A pattern has several grants only if
+    /// they differ in `only_paths`. The grants stay in memory with the ACL, so prefer [`Acl::grants_near`] or
+    /// [`Acl::each_grant`] for a request's caller.
     pub fn grants(&self) -> impl Iterator<Item = &Grant> {
         let mut all: Vec<_> = self.keys().flat_map(|key| self.grants_at(key)).collect();
         all.sort_unstable_by_key(|united| united.position);

@@ -1,5 +1,5 @@
 //! Parses and checks the signed request of a login. Only `GetCallerIdentity` requests are forwarded
-//! to STS, and only with the headers that the signature covers.
+//! to STS, and only with the headers that the signature covers, a content type, and `Authorization`.
 
 use std::fmt;
 

@@ -1,8 +1,8 @@
 //! OCSP (RFC 6960): asks a responder whether a certificate was revoked, for roles with
 //! `ocsp_enabled`.
 //!
-//! A responder is asked only about a certificate that has passed the role's other checks. So a client that cannot
-//! log in causes no requests.
+//! A responder is asked only about a certificate that has passed the role's other checks. So a client without
+//! such a certificate causes no requests.
 
 mod request;
 mod response;
