@@ -138,7 +138,8 @@ impl Shortage {
     }
 }
 
-/// The last measurement of a disk, and its trends. Requests never measure, because a disk may hang.
+/// The last measurement of a disk, and its trends. Requests read it instead of measuring, because a disk may
+/// hang. The only request that updates it is `doctor`.
 #[derive(Default)]
 pub struct Disk {
     space: Mutex<Option<Space>>,

@@ -1,4 +1,4 @@
-//! The secrets engines and login methods of this server. No other module names them.
+//! The secrets engines and login methods of this server. No other module lists them.
 
 pub use conclave_database::PLUGINS as DATABASE_PLUGINS;
 use conclave_kernel::MountTable;

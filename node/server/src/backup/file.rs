@@ -41,7 +41,7 @@ pub struct Meta {
     /// The log index whose state this is.
     #[serde(rename = "Index")]
     pub index: u64,
-    /// The epoch of the log entry at `index`. `None` if no site had ever been promoted.
+    /// The epoch of the log entry at `index`. `None` in epoch 0, which a promotion or a recovery ends.
     #[serde(rename = "Epoch", default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
     /// Unix milliseconds of the cluster's time.

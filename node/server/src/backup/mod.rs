@@ -1,16 +1,16 @@
 //! Backups: one consistent moment of the cluster in one file.
 //!
 //! [`Draft::take`] copies the state, and [`Draft::write_to`] writes the file, to a disk or to a client.
-//! [`verify`] checks that a file is intact and summarizes its contents, without keys or a server. All code
-//! that makes, reads or checks a backup uses these functions.
+//! [`verify`] checks that a file is intact and summarizes its contents, without keys or a server. A restore
+//! then gets the records from `read`.
 //!
 //! A restore fills the spare [`slot`] and then switches to it. Restoring another cluster's backup also needs
 //! a [`handover`].
 //!
-//! The file is a gzipped tar, laid out so that Vault's own clients accept it: `meta.json`, `state.bin`, `SHA256SUMS`, and
-//! last `SHA256SUMS.sealed`, a MAC under a key of the cluster. `state.bin` holds sealed records and, since a backup may be
-//! all that is left, the keyring and the seal that open them: it is worth nothing without the cluster's key shares or
-//! static key.
+//! The file is a gzipped tar, laid out so that Vault's own clients accept it: `meta.json`, `state.bin`,
+//! `SHA256SUMS`, and last `SHA256SUMS.sealed`, a MAC under a key of the cluster. `state.bin` holds sealed
+//! records and, since a backup may be all that is left, the keyring and the seal that open them: it is worth
+//! nothing without the cluster's key shares or one of its automatic seals.
 
 pub mod command;
 pub(crate) mod config;

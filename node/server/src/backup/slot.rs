@@ -8,8 +8,8 @@
 //!
 //! A record at [`Kind::RestoreMarker`] says which of them is in use, so a restore takes effect, on every node
 //! at the same point of the log, by one write. The rules in `conclave-system` do not know of slots: their keys
-//! are translated here when the state is read or written. Every transaction requires the marker that it was
-//! planned with, so that none writes to the slot that is no longer in use.
+//! are translated here when the state is read or written. A transaction requires the marker by which its keys
+//! were translated, so that none writes to the slot that is no longer in use.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;

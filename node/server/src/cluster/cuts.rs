@@ -73,13 +73,13 @@ impl Cluster {
         &self.raft.roster().epochs
     }
 
-    /// Returns the number of the current epoch, which is 0 if no site was ever promoted.
+    /// Returns the number of the current epoch, which is 0 until a promotion or a recovery begins another.
     pub fn epoch_number(&self) -> u64 {
         self.epochs().current().number
     }
 
-    /// Whether `view` has the transaction that settles the newest promotion, and with it puts due work on
-    /// hold. No due work may begin before that. Also true if there has been no promotion.
+    /// Whether `view` has the transaction that settles the newest promotion, and with it puts due work on hold.
+    /// No due work may begin before that. Also true in epoch 0.
     pub fn is_settled(&self, view: &dyn View) -> Result<bool, Error> {
         let epoch = self.epoch_number();
         Ok(epoch == 0 || Cuts::load(view)?.epoch() >= epoch)

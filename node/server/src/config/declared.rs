@@ -1,6 +1,7 @@
 //! What the configuration files say together: their top-level keys, and the blocks that have no module of their own.
 //!
-//! Blocks accumulate over the files. If several files set a key, the last file wins.
+//! Blocks accumulate over the files. If several files set a key, the last file wins, except that the settings
+//! of TOML files win over those of Vault's files.
 
 use std::mem::take;
 use std::path::PathBuf;

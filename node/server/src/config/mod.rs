@@ -115,7 +115,8 @@ pub struct Config {
     /// Whether this is the node of `import vault -rehearse`, which calls no other system and exits when its
     /// standard input closes.
     pub is_rehearsal: bool,
-    /// The root token that `init` makes; only `conclave dev` and `server -dev` set it.
+    /// The root token that `init` makes; `server -dev` sets it, and so does the hidden flag `--dev-root-token`,
+    /// which is meant for `conclave dev`.
     pub dev_root_token: Option<Secret<String>>,
     pub service_registration: Option<ServiceRegistration>,
     /// Whether the node serves the web console.

@@ -189,9 +189,9 @@ impl Failure {
             Self::NoRoute { .. } => ErrorCode::NoRoute,
             Self::Sealed | Self::AwaitingState => ErrorCode::Sealed,
             Self::NoLeader { .. } | Self::NoQuorum { .. } => ErrorCode::NoLeader,
-            // A rule runs only for a valid token. Its message may repeat a name that the caller has chosen,
-            // and so look like a token error. Report a plain denial then, so that the client does not give up
-            // its token.
+            // A missing or invalid token is refused before any rule that needs one runs. A rule's message may
+            // repeat a name that the caller has chosen, and so look like a token error. Report a plain denial
+            // then, so that the client does not give up its token.
             Self::Rule(Error::Refused(_)) => match by_message() {
                 ErrorCode::InvalidToken | ErrorCode::NoToken => ErrorCode::Denied,
                 code => code,
@@ -217,7 +217,8 @@ impl Failure {
         }
     }
 
-    /// Whether this is any kind of denial.
+    /// Whether this is a denial of the caller's token, credentials or rights. A rule's refusal with a message
+    /// of its own is none.
     pub fn is_denial(&self) -> bool {
         matches!(
             self,

@@ -234,7 +234,8 @@ fn handle(
                 let answer = Box::pin(service.refuse(&RejectedRequest::from(&*call), failure)).await;
                 (answer, call.head, &call.request_id)
             }
-            // A preflight always counts as malformed, because no route takes the method OPTIONS.
+            // A preflight counts as malformed, because no route takes the method OPTIONS. Only `?help=1` is
+            // accepted with any method.
             (Err(malformed), Some(CrossOrigin::Preflight(_))) => (Answer::new(200, ""), true, &malformed.id),
             (Ok(call), _) => {
                 let answer = match body::receive(call, session.settings.body_bytes_max, service).await {

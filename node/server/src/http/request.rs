@@ -1,4 +1,5 @@
-//! Converts a hyper request to a [`Call`]. Every limit is checked before memory is allocated.
+//! Converts a hyper request to a [`Call`]. The body is left to `body.rs`, which checks its size before it takes
+//! memory.
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;

@@ -37,7 +37,8 @@ pub struct FormationState {
     pub findings: Mutex<Findings>,
     /// The member that `operator raft join -retry` has named.
     pub retried: Mutex<Option<Target>>,
-    /// The suffrage that the last request to join asked for. It overrides the configuration.
+    /// The suffrage that the last request to join asked for, unless that request failed. It overrides the
+    /// configuration.
     pub suffrage: Mutex<Option<Suffrage>>,
     pub pending: Mutex<Option<PendingJoin>>,
     transport: OnceLock<Arc<dyn Transport>>,

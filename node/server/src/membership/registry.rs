@@ -27,8 +27,8 @@ const BARRED_MAX: usize = 1000;
 #[derive(Default, Serialize, Deserialize)]
 pub struct Registry {
     next_node_id: u64,
-    /// Each admission is kept until its token expires, because the node may not be in the membership yet, and
-    /// may ask again.
+    /// An admission is kept until its token or reservation expires or the node is removed, because the node may
+    /// not be in the membership yet, and may ask again.
     admissions: Vec<Admission>,
     /// The new IDs of nodes that lost their data, oldest first.
     #[serde(default)]

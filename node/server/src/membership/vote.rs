@@ -1,8 +1,8 @@
 //! A node's promise that it is empty and will be part of one particular cluster. It is kept on disk until the
 //! node is a member.
 //!
-//! The vote is read and written under the node's bootstrap lock, so that no node votes while it joins or is
-//! being initialized.
+//! The vote is cast under the node's bootstrap lock, so that no node votes while it joins or is being
+//! initialized.
 
 use std::path::Path;
 

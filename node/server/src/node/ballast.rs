@@ -2,7 +2,7 @@
 //! disk. One file holds the bytes, and a folder of empty files holds the inodes.
 //!
 //! The ballast is released piece by piece, because whatever fills the disk may take each piece too. The last
-//! third is released only to let the node start.
+//! third is released only to let the node or an offline command start.
 
 use std::fs::{self, File};
 use std::io;

@@ -70,8 +70,8 @@ impl Node {
         Ok(())
     }
 
-    /// Marks this node as a copy of a running member. A duplicate never asks to take part again, because it
-    /// would take the original's place when the original next restarts.
+    /// Marks this node as a copy of a running member. A duplicate does not ask to take part again before it is
+    /// restarted, because it would take the original's place when the original next restarts.
     pub fn note_duplicate(&self) {
         tracing::error!("this node does not serve: {DUPLICATE}");
         self.is_duplicate.store(true, Ordering::Relaxed);

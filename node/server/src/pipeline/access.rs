@@ -209,8 +209,8 @@ impl Cursor for EmptyView {
     }
 }
 
-/// Decides whether `identity` may carry out `call`. The body is parsed last, so that unauthorized clients
-/// cannot make the node parse bodies.
+/// Decides whether `identity` may carry out `call`. The body is parsed only once the policies could allow the
+/// request, so that other clients do not cause that work here.
 ///
 /// # Errors
 /// The policies deny the request, or its body is not a JSON object.
@@ -263,8 +263,7 @@ pub fn granting(identity: &Identity, call: &Call, target: &Target) -> Vec<Arc<st
     caller.decide(&target.access(call), &target.scope).granting()
 }
 
-/// Returns the query's parameters as fields. If a parameter is given twice, the first value counts, as it
-/// does in the engines.
+/// Returns the query's parameters as fields. If a parameter is given twice, the first value counts.
 fn query_fields(call: &Call) -> Map<String, Value> {
     let pairs = call.query.0.iter().rev();
     pairs.map(|(name, value)| (name.clone(), Value::from(value.as_str()))).collect()

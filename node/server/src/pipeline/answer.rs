@@ -31,7 +31,7 @@ pub struct Answer<T = Undeclared> {
     /// The log index of the state that the answer was made from, or at which the request's effect can be
     /// read.
     pub index: Option<u64>,
-    /// The maximum age of the answer. Only set if the answer is stale.
+    /// The maximum age of the answer. Set if the answer may be stale, and for a read whose client accepts that.
     pub stale_for: Option<Duration>,
     pub retry_after: Option<Duration>,
     /// The client's remaining allowance, if the rate limit headers are enabled.

@@ -19,8 +19,8 @@ use crate::pipeline::envelope::Shape;
 pub struct Decided<T = Undeclared> {
     pub plan: Plan,
     pub(crate) shape: Shape,
-    /// If set, the request is refused with this failure. The transaction only records that the request was
-    /// made.
+    /// If set, the request is refused with this failure. The transaction only records the attempt, or takes
+    /// back its intent.
     pub(crate) refusal: Option<Failure>,
     /// If set, nothing is decided yet. The transaction records the intent, if there is one, and then this
     /// effect must be run.

@@ -79,7 +79,7 @@ impl Service {
     }
 
     /// Executes a request that another node has forwarded. Returns `NotTaken` if this node does not lead or
-    /// cannot decide, in which case nothing was done.
+    /// cannot decide, in which case the request can be tried again.
     pub async fn answer_forwarded(
         self: &Arc<Self>,
         request: ForwardRequest,
@@ -197,7 +197,7 @@ fn parse_headers(forwarded: &[Header]) -> Result<(CallHeaders, Option<Vec<Bytes>
 
 /// Why a forwarded request has no answer.
 pub enum Unanswered {
-    /// This node did nothing, so the request can be tried again.
+    /// This node has not completed the request, which can be tried again.
     NotTaken,
     /// The request may or may not have been applied.
     Unknown,

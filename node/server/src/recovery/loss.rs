@@ -2,8 +2,8 @@
 //! new id.
 //!
 //! The marker is written first and removed last, so that Raft never opens damaged or outdated data again. The
-//! data stays where it is until the cluster has readmitted the node, because the same accident may have hit
-//! all nodes.
+//! data stays where it is until the cluster has readmitted the node, because the same accident may have hit all
+//! nodes. Only data that a promotion has left behind is set aside at once.
 
 use std::path::Path;
 

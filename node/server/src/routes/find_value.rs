@@ -110,8 +110,8 @@ fn may_name(acl: &Acl, path: &str) -> bool {
     acl.could(&Right::new(Operation::List, folder)) || acl.could(&Right::new(Operation::Read, path))
 }
 
-/// Adds the matching credentials, with only their types and IDs. Their holders are shown only to callers who
-/// may investigate a leak.
+/// Adds the matching credentials, with only their types and IDs. Their holders are left out, because
+/// `sys/leaked` shows those, and needs more rights.
 fn add_credentials(
     ctx: &Context<'_>,
     acl: &Acl,

@@ -1,5 +1,6 @@
-//! This node's answers to other members, besides Raft itself. The cluster port has proven the caller's identity, and
-//! that it is a member at this moment.
+//! This node's answers to other members, besides Raft itself. The cluster port has proven the caller's
+//! identity, and that it is a member at this moment. Only `report` and `rejoin` are also open to former
+//! members.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

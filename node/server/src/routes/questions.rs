@@ -1,7 +1,7 @@
 //! Puts a [`Question`] to all members, and answers it for this node.
 //!
-//! The node that asks has checked the client's rights. A member that does not answer is listed with the
-//! reason, and never fails the whole request.
+//! The node that asks has checked the client's rights. A member that does not answer is listed with the reason.
+//! The caller decides whether that fails the request.
 
 use std::sync::Arc;
 use std::time::Duration;

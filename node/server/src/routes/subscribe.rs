@@ -213,8 +213,8 @@ impl Subscription {
         let Notification::Event { event, of_referrers } = &*notification else {
             return self.list_again("a backup was restored").await.and(Err(Ended));
         };
-        // The secret has too many referrers to send an event for each. Only a subscriber who may see the
-        // secret can have read its values through them, and is told to list everything again.
+        // The secret has too many referrers to send an event for each. A subscriber who may see the secret's
+        // own event is told to list everything again. The others learn nothing of this change.
         if of_referrers.is_none() && self.may_see(Some(event))? {
             return self
                 .list_again("a secret has changed that too many other secrets refer to")

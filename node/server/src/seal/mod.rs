@@ -1,7 +1,8 @@
 //! Whether this node is sealed, and how it becomes unsealed: by shares, by an automatic seal, or by a peer.
 //!
-//! The root key and the keyring live here, in memory, while the node is unsealed, and nowhere else. A node that an
-//! operator sealed stays sealed over restarts until an operator unseals it: peers must not undo that.
+//! The root key and the keyring live here, in memory, while the node is unsealed. A node that has stopped Raft
+//! keeps the root key in `node/comparison.rs`. A node that an operator sealed stays sealed over restarts until
+//! an operator unseals it: peers must not undo that.
 
 pub mod auto;
 pub mod config;

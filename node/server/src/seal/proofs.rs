@@ -13,8 +13,8 @@ pub type Proof = Result<String, SealError>;
 
 #[derive(Default)]
 pub struct Proofs {
-    /// The proofs by slot name. `None` if the slot was not tried yet or is gone. Names are never removed,
-    /// because a gauge cannot be withdrawn.
+    /// The proofs by slot name. `None` if the slot was not tried yet or is gone. Names are never removed, so
+    /// that the gauge of a slot that is gone is set to NaN.
     by_slot: Mutex<BTreeMap<String, Option<Proof>>>,
     round: AtomicU64,
 }

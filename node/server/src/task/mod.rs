@@ -1,8 +1,8 @@
-//! Background work. This module starts all tasks, and contains the tasks that belong to no subject. A subject
-//! has its tasks in `SUBJECT/task/`.
+//! Background work. This module starts the tasks, except the few that `command` runs itself, and contains the
+//! tasks that belong to no subject. A subject has its tasks in `SUBJECT/task/`.
 //!
-//! Each task is a loop of its own that survives every failure, notes it in its [`Job`], and tries again. None holds
-//! state that matters: all of it can be lost with the process.
+//! Each task is a loop of its own that survives every error and tries again. Most note their errors in their
+//! [`Job`]. None holds state that matters: all of it can be lost with the process.
 
 pub(crate) mod activity;
 mod alerts;

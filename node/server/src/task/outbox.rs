@@ -1,4 +1,5 @@
-//! The leader sends the messages of the outbox: to each receiver in order, and to all receivers at once.
+//! The leader sends the messages of the outbox: to each receiver the oldest first, and to all receivers at
+//! once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

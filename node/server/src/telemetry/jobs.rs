@@ -1,7 +1,8 @@
 //! The one record of how a node's periodic jobs fare. `doctor` and the receivers of findings report a job that
 //! keeps failing (`doctor/routes/jobs.rs`).
 //!
-//! Every task is started with a [`Job`], and notes each outcome there instead of logging it.
+//! Every task is started with a [`Job`], and notes each outcome there instead of logging it, unless its
+//! failures have a finding of their own.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -1,8 +1,9 @@
 //! Restores a backup, or the state that the last restore replaced.
 //!
 //! The whole file is verified first. Then [`Staging`] writes it to the spare slot and switches slots. Before
-//! the switch nothing has changed, and after it every node has the whole backup. The replaced state is kept
-//! for the trash's retention, and then deleted (`backup/task/sweep.rs`).
+//! the switch nothing that is served has changed, and after it every node has the whole backup. The replaced
+//! state is kept for the trash's retention or until the next restore begins, and then deleted
+//! (`backup/task/sweep.rs`).
 //!
 //! A backup that this cluster's keys do not open replaces them with its own keys. Every node is then sealed,
 //! and the cluster's own records wait until the backup's keys are unsealed ([`crate::backup::handover`]). A

@@ -445,7 +445,8 @@ fn kept_changing() -> Failure {
     )
 }
 
-/// Reports an unknown outcome as "nothing was changed", which is true of every step before the switch.
+/// Reports an unknown outcome as "nothing was changed", because no step before the switch changes what is
+/// served. A restore's first step does give up the state that was kept for an undo.
 pub(super) fn nothing_changed(failure: Failure) -> Failure {
     match failure {
         Failure::Unknown => Failure::Overloaded(

@@ -170,7 +170,7 @@ async fn commit(cluster: &Cluster, keys: Initialized, txn: Txn) -> Result<(), Fa
 
     let Initialized { config, root_key, .. } = keys;
     if config.is_automatic() {
-        // Each slot was read back a moment ago, which proves its seal.
+        // Each slot was made a moment ago, and a KMS's was also read back, which proves its seal.
         for slot in config.slots() {
             cluster.seal.proofs.note(&slot.name, Ok(slot.name.clone()));
         }

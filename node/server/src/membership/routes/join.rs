@@ -138,8 +138,8 @@ pub async fn join_at(node: &Arc<Node>, addr: &str, token: &JoinToken) -> Result<
         check_cluster(node, token)?;
     }
 
-    // Use the key that the node has had since its first start. If the answer is lost, even in a crash, the
-    // member recognises by this key that the same node asks again.
+    // Use the key that is saved on the node's disk. If the answer is lost, even in a crash, the member
+    // recognises by this key that the same node asks again.
     let mut key = node.tls.identity().key().clone();
     // A node that cannot be readmitted with its own key needs a new one: the replaced key may be on other
     // copies of its disk.

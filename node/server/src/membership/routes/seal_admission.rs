@@ -1,8 +1,8 @@
 //! Admitting a node that proves the cluster's seal or its key shares, and barring names from admission.
 //!
-//! The member that was asked checks the proof and the node's address; the leader does the rest. Each admission gives a
-//! new Raft id, in place of a silent member of that name, or else of the one whose data directory the node has. So a node
-//! that lost the answer simply asks again.
+//! The member that was asked checks the proof and, for a proof by a seal, the node's address; the leader does
+//! the rest. Each admission gives a new Raft id, in place of a silent member of that name, or else of the one
+//! whose data directory the node has. So a node that lost the answer simply asks again.
 
 use std::sync::Arc;
 
@@ -91,8 +91,9 @@ pub async fn admit(
     verified.answer(&decided.map_err(Failure::invalid)?)
 }
 
-/// Checks that the applying node answers at an address that this node's configuration names, or at the
-/// address of the member that it replaces. The seal alone does not give membership.
+/// Checks that the applying node answers at an address that this node's configuration names, or at the address
+/// of the member that it replaces. The seal alone gives membership only if the configuration lists no addresses
+/// and the seal is no key file.
 async fn check_address(
     node: &Node,
     cluster: &Cluster,
@@ -165,7 +166,7 @@ async fn former_self(
 }
 
 /// Admits a node at the leader. The value is a `Result<JoinResponse, String>`, and an outer error means that
-/// nothing was decided.
+/// the admission was not completed, and may be asked for again.
 pub async fn decide(node: &Arc<Node>, request: Value) -> Result<Value, String> {
     let cluster = node.cluster().ok_or("the leader is starting")?;
     let node = Arc::clone(node);

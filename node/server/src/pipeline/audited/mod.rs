@@ -409,7 +409,7 @@ impl Trace {
             granted_by: known.granted_by.as_deref(),
         });
 
-        // The bodies of unauthorized clients are not parsed.
+        // A body is parsed only if its sender is known, even if denied, or if the request needs no token.
         let reads_body =
             (caller.is_some() || seen.proves_identity_in_body) && call.changes() && call.json().is_ok();
         let headers = self.devices.recorded_headers(&call.headers.sent);

@@ -1,4 +1,5 @@
-//! Counts each answered request for its client. Alerts are raised from these counts.
+//! Counts audited requests for their clients: those with a valid token, and those that were refused. Alerts are
+//! raised from these counts.
 
 use conclave_access::token::{self, TOKEN_BYTES_MAX};
 use conclave_kernel::Operation;

@@ -59,7 +59,7 @@ impl Permitted<'_> {
 
 impl Decision<'_> {
     /// Updates the ledger of grants for a change, or passes the change through the gate if it is an import.
-    /// Runs for every change that policies have allowed, whatever its handler.
+    /// Runs for every change that policies have allowed and `run_handler` has planned.
     pub(super) fn track_grants(
         &self,
         ctx: &mut Context<'_>,

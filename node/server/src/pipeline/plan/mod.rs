@@ -1,6 +1,7 @@
 //! Decides a request on one view of the state: identifies the caller, checks their permissions, and plans the change.
 //!
-//! A decision is synchronous and reads nothing but its view. Its plan names the records that it was made from (I7).
+//! A decision is synchronous, and reads all records from that view. Its plan names the records that it was made
+//! from (I7).
 
 pub(crate) mod access_review;
 pub(crate) mod gate;
@@ -432,7 +433,7 @@ impl Decision<'_> {
             ctx.view.spend(long_read::STEPS_MAX)?;
         }
 
-        // The body is parsed only now, so that unauthorized clients cannot cause that work.
+        // The handler gets the fields only now that the policies have allowed the request.
         let mut decided = self.with_fields(ctx, target.has_raw_body, |ctx, fields| {
             self.run_handler(ctx, &permit, caller, table, fields)
         })?;

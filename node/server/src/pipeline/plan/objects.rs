@@ -11,8 +11,8 @@ use crate::pipeline::access::requester;
 use crate::registry::RECORD_TYPES;
 
 impl Decision<'_> {
-    /// Refuses changes to protected objects, and adds the history and trash records for other objects. Runs
-    /// for every change that policies have allowed, whatever its handler.
+    /// Refuses changes to protected objects, and adds the history and trash records for other objects. Runs for
+    /// every change that policies have allowed and `run_handler` has planned.
     pub(super) fn track_objects(
         &self,
         ctx: &mut Context<'_>,

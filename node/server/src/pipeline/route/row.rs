@@ -463,7 +463,7 @@ impl Unhandled {
             pattern,
             summary,
             body: Body::Undeclared,
-            // The pipeline cuts every list into pages.
+            // Lists that are decided from the state come in pages. Any other list overrides this.
             parameters: if matches!(operations, [.., Operation::List]) {
                 Fields(&[PAGE])
             } else {

@@ -439,7 +439,8 @@ impl PendingWrite<'_> {
         Ok(())
     }
 
-    /// Waits for the lock of `subject`. A request that times out here has changed nothing.
+    /// Waits for the lock of `subject`. A request that times out here has no proposal under way, so it can be
+    /// tried again.
     async fn acquire(&self, subject: &[u8]) -> Result<OwnedMutexGuard<()>, AttemptError> {
         let guard =
             self.cluster.deadlines.timeout_at(self.deadline, self.service.write_locks.lock(subject)).await;

@@ -49,7 +49,8 @@ const TRY_TIME: Duration = Duration::from_millis(100);
 pub enum AttemptError {
     /// The request was refused.
     Failed(Failure),
-    /// Nothing was done: this node does not lead, is behind, or leads but is sealed. Safe to try elsewhere.
+    /// The write was not completed: this node does not lead, is behind, leads but is sealed, or has waited too
+    /// long. An intent or an earlier step may be committed. Safe to try elsewhere.
     NotLeader,
     /// The write may or may not have been applied.
     Unknown,
@@ -129,7 +130,7 @@ impl Service {
                 Err(AttemptError::NotLeader) => {}
             }
 
-            // Nothing was done. Wait for a leader and try again, while there is time.
+            // The write was not completed. Wait for a leader and try again, while there is time.
             if cluster.fence.is_fenced() {
                 return Err(Failure::Fenced);
             }

@@ -40,7 +40,7 @@ pub async fn admit(
         _ => Ok(()),
     };
 
-    // A refusal is audited too, so the verdict is returned only afterwards.
+    // The refusal of a running member is audited too, so the verdict is returned only afterwards.
     let id = uuid::Uuid::new_v4().to_string();
     let path = format!("sys/cluster/unseal/{}", cluster.membership.name(peer));
     let answer = verdict.as_ref().map_or_else(Answer::failure, |()| Answer::no_content());

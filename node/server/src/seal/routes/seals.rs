@@ -1,7 +1,8 @@
 //! `sys/seals`: proves, adds and removes automatic seals while the cluster serves.
 //!
-//! The seals are those of the nodes' configurations: no request carries a key, an address or credentials. Before
-//! the stored seals change, every member that answers has opened the root key with what will be stored.
+//! The seals are those of the nodes' configurations: no request carries a key, an address or credentials.
+//! Before the stored seals change, every member that answers has opened the root key with what will be stored.
+//! The exception is the removal of a seal from a cluster with key shares, which a quorum of them approves.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Prometheus metrics: their names and descriptions, and the counters. Gauges are read on request, by the
+//! Prometheus metrics: their names and descriptions, and the counters. Most gauges are read on request, by the
 //! module `gauges`.
 //!
-//! Labels come from closed sets (actions, operations, status classes), never from a request, because a label
+//! Labels come from closed sets (actions, operations, status classes) or name what operators have set up
+//! (quotas, schedules, members, PKI roles). They never come from the request that is counted, because a label
 //! is kept forever, and a path or a token in one would be a leak. Only [`HEAVY_CALLER`] names clients: a few,
 //! for a minute, by IDs and addresses.
 

@@ -1,6 +1,7 @@
-//! `sys/metrics`. A client with a token that may read them gets all. A node that cannot check tokens (it is
-//! sealed, has no cluster yet or cannot record its callers) needs monitoring most, so it serves its health
-//! metrics, and no others, to every client.
+//! `sys/metrics`. A client with a token that may read them gets all. Where the metrics need no token, every
+//! client gets all but those that name clients. A node that cannot check tokens (it is sealed, has no cluster
+//! yet or cannot record its callers) needs monitoring most, so it serves its health metrics, and no others, to
+//! every client.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

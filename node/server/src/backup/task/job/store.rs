@@ -4,11 +4,11 @@ use std::io::{self, Read, Write};
 
 /// A folder or a bucket.
 pub trait Store {
-    /// Stores a file whose content `fill` writes, and returns its size. The file does not count as a backup
-    /// until `keep` is called.
+    /// Stores a file whose content `fill` writes, and returns its size. In a folder, the file gets its name
+    /// only when `keep` is called. In a bucket, it has its name at once.
     ///
     /// # Errors
-    /// The store or `fill` failed. Nothing of the file is left.
+    /// The store or `fill` failed. What was written is removed, as far as the store allows.
     fn write(&mut self, name: &str, fill: Fill<'_>) -> io::Result<u64>;
 
     /// Reads the written file back from the store, bypassing any cache.

@@ -3,8 +3,9 @@
 //!
 //! A node's acknowledgements and votes count for its Raft id, so after a loss of data it must never act under
 //! that id again. It proves its identity with its certificate. The leader removes the old id and gives it a new
-//! one, and the node comes back as an empty learner that is promoted once it has caught up. The old data is set
-//! aside only once the node is readmitted. The leader's side is `recovery/routes/readmission.rs`.
+//! one, and the node comes back as an empty learner that is promoted once it has caught up. Unless a promotion
+//! has left it behind, the old data is set aside only once the node is readmitted. The leader's side is
+//! `recovery/routes/readmission.rs`.
 //!
 //! Whenever a node has no leader or misses a member, it also compares its data with that of the others
 //! ([`crate::node::comparison`]). So a node with newer data than its cluster recovers the cluster instead.

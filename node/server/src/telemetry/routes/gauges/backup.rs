@@ -1,5 +1,5 @@
-//! Gauges of scheduled backups. The values come from the replicated state, so they are the same at every node
-//! and survive restarts, and the age keeps growing while no backup succeeds.
+//! Gauges of scheduled backups. A schedule's values come from the replicated state, so they are the same at
+//! every node and survive restarts, and the age keeps growing while no backup succeeds.
 
 use conclave_kernel::Error;
 use conclave_system::backup_schedule::{Schedules, status};

@@ -22,8 +22,8 @@ fn flag(value: bool) -> f64 {
     if value { 1.0 } else { 0.0 }
 }
 
-/// Reads all gauges, just before they are written out. A member that lacks more than `lag_entries_max` entries
-/// is not healthy.
+/// Reads the gauges that no background task sets, just before they are written out. A member that lacks more
+/// than `lag_entries_max` entries is not healthy.
 pub fn observe(node: &Node, lag_entries_max: u64) {
     let problems = health::problems(node);
     let has = |codes: &[&str]| problems.iter().any(|problem| codes.contains(&problem.code()));
