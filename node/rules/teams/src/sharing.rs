@@ -8,8 +8,8 @@ use conclave_schema::payload::Payload;
 use conclave_schema::{Either, Encode};
 
 use crate::actor::Actor;
-use crate::project::Project;
 use crate::project::share::{self, ShareChange, ShareResponse};
+use crate::project::{Project, passing_on};
 use crate::request::{self, Asked, Grounds};
 
 pub fn write(
@@ -79,6 +79,9 @@ fn plan<T: Encode>(
     // After a leak, a share must be removed no matter what depends on it.
     change.is_forced = asked.remove && (force || asked.grounds.emergency.get()?);
     let Plan { txn: written, reply } = change.plan(ctx, actor, (name, environment), actor.policies())?;
+    if !asked.remove {
+        passing_on::check_share(ctx, actor, &change.shared)?;
+    }
     let mut reply = applied(reply);
 
     // Write the change at once if it needs no approval, or while nodes of release 0.4, which cannot read a

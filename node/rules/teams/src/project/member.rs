@@ -19,7 +19,7 @@ use super::held::Grant;
 use super::precedence::RoleCheck;
 use super::record::{Project, parse_role};
 use super::sponsor::{self, Sponsors};
-use super::{generated, ledger, share, team};
+use super::{generated, ledger, passing_on, share, team};
 use crate::actor::Actor;
 use crate::draft::Draft;
 
@@ -327,6 +327,9 @@ pub fn write(
     let before = by_id(ctx, &project, &entity.id)?.map(|member| member.role);
     if before.is_none() {
         draft.warnings.extend(invitation_warning(ctx, actor, &entity)?);
+    }
+    if Some(role) > before {
+        passing_on::check_role(ctx, actor, &project, role)?;
     }
 
     let sponsors = sponsor::given_by(ctx, actor, &project)?;

@@ -18,6 +18,7 @@ pub mod moved;
 pub mod names;
 mod object;
 pub mod overwrite;
+pub(crate) mod passing_on;
 pub(crate) mod policies;
 pub(crate) mod precedence;
 pub(crate) mod promotion;

@@ -32,7 +32,7 @@ use self::instructions::Instructions;
 use crate::actor::Actor;
 use crate::draft::{Draft, decode};
 use crate::project::startup::main_secret;
-use crate::project::{self, Project, Service, checked_name, confinement, has_login_role};
+use crate::project::{self, Project, Service, checked_name, confinement, has_login_role, passing_on};
 
 /// Maximum number of services in one project.
 const SERVICES_MAX: usize = 256;
@@ -63,6 +63,7 @@ impl ServiceRequest<'_> {
     ) -> Result<Plan<ServiceSetup>, Error> {
         let (mut draft, mut project) = project::begin(ctx, &self.actor, self.project)?;
         let environment = project.environment(self.environment)?;
+        passing_on::check_service(ctx, &self.actor, &project, environment)?;
         let name = checked_name("service", self.name)?;
         if self.find(&project).is_ok() {
             return Err(Error::invalid(format!(
@@ -148,6 +149,7 @@ impl ServiceRequest<'_> {
         let (mut draft, project) = project::begin(ctx, &self.actor, self.project)?;
         let service = self.find(&project)?;
         let mount = self.approle_mount(ctx, &project)?;
+        passing_on::check_service(ctx, &self.actor, &project, project.environment(self.environment)?)?;
         let request = payload.parse()?;
         // An invalid address must fail before the earlier secret IDs are destroyed.
         instructions::address(&request.cluster)?;

@@ -162,6 +162,11 @@ pub(crate) fn may_read<'a>(caller: &Caller, place: impl Into<Place<'a>>, folder:
     caller.is_root() || place.holds(caller, &place.right(Operation::Read, folder), folder)
 }
 
+/// Whether a denial keeps the caller from reading the data. A denial that a more specific rule lifts does not count.
+pub(crate) fn is_read_denied(caller: &Caller, place: Place<'_>) -> bool {
+    !may_read(caller, place, "data") && place.denies(caller, &place.right(Operation::Read, "data"), "data")
+}
+
 /// Whether some request of the caller could read the data, even if it has to meet conditions.
 pub(crate) fn could_read(caller: &Caller, secret: &Secret<'_>) -> bool {
     let place = Place::from(secret);
