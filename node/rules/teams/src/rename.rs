@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use conclave_access::policy::{Acl, Right};
+use conclave_access::policy::{Acl, Right, shared_key};
 use conclave_access::review::Review;
 use conclave_access::review::moved::{self as access, MovedRequest};
 use conclave_access::review::preview::Preview;
@@ -157,8 +157,10 @@ fn compare_access(
     let mounts_after = MountTable::load(&after, ctx.barrier)?;
 
     // Collect the API paths that contain the renamed name.
+    let data = format!("{}data/", mount.path());
     let mut places = Vec::from(ENDPOINTS.map(|endpoint| (format!("{}{endpoint}/", mount.path()), folders)));
     places.extend(SECRET_ROUTES.map(|route| (format!("{route}{}", mount.path()), folders)));
+    places.extend(shared_key::PREFIXES.map(|prefix| (format!("{prefix}{data}"), folders)));
     match folders.map(|folder| folder.split_once('/')) {
         [Some((project, old)), Some((_, new))] => places
             .extend(ENVIRONMENT_ROUTES.map(|route| (format!("sys/projects/{project}/{route}/"), [old, new]))),
@@ -175,7 +177,7 @@ fn compare_access(
         let mut suffixes = BTreeSet::from(["/*".to_owned()]);
         suffixes.extend(paths.iter().filter_map(|path| named.get(path)).flatten().cloned());
         // Statements and templates can also name individual secrets.
-        if prefix.ends_with("/data/") {
+        if prefix == data {
             suffixes
                 .extend(Folder::new(mount, folders[0])?.suffixes(ctx)?.into_iter().map(|(suffix, _)| suffix));
         }

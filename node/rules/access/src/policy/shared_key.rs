@@ -14,6 +14,8 @@ use super::verdict::Verdict;
 
 const PREFIX: &str = "sys/shared-keys/";
 const INHERITANCE_PREFIX: &str = "sys/inherited-keys/";
+/// The prefixes of the rules for shared and inherited keys. The API path of a secret follows each.
+pub const PREFIXES: [&str; 2] = [PREFIX, INHERITANCE_PREFIX];
 /// No reference can name this key, so only the right to inherit resolves it.
 pub const ANY_INHERITED: &str = "";
 

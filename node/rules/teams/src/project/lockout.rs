@@ -52,6 +52,10 @@ impl Effects {
                     RenamedShare::Unchanged => effects.warnings.push(format!(
                         "The share with {receiver} keeps the old name: ask a maintainer of both projects to replace it"
                     )),
+                    RenamedShare::Denied => effects.warnings.push(format!(
+                        "The share with {receiver} keeps the old name, since a policy denies it by that name: ask an \
+                         administrator to deny the new name too"
+                    )),
                 }
             }
         }

@@ -15,8 +15,9 @@ use conclave_proto::log::Txn;
 use conclave_schema::Choice as _;
 use conclave_system::undo::on_view;
 
+use super::passing_on::denies_key;
 use super::policies;
-use super::record::Project;
+use super::record::{Project, Shared};
 use crate::actor::Actor;
 
 pub(super) fn compile(ctx: &Context<'_>, policies: &[&str], subject: &Subject) -> Result<Acl, Error> {
@@ -113,6 +114,20 @@ pub fn check_approved_access(
         }
     }
     Ok(())
+}
+
+/// Whether any policy denies the share of the key `old`, but not that of the key `new`.
+pub(super) fn denies_only_old_key(ctx: &Context<'_>, old: &Shared, new: &Shared) -> Result<bool, Error> {
+    for name in store::names(ctx.view, ctx.barrier, ctx.now_ms)? {
+        if name.starts_with("project.") {
+            continue;
+        }
+        let own = compile(ctx, &[&name], &Subject::default())?;
+        if denies_key(&own, old) && !denies_key(&own, new) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// A generated policy that gets new rules.

@@ -16,7 +16,7 @@ use conclave_schema::Either;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Environment, Project, Shared};
-use super::{Share, Source, generated, lockout, policies, unshared};
+use super::{Share, Source, generated, lockout, policies, precedence, unshared};
 use crate::actor::Actor;
 use crate::draft::append_planned;
 
@@ -270,6 +270,8 @@ pub(super) enum RenamedShare {
     /// The share has ended, because the new name was already shared with the same environment.
     Redundant,
     Unchanged,
+    /// The share keeps the old name, because a policy denies that name and not the new one.
+    Denied,
 }
 
 /// Updates the shares of a renamed key, wherever the caller could do so by hand without approval. Returns
@@ -298,6 +300,13 @@ pub(super) fn follow_rename(
             let is_allowed = actor.acl().holds(&right) && !project.approves_changes(actor.mounts, name);
             if !is_allowed {
                 receivers.push((project.folder(name), RenamedShare::Unchanged));
+                continue;
+            }
+
+            let path = format!("{}#{}", split_key(&renamed.path).0, key.to);
+            if precedence::denies_only_old_key(ctx, renamed, &Shared { path, mount: renamed.mount.clone() })?
+            {
+                receivers.push((project.folder(name), RenamedShare::Denied));
                 continue;
             }
 
