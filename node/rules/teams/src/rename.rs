@@ -288,6 +288,12 @@ pub fn release_name(
     }
 
     project::put(ctx, &mut draft, &project)?;
+    if asked.environment {
+        draft.warnings.push(format!(
+            "Audit records, earlier versions and the trash may still have the name {former}. If another environment takes \
+             it, audit queries list the readers of both, and a reference that is restored leads to the new one"
+        ));
+    }
     Ok(draft.finish(Reply::of(&api::summary(ctx, actor, &project)?)))
 }
 

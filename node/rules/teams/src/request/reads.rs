@@ -24,6 +24,7 @@ use conclave_proto::wire::WARNING_ACCESS_ENDS;
 use serde::{Deserialize, Serialize};
 
 use super::record::KEPT_MS;
+use crate::project::{Shared, Source};
 
 /// Maximum number of versions that one request may read for the first time.
 const NEW_READS_MAX: usize = 2_000;
@@ -33,6 +34,10 @@ const COPIES_MAX: usize = 32;
 #[derive(Clone, Serialize, Deserialize)]
 struct Read {
     path: String,
+    /// The project and the environment of the secret, which lead to it even after a name in `path` was released.
+    /// Release 0.5 drops the field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    source: Option<Source>,
     /// The shared keys that were read. Empty if the whole secret was read.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     keys: BTreeSet<String>,
@@ -75,6 +80,22 @@ impl Read {
             stored::put(ctx, txn, &key, &access.id, &read, access.ends_ms + KEPT_MS)?;
         }
         Ok(is_new)
+    }
+
+    /// Replaces the path by the secret's present path, if a name in it was released. The stored path may then
+    /// stand for another secret, which nobody needs to rotate.
+    fn follow_released_name(&mut self, ctx: &Context<'_>, mounts: &MountTable) -> Result<(), Error> {
+        let Some(source) = &self.source else { return Ok(()) };
+        let Some((mount, path)) = mounts.resolve(&self.path) else { return Ok(()) };
+
+        let stored = Shared { mount: mount.path().to_owned(), path: path.to_owned() };
+        let by_stored_path = stored.moved(mounts).unwrap_or_else(|| stored.clone());
+        if let Some(present) = stored.follow(ctx, mounts, Some(source))?
+            && present != by_stored_path
+        {
+            self.path = present.shown();
+        }
+        Ok(())
     }
 
     /// Adds the keys of another read of the same version. Returns whether that read has revealed more.
@@ -223,8 +244,10 @@ fn describe(ctx: &Context<'_>, mounts: &MountTable, key: &[u8], via: &str) -> Re
         _ => (rest, None),
     };
 
+    let secret = Shared { mount: mount.path().to_owned(), path: name.to_owned() };
     Ok(Some(Read {
-        path: format!("{}{name}", mount.path()),
+        path: secret.shown(),
+        source: Source::of(ctx, &secret)?,
         keys: BTreeSet::new(),
         version,
         time_ms: ctx.now_ms,
@@ -235,9 +258,11 @@ fn describe(ctx: &Context<'_>, mounts: &MountTable, key: &[u8], via: &str) -> Re
 
 /// Returns the reads under an access request, oldest first.
 pub(super) fn list(ctx: &Context<'_>, id: &str) -> Result<Vec<RecordedRead>, Error> {
+    let mounts = MountTable::load_shared(ctx.view, ctx.barrier)?;
     let mut reads = Vec::new();
     let prefix = ctx.barrier.key(Kind::TimedAccess, [id, "reads"]);
-    stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |_, read: Read| {
+    stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |_, mut read: Read| {
+        read.follow_released_name(ctx, &mounts)?;
         reads.push(read);
         Ok(())
     })?;

@@ -9,6 +9,7 @@ use conclave_api::teams::{
 };
 use conclave_client::{Answer, Client, Request};
 use conclave_proto::duration::format_short_s;
+use conclave_proto::key_name;
 use conclave_schema::{Deferred, OneOf, Response};
 use conclave_toolkit::failure::Failure;
 
@@ -187,7 +188,7 @@ async fn list(client: &Client, project: Option<String>, state: Option<String>) -
             cell(&request.requester),
             subject(request),
             time_cell(&request.creation_time),
-            cell(&request.reason),
+            key_name::visible(&request.reason),
         ]
     };
     let headings = ["ID", "State", "Requester", "Asks to", "Asked at", "Reason"];
@@ -282,7 +283,7 @@ fn summary_table(details: &ApprovalDetails) -> String {
         ("asks to", Some(subject(request))),
         ("includes shared", (!details.shared.is_empty()).then(|| cell(&details.shared))),
         ("requester", text(&request.requester)),
-        ("reason", text(&request.reason)),
+        ("reason", text(&key_name::visible(&request.reason))),
         ("creation_time", time(&request.creation_time)),
         ("approvers", details.approvers.as_ref().filter(|names| !names.is_empty()).map(cell)),
         ("expire_time", request.expire_time.as_ref().and_then(time)),
