@@ -442,7 +442,39 @@ fn compare_with_restored(ctx: &mut Context<'_>, present: &dyn View) -> Result<Ve
             warnings.push(obstacle.warning(&project.folder(&environment.name)));
         }
     }
+
+    warnings.extend(removed_services_warning(ctx, present)?);
     Ok(warnings)
+}
+
+/// Warns of the present services that the restored state in `ctx` lacks.
+fn removed_services_warning(ctx: &mut Context<'_>, present: &dyn View) -> Result<Option<String>, Error> {
+    let mut removed = Vec::new();
+    for project in Project::all(&on_view(ctx, present))? {
+        let mut restored_roles = BTreeSet::new();
+        if let Some(found) = Project::find_fixed(ctx, project.fixed_name())? {
+            restored_roles
+                .extend(found.value.services.iter().map(|service| found.value.service_role(service)));
+        }
+
+        for service in &project.services {
+            if !restored_roles.contains(&project.service_role(service)) {
+                removed.push(format!("{} of {}", service.name, project.folder(&service.environment)));
+            }
+        }
+    }
+    if removed.is_empty() {
+        return Ok(None);
+    }
+
+    let mut names = removed[..removed.len().min(NAMED_MAX)].join(", ");
+    if removed.len() > NAMED_MAX {
+        names += &format!(", and {} more", removed.len() - NAMED_MAX);
+    }
+    Ok(Some(format!(
+        "These services are not in the backup, and cannot log in after the restore: {names}. Add them again with \
+         'conclave project service add'"
+    )))
 }
 
 /// Returns the environments whose services cannot read one of their secrets without the secrets of `preview`.
