@@ -135,8 +135,19 @@ fn draft(
 
     let target = folder(&to.name)?;
     let source = from.map(|from| folder(&from.name)).transpose()?;
+
+    // The parent of a promoted preview comes first, because the preview has inherited its keys.
+    let mut siblings = Vec::new();
+    if let Some(from) = from {
+        let lasting = project.environments.iter().filter(|one| one.preview.is_none() && *one != from);
+        for one in project.parent(from).into_iter().chain(lasting) {
+            siblings.push(folder(&one.name)?);
+        }
+    }
+
     let is_missing_only = asked.missing_only;
-    let drafter = Drafter { caller, table, retarget, target, source, is_missing_only, names_target };
+    let drafter =
+        Drafter { caller, table, retarget, target, source, siblings, is_missing_only, names_target };
     let mut proposal = drafter.draft(ctx, asked.changes)?;
     if asked.emergency {
         proposal.declare_emergency()?;

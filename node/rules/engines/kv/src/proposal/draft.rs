@@ -27,7 +27,7 @@ use crate::v2::expansion::{self, Origin};
 use crate::v2::reference_target::present_path;
 use crate::v2::value::Value;
 use crate::v2::write_back::{self, WriteBack};
-use crate::v2::{envelope, rotation, value_authors, whole};
+use crate::v2::{Meta, envelope, rotation, value_authors, whole};
 use crate::wiped::WipedValue;
 
 const SECRETS_MAX: usize = 100;
@@ -74,6 +74,8 @@ pub struct Drafter<'a> {
     pub target: Location<'a>,
     /// The folder from which values are promoted.
     pub source: Option<Location<'a>>,
+    /// The folders of the other environments. Their `only` labels count for a promoted key that has none in `source`.
+    pub siblings: Vec<Location<'a>>,
     /// Whether a promotion leaves out the keys that the target already has.
     pub is_missing_only: bool,
     /// Whether an environment's name, as a key's `only` label lists it, stands for `target`.
@@ -276,6 +278,22 @@ impl Drafter<'_> {
         }
     }
 
+    /// Returns the metadata of a promoted secret, followed by that of the secrets called `name` in the other
+    /// environments. Their labels count too, because a key gets no label where it is promoted to or inherited.
+    fn metadata_with_labels(
+        &self,
+        ctx: &Context<'_>,
+        source: &Secret<'_>,
+        name: &str,
+    ) -> Result<Vec<Meta>, Error> {
+        let mut all = Vec::from_iter(source.meta.clone());
+        for folder in &self.siblings {
+            let found = Secret::find(ctx, folder.mount, folder.join(name)?)?;
+            all.extend(found.and_then(|secret| secret.meta));
+        }
+        Ok(all)
+    }
+
     /// Redirects references into `source` to the same place in the target, and other references as `retarget`
     /// says. Otherwise production would get the values of staging. Returns each reference's key, old target
     /// and new target.
@@ -356,8 +374,9 @@ impl Drafter<'_> {
 
         // A key that belongs only to other environments is promoted only if the request names it.
         if keys.is_none() {
+            let labelled = self.metadata_with_labels(ctx, found, &edit.secret)?;
             chosen.retain(|key, _| {
-                let belongs = key_labels::belongs_to(found.meta.as_ref(), key, self.names_target);
+                let belongs = key_labels::belongs_to(&labelled, key, self.names_target);
                 if !belongs {
                     edit.warnings.push(format!(
                         "{} of {} is left out, because it belongs only to other environments",

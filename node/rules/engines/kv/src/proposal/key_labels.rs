@@ -26,9 +26,10 @@ pub(super) fn rename(meta: &mut Meta, from: &str, to: &str) {
     }
 }
 
-/// Whether a key belongs to the environment whose names `is_meant` accepts. A key without a label belongs to
-/// every environment.
-pub(super) fn belongs_to(meta: Option<&Meta>, key: &str, is_meant: impl Fn(&str) -> bool) -> bool {
-    let listed = meta.and_then(|meta| meta.custom_metadata.get(&format!("{ONLY}.{key}")));
+/// Whether a key belongs to the environment whose names `is_meant` accepts. The first of `secrets` that has a label for
+/// the key decides. A key without a label belongs to every environment.
+pub(super) fn belongs_to(secrets: &[Meta], key: &str, is_meant: impl Fn(&str) -> bool) -> bool {
+    let label = format!("{ONLY}.{key}");
+    let listed = secrets.iter().find_map(|meta| meta.custom_metadata.get(&label));
     listed.is_none_or(|names| names.split(',').map(str::trim).any(is_meant))
 }

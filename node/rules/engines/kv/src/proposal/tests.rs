@@ -61,6 +61,7 @@ impl Cluster {
             retarget: &|_, _| Ok(None),
             target,
             source,
+            siblings: vec![Location::find(table, "v2/p/dev")?],
             is_missing_only: false,
             names_target: &|name| name == environment,
         };
@@ -123,6 +124,19 @@ fn a_key_of_other_environments_is_promoted_only_by_name() {
 
     cluster.change("prod", json!([{ "action": "promote", "keys": ["debug"] }]));
     assert_eq!(cluster.raw()["debug"], 2);
+}
+
+#[test]
+fn a_label_in_another_environment_counts_unless_the_source_has_one() {
+    let mut cluster = Cluster::new(json!({ "a": 1 }));
+    cluster.put(STAGING, json!({ "b": 2, "seed": 2 }));
+    cluster.0.send(r#"POST v2/metadata/p/staging/app {"custom_metadata":{"only.b":"staging, prod"}}"#);
+    cluster.0.send(
+        r#"POST v2/metadata/p/dev/app {"custom_metadata":{"only.b":"dev","only.seed":"dev, staging"}}"#,
+    );
+
+    cluster.change("prod", json!([{ "action": "promote" }]));
+    assert_eq!(cluster.raw(), json!({ "a": 1, "b": 2 }));
 }
 
 #[test]
