@@ -171,6 +171,17 @@ def receivers_get_what_they_select(url: str) -> None:
     conclave("receiver", "remove", "chat")
 
 
+def a_preview_hears_of_what_it_inherits(url: str) -> None:
+    conclave("project", "create", "kiosk")
+    put("kiosk/dev/app", A="1")
+    conclave("project", "preview", "create", "-from=dev", "kiosk/pr-1")
+    conclave("receiver", "add", "preview", f"url={url}/preview", "topics=changes", "projects=kiosk/pr-1")
+    put("kiosk/staging/app", A="2")
+    put("kiosk/dev/app", A="2")
+    equal(told("preview", 1), ["root changed secret dev app ~A"], "a change of the parent")
+    conclave("receiver", "remove", "preview")
+
+
 def renames_and_restores_are_followed() -> None:
     before = activity("shop/prod")
     call("POST", "sys/projects/shop/rename", {"to": "store"})
@@ -220,6 +231,7 @@ def main() -> None:
     all_kinds_of_changes_are_listed()
     names_need_rights()
     receivers_get_what_they_select(f"http://127.0.0.1:{server.server_port}")
+    a_preview_hears_of_what_it_inherits(f"http://127.0.0.1:{server.server_port}")
     renames_and_restores_are_followed()
     changes_arrive_once_across_a_killed_leader()
     check(not RECEIVED["usual"], "a receiver gets changes without asking for them")

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::event::{Event, Events, Position, Reader, entry};
 use super::members::Groups;
-use crate::project::Project;
+use crate::project::{Environment, Project};
 
 /// How far each comparison looks back before the previous comparison. An event carries the time at which it was
 /// planned, so it can be committed after a comparison that has a later time.
@@ -174,7 +174,7 @@ fn compare(
 
     let is_selected = |entry: &ActivityEntry| {
         let environment = entry.environment.as_ref().and_then(|name| project.environment(name).ok());
-        subscription.selects(project.fixed_name(), environment.map(|environment| environment.fixed_name()))
+        selects(subscription, project, environment)
     };
     let mut notice = Notice {
         project: project.name.clone(),
@@ -225,6 +225,20 @@ fn compare(
     Ok((notice, Progress { start_ms: before.start_ms, compared_ms: ctx.now_ms, recent, versions }))
 }
 
+/// Whether a receiver gets the changes of an environment, or with `None`, those of the project itself. Selecting a
+/// preview also selects its parent, whose changes it inherits.
+fn selects(subscription: &Subscription, project: &Project, environment: Option<&Environment>) -> bool {
+    let is_named = |one: Option<&Environment>| {
+        subscription.selects(project.fixed_name(), one.map(Environment::fixed_name))
+    };
+    if is_named(environment) {
+        return true;
+    }
+
+    let Some(parent) = environment else { return false };
+    project.environments.iter().any(|one| project.parent(one) == Some(parent) && is_named(Some(one)))
+}
+
 /// Adds the events of the secrets in the selected environments, and returns their current versions.
 fn scan_secrets<'a>(
     ctx: &Context<'_>,
@@ -235,7 +249,7 @@ fn scan_secrets<'a>(
     let project = reader.project;
     let mut versions = Versions::new();
     for environment in &project.environments {
-        if !subscription.selects(project.fixed_name(), Some(environment.fixed_name())) {
+        if !selects(subscription, project, Some(environment)) {
             continue;
         }
         let of_environment = versions.entry(environment.fixed_name().to_owned()).or_default();
