@@ -28,6 +28,8 @@ const IN_URLS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 /// The bytes that JavaScript's `encodeURIComponent` encodes.
 const IN_JAVASCRIPT_URLS: &AsciiSet =
     &IN_URLS.remove(b'!').remove(b'*').remove(b'\'').remove(b'(').remove(b')');
+/// The bytes that browsers and Java encode in a form.
+const IN_FORMS: &AsciiSet = &IN_URLS.remove(b'*').add(b'~');
 
 type Bytes = Zeroizing<Vec<u8>>;
 
@@ -52,15 +54,19 @@ fn sort_and_dedup(list: &mut Vec<Bytes>) {
     list.dedup();
 }
 
-/// Returns `part` as it is, in URLs, in JSON and in Base64.
+/// Returns `part` as it is, in URLs and forms, in JSON, in a shell's double quotes, and in Base64.
 fn spellings(part: &[u8]) -> Vec<Bytes> {
     let mut texts = Vec::new();
-    for set in [IN_URLS, IN_JAVASCRIPT_URLS] {
-        texts.push(percent_encode(part, set).to_string());
+    for set in [IN_URLS, IN_JAVASCRIPT_URLS, IN_FORMS] {
+        let encoded = percent_encode(part, set).to_string();
+        texts.push(encoded.replace("%20", "+"));
+        texts.push(encoded);
     }
+
     if let Ok(text) = str::from_utf8(part) {
-        let quoted = Zeroizing::new(Value::from(text).to_string());
-        texts.push(quoted[1..quoted.len() - 1].to_owned());
+        texts.extend(json_spellings(text));
+        let escaped = Zeroizing::new(text.replace('\\', r"\\").replace('"', "\\\""));
+        texts.push(escaped.replace('$', r"\$").replace('`', r"\`"));
     }
 
     // When the part is encoded within a longer text, its Base64 digits depend on its position in a group of
@@ -75,6 +81,29 @@ fn spellings(part: &[u8]) -> Vec<Bytes> {
     texts.extend(encoded);
 
     texts.into_iter().map(String::into_bytes).chain([part.to_vec()]).map(Zeroizing::new).collect()
+}
+
+/// Returns `text` as it stands in a JSON string. Beyond what they must escape, Python escapes all that is not ASCII,
+/// PHP also the slash, and Go the signs of HTML.
+fn json_spellings(text: &str) -> [String; 4] {
+    let quoted = Zeroizing::new(Value::from(text).to_string());
+    let plain = &quoted[1..quoted.len() - 1];
+    let escaping = |is_escaped: fn(char) -> bool| {
+        let mut escaped = String::new();
+        for sign in plain.chars() {
+            if is_escaped(sign) {
+                escaped.extend(sign.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
+            } else {
+                escaped.push(sign);
+            }
+        }
+        escaped
+    };
+
+    let of_python = escaping(|sign| !sign.is_ascii());
+    let of_php = of_python.replace('/', r"\/");
+    let of_go = escaping(|sign| matches!(sign, '<' | '>' | '&'));
+    [plain.to_owned(), of_python, of_php, of_go]
 }
 
 /// The byte strings to hide. It does not implement `Debug`, because it holds secret values.
@@ -284,6 +313,21 @@ mod tests {
             (format!("<{long}>"), "<***>"),
         ] {
             assert_eq!(masked(&variables, &text), expected);
+        }
+    }
+
+    #[test]
+    fn the_spellings_of_common_encoders_are_masked() {
+        for text in [
+            "Zk39+dL%2F%3C%C3%BC~%24%270pw",
+            "Zk39+dL%2F%3C%C3%BC%7E%24%270pw",
+            r"Zk39 dL/<\u00fc~$'0pw",
+            r"Zk39 dL\/<\u00fc~$'0pw",
+            r"Zk39 dL/\u003cü~$'0pw",
+            r"Zk39 dL/<ü~\$'0pw",
+            r"Zk39 dL/<ü~$'\''0pw",
+        ] {
+            assert_eq!(masked(&[("PASSWORD", "Zk39 dL/<ü~$'0pw")], text), "***", "{text}");
         }
     }
 

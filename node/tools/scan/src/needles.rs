@@ -3,6 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use conclave_proto::variable;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use zeroize::Zeroizing;
@@ -136,5 +137,9 @@ impl Needles {
         self.add(text.replace(' ', "+"));
         // Add the JSON-escaped spelling, to find JSON inside Base64 and JSON inside JSON.
         self.add(text.replace('\\', "\\\\").replace('"', "\\\""));
+        // Add the spellings that `conclave env` prints.
+        self.add(variable::escape_for_sh(text));
+        self.add(variable::escape_for_compose(text));
+        self.add(variable::escape_for_powershell(text));
     }
 }

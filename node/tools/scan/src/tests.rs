@@ -64,6 +64,17 @@ fn a_value_is_found_in_each_encoding_at_each_offset() {
 }
 
 #[test]
+fn a_value_is_found_as_env_prints_it() {
+    for line in [
+        r"export KEY='Tr0ub$3'\''xYä9'",
+        r#"KEY="Tr0ub$$3'xYä9""#,
+        r#"${env:KEY} = "Tr0ub`$3'xY$([char]0x00e4)9""#,
+    ] {
+        assert_eq!(finds("Tr0ub$3'xYä9", line), [(1, Plain)], "{line}");
+    }
+}
+
+#[test]
 fn the_edges_of_windows_neither_hide_nor_repeat_a_find() {
     for edge in [BLOCK_BYTES - 2 * MARGIN_BYTES, BLOCK_BYTES - MARGIN_BYTES, BLOCK_BYTES] {
         for at in [edge - VALUE.len(), edge - 5, edge] {

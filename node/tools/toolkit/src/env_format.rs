@@ -112,7 +112,7 @@ fn for_shell(name: &str, value: &str) -> Lines {
     if is_in(SHELL_NAMES, name) {
         return Err(RESERVED_NAME);
     }
-    Ok(format!("export {name}='{}'\n", value.replace('\'', r"'\''")))
+    Ok(format!("export {name}='{}'\n", variable::escape_for_sh(value)))
 }
 
 /// Writes one line of ASCII, because PowerShell splits a program's output into lines, and decodes it in the
@@ -128,15 +128,7 @@ fn for_powershell(name: &str, value: &str) -> Lines {
         return Err("it is longer than a variable of Windows can be");
     }
 
-    let mut escaped = String::new();
-    for unit in value.encode_utf16() {
-        match u8::try_from(unit).map(char::from) {
-            Ok(sign @ ('`' | '"' | '$')) => escaped.extend(['`', sign]),
-            Ok('\n') => escaped.push_str("`n"),
-            Ok(sign @ ' '..='~') => escaped.push(sign),
-            _ => escaped.push_str(&format!("$([char]0x{unit:04x})")),
-        }
-    }
+    let escaped = variable::escape_for_powershell(value);
     Ok(format!("${{env:{name}}} = \"{escaped}\"\n"))
 }
 
@@ -161,16 +153,7 @@ fn for_compose(name: &str, value: &str) -> Lines {
         return Err(UNFIT_NAME);
     }
 
-    let mut escaped = String::new();
-    for sign in value.chars() {
-        match sign {
-            '\\' | '"' => escaped.extend(['\\', sign]),
-            '$' => escaped.push_str("$$"),
-            '\n' => escaped.push_str("\\n"),
-            '\r' => escaped.push_str("\\r"),
-            _ => escaped.push(sign),
-        }
-    }
+    let escaped = variable::escape_for_compose(value);
     Ok(format!("{name}=\"{escaped}\"\n"))
 }
 
