@@ -17,6 +17,9 @@ const WINDOWS_UNITS_MAX: usize = 32_766;
 const SHELL_NAMES: &str = "_ BASHOPTS BASHPID BASH_ALIASES BASH_ARGC BASH_ARGV BASH_CMDS BASH_COMMAND BASH_LINENO \
     BASH_SOURCE BASH_SUBSHELL BASH_VERSINFO DIRSTACK EPOCHREALTIME EPOCHSECONDS EUID FUNCNAME GROUPS HISTCMD LINENO \
     OPTIND PIPESTATUS PPID RANDOM SECONDS SHELLOPTS SHLVL SRANDOM UID";
+/// Further variables that zsh refuses to set, or gives a meaning of its own.
+const ZSH_NAMES: &str =
+    "ARGC EGID GID HISTSIZE PROMPT SAVEHIST TTYIDLE USERNAME argv cdpath fpath path status";
 /// The variables that GitHub's runner sets for each step, without their prefix `GITHUB_`.
 const GITHUB_NAMES: &str = "ACTION ACTIONS ACTION_PATH ACTION_REF ACTION_REPOSITORY ACTOR ACTOR_ID API_URL BASE_REF ENV \
     EVENT_NAME EVENT_PATH GRAPHQL_URL HEAD_REF JOB OUTPUT PATH REF REF_NAME REF_PROTECTED REF_TYPE REPOSITORY \
@@ -86,6 +89,19 @@ impl Reader {
             refused.join("\n"),
             self.remedy()
         )))
+    }
+
+    /// Returns a warning about the variables that would not arrive if the reader is the user's `shell`, and that is zsh.
+    /// They are not refused, because a script for bash may read them.
+    pub fn zsh_warning(self, shell: &str, variables: &BTreeMap<String, String>) -> Option<String> {
+        let reserved = Vec::from_iter(variables.keys().filter(|name| is_in(ZSH_NAMES, name)));
+        if self != Self::Shell || !shell.ends_with("zsh") || reserved.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "zsh reserves {}, so eval cannot set that there. Start the program with: conclave run -- COMMAND",
+            key_name::list(reserved)
+        ))
     }
 
     fn remedy(self) -> &'static str {
@@ -210,4 +226,18 @@ fn for_github(name: &str, value: &str) -> Lines {
         delimiter = format!("END_{number}");
     }
     Ok(format!("{name}<<{delimiter}\n{value}\n{delimiter}\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_users_of_zsh_are_warned_of_its_names() {
+        let variables =
+            BTreeMap::from(["HOST_NAME", "USERNAME"].map(|name| (name.to_owned(), "a".to_owned())));
+        assert!(Reader::Shell.zsh_warning("/bin/zsh", &variables).unwrap().contains("reserves USERNAME, so"));
+        assert_eq!(Reader::Shell.zsh_warning("/bin/bash", &variables), None);
+        assert_eq!(Reader::Docker.zsh_warning("/bin/zsh", &variables), None);
+    }
 }

@@ -74,7 +74,12 @@ pub async fn run(args: Env, session: &Session) -> Result<Report, Failure> {
             }
         }
     }
-    Ok(Report::text(text))
+
+    let mut report = Report::text(text);
+    if let Some(warning) = reader.zsh_warning(&std::env::var("SHELL").unwrap_or_default(), &variables) {
+        report.warn(warning);
+    }
+    Ok(report)
 }
 
 /// Reads all secrets of the scope. As for `run`, each must exist, and later secrets override earlier ones.
