@@ -287,6 +287,11 @@ impl Proxy {
             return Some((response.map(Either::Right), None));
         }
 
+        // A refusal counts before its body is read, because the body may be cut off.
+        if let (Some(((read, _), _)), Some(cause)) = (&cacheable, cause) {
+            read.answers.fail(read.query, Fault::new(cause, "the cluster has refused the request"));
+        }
+
         // The body is needed to cache the answer, or to find a login's token.
         let mut answer = Response::new(());
         *answer.status_mut() = status;
@@ -294,9 +299,6 @@ impl Proxy {
         let body = collect_body(response).await?;
 
         match (cacheable, cause, &self.caches) {
-            (Some(((read, _), _)), Some(cause), _) => {
-                read.answers.fail(read.query, Fault::new(cause, "the cluster has refused the request"))
-            }
             (Some(((read, token), mark)), None, Some(caches)) if is_proven(answer.headers(), &body) => {
                 let settings = &caches.settings;
                 let to_cache = read.query.answer(body.clone(), mark.time(), settings.refresh);
