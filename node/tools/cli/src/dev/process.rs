@@ -218,13 +218,24 @@ pub fn is_server_of(pid: u32, data_dir: &Path) -> bool {
 
     // The command line of a zombie process is empty.
     let Ok(line) = std::fs::read(format!("/proc/{pid}/cmdline")) else {
-        // Without /proc, only the existence of the process can be checked.
-        return !Path::new("/proc/self/cmdline").exists();
+        return !Path::new("/proc/self/cmdline").exists() && has_data_dir_by_ps(pid, data_dir);
     };
 
     let data_dir = data_dir.as_os_str().as_encoded_bytes();
     let arguments: Vec<_> = line.split(|byte| *byte == 0).collect();
     arguments.windows(2).any(|pair| pair[0] == b"--data-dir" && pair[1] == data_dir)
+}
+
+/// Checks the command line of `pid` on a system without `/proc`, such as macOS. `ps` joins the arguments with spaces.
+fn has_data_dir_by_ps(pid: u32, data_dir: &Path) -> bool {
+    let mut ps = Command::new("/bin/ps");
+    ps.args(["-ww", "-o", "command=", "-p", &pid.to_string()]);
+    let Ok(output) = ps.output() else { return false };
+
+    // `ps` escapes other characters than ASCII, depending on the locale, so only the start of such a path is compared.
+    let flag = format!("--data-dir {} ", data_dir.display());
+    let known_start = flag.split(|sign: char| !sign.is_ascii()).next().unwrap_or_default();
+    String::from_utf8_lossy(&output.stdout).replace('\n', " ").contains(known_start)
 }
 
 fn as_pid(pid: u32) -> Option<Pid> {
