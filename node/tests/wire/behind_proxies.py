@@ -236,6 +236,25 @@ def scenario(deliverers: Deliverers, has_kubernetes: bool) -> None:
         check(name == "run" or run.process.poll() is None, f"{name} has ended")
 
 
+def a_refusal_counts_without_its_body() -> None:
+    put("gone", password="first")
+    gateway, agent, address = Misbehaving(ADDRESS, CA_CERT, SEED), Run(), f"127.0.0.1:{free_port()}"
+    listener = f'listener "tcp" {{\naddress = "{address}"\ntls_disable = true\n}}'
+    agent.agent(f"api_proxy {{ use_auto_auth_token = true }}\ncache {{}}\n{listener}", variables={"VAULT_ADDR": gateway.open("proxy")})
+
+    def is_served() -> bool:
+        try:
+            return bool(request(f"http://{address}", "GET", "/v1/secret/data/gone", token=None).status == 200)
+        except OSError:
+            return False
+
+    eventually(is_served, "the agent serves the secret")
+    equal(request(ADDRESS, "DELETE", "/v1/secret/metadata/gone").status, 204, "the deletion")
+    gateway.cuts_all = True
+    check(not is_served(), "the agent serves a secret that the cluster has refused")
+    agent.stop()
+
+
 def main() -> None:
     is_traefik, has_kubernetes = sys.argv[1] == "traefik", "kubernetes" in sys.argv
     if (is_traefik and not Traefik.program) or (has_kubernetes and not all(PROGRAMS.values())):
@@ -250,6 +269,7 @@ def main() -> None:
             print(f"The log of {name}:\n{run.text('log')}")
         print(f"SEED={SEED}")
         raise
+    a_refusal_counts_without_its_body()
 
 
 main()

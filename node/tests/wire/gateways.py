@@ -53,6 +53,8 @@ class Misbehaving:
             self.to_clients = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             self.to_clients.load_cert_chain(*certificate)
         self.is_failing = False
+        # Whether every response loses its last byte.
+        self.cuts_all = False
         self.faults: Counter[str] = Counter()
         self.requests: Counter[tuple[str, str]] = Counter()
 
@@ -90,7 +92,7 @@ class Misbehaving:
             # Each client first meets the response that Traefik sends without a ready node.
             is_first = not is_health and not self.faults[name]
             if not self.is_failing or (not is_first and draws.random() < PASSING):
-                return self._pass_on(request, client)
+                return self._pass_on(request, client, is_cut_off=self.cuts_all)
 
             self.faults[name] += not is_health
             fault = "response" if is_first else draws.choice(["response"] * 9 + ["reset", "cut off", "delay"])

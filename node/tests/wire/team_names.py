@@ -194,6 +194,79 @@ def timed_access_records_shared_keys() -> None:
     check("secret/shared/prod/app" in known, f"the secrets to rotate: {known}")
 
 
+def a_released_name_leaves_a_list_of_reads_true() -> None:
+    run("project create mint")
+    write("mint/prod/app", KEY="old")
+    boss, developer = member("mint", "maintainer"), member("mint", "developer")
+    access = send("POST", "sys/projects/mint/requests", {"environment": "prod", "reason": "a bug"}, developer)["data"]["id"]
+    run(f"access approve {access}", boss)
+    equal(read("mint/prod/app", developer), {"KEY": "old"}, "a read under the request")
+    run(f"access cancel {access}", developer)
+
+    run("project rename mint/prod eu")
+    released = send("POST", "sys/projects/mint/release-name", {"name": "prod", "environment": True})
+    check("Audit records" in released["warnings"][0], "a warning of what keeps the name")
+    run("project update -add-environments=prod mint")
+    reads = send("GET", f"sys/projects/mint/requests/{access}")["data"]["reads"]
+    equal([row["path"] for row in reads], ["secret/mint/eu/app"], "the secret that was read")
+
+
+def deny(name: str, text: str) -> None:
+    """Gives a user's entity this policy."""
+    send("POST", f"sys/policies/acl/bar-{name}", {"policy": text})
+    login = send("POST", f"auth/userpass/login/{name}", {"password": "a long password"})
+    send("POST", f"identity/entity/id/{login['auth']['entity_id']}", {"policies": [f"bar-{name}"]})
+
+
+def a_deny_on_a_shared_key_outlasts_renames() -> None:
+    run("project create well")
+    write("well/prod/app", K="water")
+    run("project create pump")
+    run("project share pump/prod secret/well/prod/app#K")
+    write("pump/prod/app", R="${secret/well/prod/app#K}")
+    boss, barred = member("well", "maintainer"), member("pump", "maintainer")
+    run("project member add -role=maintainer pump well-maintainer")
+    deny("pump-maintainer", rule("sys/shared-keys/secret/data/well/prod/app#K", "deny"))
+    equal(read("pump/prod/app", barred), 403, "a denied key")
+
+    refused("project rename well/prod live", "only an administrator", boss)
+    refused("project service add pump/prod api", "a policy denies you", barred)
+    run("key rename -project=well -env=prod -force K K2", boss)
+    equal(read("pump/prod/app", barred), 403, "a denied key under a new name")
+
+
+def a_denied_maintainer_passes_nothing_on() -> None:
+    for project in "safe", "drawer":
+        run(f"project create {project}")
+    write("safe/prod/db", KEY="gold")
+    barred = member("safe", "maintainer")
+    member("safe", "viewer")
+    run("project member add -role=maintainer drawer safe-maintainer")
+    run("project service add safe/prod api")
+
+    for number, text in enumerate((rule("secret/data/safe/prod/db", "deny"), statement("Deny", "safe/prod/db-*"))):
+        deny("safe-maintainer", text)
+        equal(read("safe/prod/db", barred), 403, text)
+        for line in (
+            "project service add safe/prod own",
+            "project service new-secret safe/prod api",
+            "project share drawer/prod secret/safe/prod/db#KEY",
+            "project share drawer/prod secret/safe/prod/",
+            "project invite -role=maintainer safe puppet",
+            "project member add -role=maintainer safe safe-viewer",
+        ):
+            refused(line, "a policy denies you", barred)
+        run(f"project service add safe/dev own{number}", barred)
+        run(f"project invite -role=developer safe colleague{number}", barred)
+
+
+def a_restore_names_the_services_that_it_removes() -> None:
+    backup = request(NODE, "GET", "/v1/sys/storage/raft/snapshot").body
+    run("project service add safe/staging late")
+    report = request(NODE, "POST", "/v1/sys/storage/raft/snapshot-dry-run", backup).body.decode()
+    check("cannot log in after the restore: late of safe/staging." in report, report)
+
+
 def cache_rules_match_every_name() -> None:
     run("project create mill")
     for environment in "dev", "staging", "prod":
@@ -252,4 +325,8 @@ limits_count_every_name()
 filters_match_every_name()
 a_query_counts_a_read_once()
 timed_access_records_shared_keys()
+a_released_name_leaves_a_list_of_reads_true()
+a_deny_on_a_shared_key_outlasts_renames()
+a_denied_maintainer_passes_nothing_on()
+a_restore_names_the_services_that_it_removes()
 cache_rules_match_every_name()

@@ -56,7 +56,7 @@ pub struct TokenRequest {
     /// A maximum lifetime that is fixed at the login. It applies to periodic tokens too.
     #[api(duration)]
     token_explicit_max_ttl: Option<i64>,
-    /// Makes tokens periodic: each renewal gives this lifetime, any number of times.
+    /// Makes tokens periodic: each renewal gives this lifetime. Only `token_explicit_max_ttl` ends them.
     #[api(duration)]
     token_period: Option<i64>,
     /// How many requests a token is good for. Default: any number.

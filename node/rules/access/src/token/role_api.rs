@@ -50,7 +50,7 @@ pub struct TokenRoleRequest {
     token_no_default_policy: Option<bool>,
     /// The number of requests after which a token is revoked. Default: no limit.
     token_num_uses: Option<i64>,
-    /// Each renewal gives this lifetime, without a maximum.
+    /// Each renewal gives this lifetime. Only `token_explicit_max_ttl` ends such a token.
     #[api(duration)]
     token_period: Option<i64>,
     /// The type of the tokens. With a value that begins with `default-`, creators may choose another.

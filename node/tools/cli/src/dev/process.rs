@@ -264,6 +264,16 @@ fn log_tail(path: &Path) -> String {
 mod tests {
     use super::*;
 
+    #[test]
+    fn ps_tells_a_server_from_another_process() {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "read line", "--data-dir", "/a b/n1"]).stdin(Stdio::piped());
+        let mut child = shell.spawn().unwrap();
+        let found = ["/a b/n1", "/a b/n"].map(|folder| has_data_dir_by_ps(child.id(), Path::new(folder)));
+        child.wait().unwrap();
+        assert_eq!(found, [true, false]);
+    }
+
     fn node(api_addr: &str) -> Node {
         Node {
             id: "n2".into(),
