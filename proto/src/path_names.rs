@@ -23,8 +23,9 @@ impl PathNames {
     /// Returns the positions of the rules that apply, for a setting in which the most specific rule wins.
     /// `most_specific` finds that rule for one name, and `matches` tells whether a rule covers a name.
     ///
-    /// A rule for any name applies, unless a more specific rule outranks it at some name. So an exception for
-    /// a folder survives the folder's rename, and a rule for the new name holds beside one for the old name.
+    /// A rule applies if it is the most specific rule for at least one of the names, and for every name that it
+    /// covers. So an exception for a folder survives the folder's rename, and a rule for the new name can apply
+    /// beside one for the old name.
     pub fn applying_rules(
         &self,
         most_specific: impl Fn(&str) -> Option<usize>,

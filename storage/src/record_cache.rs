@@ -6,7 +6,7 @@
 //! whether a chunk of applied entries (`chunk.rs`) was written meanwhile, as with a sequence lock. If so, they
 //! are repeated on a snapshot.
 //!
-//! The cache never contains outdated records. A reader reserves the key's slot before it reads RocksDB. The
+//! After a write, no record in the cache is outdated. A reader reserves the key's slot before it reads RocksDB. The
 //! *writer*, which applies the log, updates the slots of changed records after it has written to RocksDB. That
 //! cancels a reader's reservation, so the reader cannot cache the old record.
 //!
@@ -34,8 +34,8 @@ const OVERHEAD_BYTES: usize = 128;
 const RECORD_BYTES_EXPECTED: usize = 512;
 /// Number of slots in the table that remembers which keys the writer has used recently.
 const USED_KEYS: usize = 1 << 16;
-/// Number of shards, each with its own lock. It does not depend on the machine, because the shards
-/// share the memory.
+/// Number of shards, each with its own lock. The number is fixed, because the capacity is divided among the shards:
+/// more shards would lower the size of the largest record that can be cached.
 const SHARDS: usize = 8;
 /// Maximum size of a cached record, because a larger one would evict thousands of others. The record of a
 /// secret is never larger.

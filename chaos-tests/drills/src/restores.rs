@@ -16,7 +16,8 @@ use crate::testbed::{Request, SECOND_US};
 const ROUNDS: u64 = 2;
 /// How long the operator watches an outage before they do what the nodes print.
 const PATIENCE_US: u64 = 10 * SECOND_US;
-/// The pauses between two snapshots. In the longest one, the nodes tell each other how far they are.
+/// The pauses before a snapshot. The longest exceeds the ten seconds after which nodes report their applied index
+/// to each other.
 const PAUSES_US: [u64; 4] = [0, 0, SECOND_US, 11 * SECOND_US];
 
 /// The numbers of writes. Each write creates a secret, and most also revoke a token.
@@ -58,7 +59,8 @@ pub fn machines(operator: &mut Operator<'_>) -> Result<()> {
 struct Since {
     tried: u64,
     acknowledged: Writes,
-    /// The writes that a settled majority has served, before a node with another history returned.
+    /// The writes that were acknowledged after all running nodes served again, while one voter was still away. They
+    /// must survive its return.
     settled: Writes,
 }
 
@@ -104,7 +106,7 @@ impl Drill {
         self.revoked.push(accessor);
         self.served.insert(write);
 
-        // A log saves the news of a commit with its next entry.
+        // A node saves its commit index only with its next log entry, so write filler entries.
         let filler = || Request::post("secret/data/filler", json!({ "data": {} }));
         for _ in 0..2 {
             operator.insist(0, filler)?;
@@ -252,7 +254,7 @@ impl Drill {
                 let Some(accessor) = &self.revoked[*write] else { continue };
                 let lookup = operator
                     .ask(0, Request::post("auth/token/lookup-accessor", json!({ "accessor": accessor })))?;
-                if !(400..500).contains(&lookup.status) {
+                if lookup.status != 403 {
                     return Ok(Err(format!(
                         "the token that was revoked with {} answers {lookup}",
                         key(*write)
@@ -289,7 +291,8 @@ impl Drill {
     }
 }
 
-/// Runs the commands that each node prints. Recoveries are left out unless `may_recover` is set.
+/// Runs the commands that each node prints, except offline ones (`-data-dir`). Unless `may_recover` is set, it only
+/// unseals.
 fn follow_advice(operator: &mut Operator<'_>, may_recover: bool) -> Result<()> {
     for (node, health) in operator.ask_all("sys/health")? {
         for command in items(&health.body["commands"]).iter().filter_map(Value::as_str) {

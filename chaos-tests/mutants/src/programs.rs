@@ -52,8 +52,8 @@ fn parse(text: &str) -> anyhow::Result<BTreeMap<String, Program>> {
             continue;
         };
         let is_test = message.profile.is_some_and(|profile| profile.test);
-        // A binary's unit tests are skipped: they would have the same name as its library's, or one that no
-        // way asks for.
+        // Skip a binary's unit tests: their target name may collide with the library's, and no `Way::Test` needs
+        // them.
         if message.reason == "compiler-artifact" && is_test && !target.kind.contains(&"bin".to_owned()) {
             let folder = manifest.parent().unwrap_or(Path::new(".")).to_owned();
             programs.insert(target.name, Program { path, folder });

@@ -17,7 +17,8 @@ impl Client {
     /// it returns the remaining lifetime: log in again within that time. For a token that never expires it never returns.
     ///
     /// # Errors
-    /// [`Error::Refused`]: the token is not valid any more, or not renewable.
+    /// [`Error::Refused`]: the token is not valid any more, or not renewable. Any other error: the first lookup
+    /// has failed, or renewals kept failing until the token expired.
     pub async fn keep_token(&self) -> Result<Duration, Error> {
         let lookup = self.send(Request::get("auth/token/lookup-self")).await?;
         let ttl = seconds(&lookup.data()["ttl"]);

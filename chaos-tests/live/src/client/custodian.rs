@@ -34,7 +34,8 @@ pub struct Custodian {
     /// The valid credentials, the oldest first.
     valid: VecDeque<Credential>,
     withdrawn: VecDeque<Credential>,
-    /// How many of the newest withdrawn credentials were not tried since the last restore.
+    /// How many withdrawn credentials have not been tried since the last restore. They are the oldest, because the
+    /// newest are tried first.
     untried: usize,
 }
 

@@ -62,7 +62,8 @@ pub struct Disks {
 struct Disk {
     image: PathBuf,
     mount: PathBuf,
-    /// The result of the check for a cut at the last mount.
+    /// Set at each mount: `Ok` if the synced marker file survived and the unsynced one is gone, as after a real
+    /// power cut. Otherwise, what went wrong.
     found: Mutex<Result<(), String>>,
 }
 

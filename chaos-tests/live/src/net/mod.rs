@@ -143,8 +143,8 @@ impl Net {
         Ok(())
     }
 
-    /// Returns a command that runs `program` in the node's namespace, and keeps the ID of the spawned
-    /// process.
+    /// Returns a command that runs `program` in the node's namespace. `ip` execs it, so the child's process ID is
+    /// the program's.
     pub fn command(&self, node: usize, program: &Path) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.space(node)]).arg(program);

@@ -360,8 +360,9 @@ impl Writer {
         true
     }
 
-    /// Writes the lines, and retries while the device may accept them later, so that a collector that
-    /// restarts misses none. Requests do not wait longer than the device's limit.
+    /// Writes the lines, and retries while the device may accept them later, so that a collector that restarts
+    /// misses none. The retries have no time limit, and stop when the device is closed. Waiting requests time out
+    /// separately, in `Device`.
     fn write_with_retries(&mut self, lines: &[u8], count: u64) -> io::Result<()> {
         // The first retry is immediate: the other side may have closed an idle connection.
         let mut pause = Duration::ZERO;

@@ -12,8 +12,8 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 const WAIT_MAX: Duration = Duration::from_millis(10);
-/// A group waits for one write per this many concurrent reads. So most clients continue meanwhile, and the
-/// node is never idle.
+/// A group's target size is the recent peak of concurrent reads divided by this number. So only a small share of
+/// the clients waits, and the others keep the node busy.
 const READS_PER_WRITE: usize = 4;
 /// The minimum size of a group. A smaller group is not worth a wait.
 const WRITES_MIN: usize = 3;

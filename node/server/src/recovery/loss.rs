@@ -264,7 +264,8 @@ fn is_left_over(
     loss: &Loss,
     open: impl Fn() -> Result<Box<Opened>, StorageError>,
 ) -> Result<bool, StartError> {
-    // The format is moved first, so a directory without it is in the middle of a move.
+    // Setting data aside moves the `FORMAT` file first, so a data directory without that file is in the middle of a
+    // move.
     let was_set_aside = matches!(format::of(&data_dir.join(&loss.aside)), Ok(Some(_)));
     if !was_set_aside || !matches!(format::of(data_dir), Ok(Some(_))) {
         return Ok(false);

@@ -26,7 +26,7 @@ use crate::telemetry::metrics;
 const PAUSE: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const IDLE_PERIOD: Duration = Duration::from_secs(4);
-/// The pauses after the failures of a message that is not queued.
+/// The pause after each failed attempt of [`send_unqueued`], in seconds. The last is 0, because no attempt follows.
 const UNQUEUED_PAUSES_S: [u64; 4] = [2, 4, 6, 0];
 /// The name of this work in logs and metrics.
 pub(super) const WHAT: &str = "sending alerts";
@@ -82,7 +82,8 @@ struct Sender {
     client: Arc<ExternalClient>,
     name: String,
     console: Option<String>,
-    /// The key of the newest message that the receiver has accepted, or has refused for its content.
+    /// The key of the newest message that was accepted, or rejected without a clear fault of the receiver. It is
+    /// reset once no newer message is left to try.
     last_tried: Option<Vec<u8>>,
 }
 

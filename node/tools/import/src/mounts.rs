@@ -248,7 +248,8 @@ async fn tune(
     }
 
     let is_same = has_members(current, &config.clone().into());
-    // Every server has the token mount, so its existence does not show that somebody has configured it.
+    // Empty settings may be replaced without `-overwrite` in two cases: on the token mount, which every server has,
+    // and on any mount in an import from storage.
     let is_default = (mount.kind == "token" || importer.is_stored())
         && object(current).iter().all(|(name, value)| name == "token_type" || is_empty(value));
     let may_write = mount.is_new || is_default || importer.overwrites || change == Change::Changed;

@@ -121,8 +121,8 @@ impl Tokens<'_> {
 
         let too_deep = Inherited { obstacle: Some(TOO_DEEP), ..ORPHAN };
         let above = if depth > ANCESTORS_MAX { too_deep } else { self.inherit(gaps, &parent, depth + 1)? };
-        // This result is not cached, because it does not hold for the ancestors: the first tokens of a chain
-        // that is too long can still be imported.
+        // `too_deep` is not cached, because the depth is counted from the token being imported. A token nearer the
+        // top of the same chain may still be within the limit.
         if above.obstacle == too_deep.obstacle || above.generation == ANCESTORS_MAX {
             return Ok(too_deep);
         }

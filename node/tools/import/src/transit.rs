@@ -96,8 +96,8 @@ pub async fn import(importer: &mut Importer, mount: &Mount) -> Result<(), Failur
         .map(drop)
 }
 
-/// Imports a key from a running server, through a backup. Returns whether the target has a key of this name
-/// now.
+/// Imports a key from a running server, through a backup. Returns `true` if the target has a key of this name now,
+/// or would after a real run. After `false`, it may still have an earlier one.
 async fn import_key(importer: &mut Importer, base: &str, name: &str) -> Result<bool, Failure> {
     let path = format!("{base}keys/{name}");
     let Some(source) = importer.read_source(&path).await? else { return Ok(false) };

@@ -38,7 +38,8 @@ type Bytes = Zeroizing<Vec<u8>>;
 pub fn hidden_parts(name: &str, value: &str) -> Vec<Bytes> {
     let mut parts = needles::for_field(name, &Value::from(value));
 
-    // A log may put a prefix before each line. The first and last lines of PEM are the same for all keys.
+    // Hide each line separately too, because a log may put a prefix before each line. Skip PEM's BEGIN and END
+    // lines, because they are the same for all keys.
     let lines = value.lines().map(str::trim).filter(|line| !line.starts_with("-----"));
     for text in lines.chain([value.trim()]) {
         if !is_short_and_ordinary(name, text) {
@@ -202,8 +203,8 @@ impl Filter {
         self.pass_on(self.held.len())
     }
 
-    /// Lets the matches in a line of Base64 continue in the next line. Other matches end with their line, so
-    /// that a line of a log is not held back.
+    /// Lets a match skip the line break and indentation after a long line of Base64. Other line breaks end a match
+    /// unless the pattern contains them, so that ordinary log lines are not held back.
     fn follow_wrapping(&mut self, byte: u8) {
         if matches!(byte, b'\r' | b'\n') && self.digits >= WRAPPED_DIGITS_MIN {
             self.wrapped.clone_from(&self.partials);

@@ -10,7 +10,8 @@ use super::VersionState;
 #[derive(Request)]
 #[api(client)]
 pub struct KvSettingsRequest {
-    /// Versions to keep, up to 10000. Default: 10, or what the mount says.
+    /// Versions to keep, up to 10000. Default: the mount's setting, or else 10 (up to 100 in a project, and 100 if
+    /// a cloud's API created the secret).
     pub max_versions: Option<i64>,
     /// Whether each write of data needs `options.cas`.
     pub cas_required: Option<bool>,

@@ -26,7 +26,7 @@ pub fn expand(declaration: &Declaration) -> TokenStream {
     }
 }
 
-/// Generates the implementations by which a handler's signature can name the struct.
+/// Implements `FieldGroup`, `Parse` and, for settings, `Settings`, so that the struct can be a handler's payload.
 fn payload_traits(declaration: &Declaration) -> TokenStream {
     let Declaration { ident, generics, .. } = declaration;
     let body = generics.lifetimes().next().map_or_else(|| quote!('body), |lifetime| quote!(#lifetime));

@@ -14,7 +14,7 @@ use crate::roster::is_quorum;
 use crate::tasks::successor::{Reason, Survey};
 
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The most that the time between two checks counts towards a handover. Without this cap, a single pause of the
+/// Maximum time that one check adds to the evidence for a handover. Without this cap, a single pause of the
 /// leader's own process would look like lasting evidence.
 const INTERVAL_MAX: Duration = Duration::from_millis(400);
 /// The least time that a leader goes on without a quorum, in addition to the time for calls and syncs.

@@ -36,7 +36,8 @@ pub struct Person<'a> {
     entity: Option<Stored<Entity>>,
     /// The person's entities that were deleted.
     former: Vec<Entity>,
-    /// The aliases of `entity`, and those aliases of `former` that nobody has taken over or blocked.
+    /// The aliases of `entity`; those of deleted, not offboarded entities that no entity has now; and new ones for
+    /// LDAP or GitHub users who have never logged in.
     aliases: Vec<Alias>,
     pub standing: Standing,
     users: Vec<User<'a>>,
@@ -78,6 +79,8 @@ impl<'a> Person<'a> {
                 offboarded.insert(earlier.id.clone());
                 continue;
             }
+
+            // At each mount, the first entity that has an alias there decides.
             let known = aliases.len();
             for alias in &earlier.aliases {
                 let is_free = identity::entity_by_alias(ctx, &alias.mount_accessor, &alias.name)?.is_none();
@@ -124,7 +127,8 @@ impl<'a> Person<'a> {
             former.retain(|earlier| !offboarded.contains(&earlier.id));
         }
 
-        let standing = if entity.is_some() || !users.is_empty() || former.len() > offboarded.len() {
+        let is_only_deleted = former.iter().any(|earlier| !offboarded.contains(&earlier.id));
+        let standing = if entity.is_some() || !users.is_empty() || is_only_deleted {
             Standing::Present
         } else if former.is_empty() {
             Standing::Unknown
@@ -217,8 +221,8 @@ impl<'a> Person<'a> {
         distinct.values().map(|principal| policies.caller(ctx, principal, (mounts, &settings))).collect()
     }
 
-    /// Returns the aliases by which the person could still log in after their users here are deleted, through
-    /// an external provider or a role.
+    /// Returns the person's aliases at all login mounts except userpass. Deleting users here does not stop those
+    /// logins, so the aliases must be blocked.
     fn external_aliases(&self) -> Vec<&Alias> {
         let is_external = |accessor: &str| {
             self.review
@@ -337,7 +341,7 @@ fn find_entities(
     let named =
         if entity.is_none() { former::named(ctx, name, only.map(Mount::accessor))? } else { Vec::new() };
 
-    // Only deleted entities may have the name. Then the name is ambiguous unless all of them that were not
+    // If no present entity has the name, deleted ones may. The name is ambiguous unless all of those that were not
     // offboarded belong to one person.
     let mut not_offboarded = Vec::new();
     for earlier in &named {

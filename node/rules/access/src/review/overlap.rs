@@ -46,7 +46,8 @@ impl<'a> PathSet<'a> {
         (self.0.len() == other.0.len()).then_some(Self(parts))
     }
 
-    /// Returns a path of the set that no more specific pattern matches.
+    /// Returns an example path from this set. Each wildcard becomes `FILLER`, which no rule can name, so a rule for
+    /// only some of these paths does not match the example.
     pub(super) fn example(&self) -> String {
         self.render(FILLER, FILLER)
     }

@@ -275,8 +275,8 @@ impl<'a> Scope<'a> {
 
         self.each(ctx, |secret| {
             let path = secret.shown();
-            // No policy names the inherited keys, so the person who searches may have no right to know their names. The
-            // whole secret is then listed instead.
+            // The names of shared keys come from policies, but those of inherited keys come from the secret itself.
+            // If the searcher may read neither its data nor its subkeys, list only the secret's path.
             let has_hidden_keys =
                 inherited.contains_key(&path) && !self.may_read(&secret, &["data", "subkeys"]);
             if has_hidden_keys || callers.iter().any(|caller| rights::could_read(caller, &secret)) {

@@ -100,8 +100,8 @@ impl IssuedCertificate {
     /// Returns the cluster's time at which the certificate's records expire, or 0 for never.
     fn expiry_ms(&self, ctx: &Context<'_>) -> u64 {
         let left_s = self.valid_before_s.saturating_sub(ctx.confirmed_ms() / 1_000);
-        // A certificate from elsewhere may be valid forever. The sum then overflows, and the record never
-        // expires.
+        // A certificate from elsewhere may be valid forever. Its time in milliseconds then overflows, and the
+        // record never expires.
         left_s
             .checked_add(BUFFER_S)
             .and_then(|kept_s| kept_s.checked_mul(1_000)?.checked_add(ctx.now_ms))

@@ -26,7 +26,7 @@ const MS_PER_S: u64 = 1_000;
 
 #[derive(Request)]
 pub struct LeaseInPathRequest {
-    /// The ID of the lease. Default: the one in the path.
+    /// The ID of the lease. If given, it must equal the one in the path.
     lease_id: String,
 }
 

@@ -60,8 +60,8 @@ struct Job {
 }
 
 impl Job {
-    /// Records the leases that a batch has left, and where to continue. After the last batch, the job starts
-    /// from the beginning again, after a pause. Returns whether there is more to do.
+    /// Records the leases that a batch could not revoke, and where to continue. If any remain after the last batch,
+    /// the job starts again after a pause. Returns whether there is more to do.
     fn record_batch(&mut self, barrier: &Barrier, now_ms: u64, swept: BatchResult) -> bool {
         self.left.extend(swept.left);
         self.left.truncate(NAMED_MAX);

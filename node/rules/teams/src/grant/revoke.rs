@@ -84,7 +84,8 @@ pub fn lockout_warnings(ctx: &Context<'_>, selection: &Selection) -> Result<Vec<
     Ok(warnings)
 }
 
-/// Revokes a batch of grants. Grants have no holder, so callers repeat this until they find none.
+/// Revokes at most `ENDED_MAX` grants, and may need several calls for one service. Grants are found by their maker,
+/// and offboarding and the response to a leak repeat that search until it finds nothing.
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, found: &[Credential]) -> Result<(), Error> {
     let author = Requester { display_name: "revocation", ..Requester::default() };
     end::with_draft(ctx, txn, author, |ctx, draft| {

@@ -45,8 +45,8 @@ pub(super) fn person<'a>(actor: &Actor<'a>, action: &str) -> Result<&'a Resolved
     }
 }
 
-/// Checks that the caller may approve a request, and returns the requester. Makes `txn` require everything
-/// that the verdict depends on.
+/// Checks that the caller may approve a request, and returns the requester. Makes `txn` require that the
+/// requester's identity and the sponsor records that were consulted stay unchanged.
 pub(super) fn check(
     ctx: &Context<'_>,
     txn: &mut Txn,
@@ -87,8 +87,9 @@ pub fn check_independent(
     compare(ctx, txn, project, person(actor, "confirm a member")?, member, true)
 }
 
-/// Returns the names of the maintainers who could approve a request. Administrators are not listed, because
-/// they are not known by name.
+/// Returns the names of the maintainers who could approve a request. Administrators are not listed, because they
+/// are not known by name. If the requester is deleted or disabled, all enabled maintainers are listed, although
+/// they can only refuse.
 pub(super) fn candidates(
     ctx: &Context<'_>,
     project: &Project,
@@ -117,9 +118,8 @@ pub(super) fn candidates(
     Ok(names)
 }
 
-/// Whether the request is a change that not even a maintainer may make alone. For other requests, a
-/// maintainer gains nothing by approving an account of their own making, because they can read and write by
-/// themselves.
+/// Whether the request is a change that not even a maintainer may make alone. Other requests give nothing that a
+/// maintainer lacks, so a maintainer may approve them for a member whom they have sponsored.
 fn needs_two_people(mounts: &MountTable, project: &Project, request: &Request) -> bool {
     request.is_change() && project.approves_changes(mounts, &request.environment)
 }

@@ -37,7 +37,8 @@ pub struct Formation {
     pub steps: Vec<Step>,
     /// Whether the node takes its `api_addr` from its own entry in `listed`, because the settings have none.
     pub gives_api_addr: bool,
-    /// Whether the node takes the host of its `cluster_addr` from that entry, because the settings have none.
+    /// Whether the node takes the host of its `cluster_addr` from its own entry in `listed`, because the settings
+    /// have none.
     pub gives_cluster_addr: bool,
 }
 

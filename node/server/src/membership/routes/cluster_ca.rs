@@ -96,7 +96,8 @@ pub async fn advance(service: &Arc<Service>, cluster: &Cluster) -> Result<Vec<St
     loop {
         let before = KeySettings::load(cluster)?.authorities;
         let missing = unconfirmed_members(service, cluster).await;
-        // The end of the overlap changes nothing between members.
+        // While peers trust both CAs, the next stage waits until all members have confirmed the present one. Ending
+        // the overlap needs no confirmation, because peers already use only the new CA.
         if !is_due(&before, cluster.now_ms()) || (before.trusts_both() && !missing.is_empty()) {
             return Ok(missing);
         }

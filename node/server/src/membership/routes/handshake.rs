@@ -29,7 +29,8 @@ use crate::seal::auto::Seal;
 const PATH: &str = "sys/cluster/handshake";
 /// How long a node may take to answer. This is longer than the node waits for its KMS.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// How long to wait for a member that has been cut off to find a majority, or for a node to be free to vote.
+/// The limit of two short waits: for a read index at a member that is cut off, and for the bootstrap lock before a
+/// vote.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of offers in one challenge that are tried.
 const OFFERS_MAX: usize = 8;

@@ -26,8 +26,9 @@ const IDLE_PERIOD: Duration = Duration::from_secs(1);
 /// A leader removes no member before it has led this long, unless the threshold is shorter: after a long outage, all nodes
 /// are overdue, and they come back one by one.
 const GRACE: Duration = Duration::from_secs(600);
-/// How long a new leader waits before it completes demotions. A leader that is asked to demote itself hands
-/// over, and the request follows to the new leader, where it should find the work still to do, and report it.
+/// How long a new leader waits before it completes demotions. A leader that is asked to demote itself hands over,
+/// and the request goes on to the new leader. The delay lets that request make the demotion and report it, before
+/// the autopilot does.
 const REQUEST_HEAD_START: Duration = Duration::from_secs(2);
 
 pub async fn run(job: Job, cluster: Arc<Cluster>) {

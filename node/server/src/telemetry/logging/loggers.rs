@@ -46,7 +46,8 @@ fn find_logger(target: &str) -> Option<usize> {
     LOGGERS.iter().position(|(_, parts)| parts.iter().any(|part| target.starts_with(part)))
 }
 
-/// The most verbose level that is set.
+/// Returns the most verbose level that `set` has given any logger, or `OFF` if there is none. The configured
+/// `log_level` is not included.
 pub(super) fn level() -> LevelFilter {
     LEVELS.load().iter().flatten().copied().max().unwrap_or(LevelFilter::OFF)
 }

@@ -150,8 +150,9 @@ fn hold_back(importer: &mut Importer, item: &mut Item) -> bool {
     true
 }
 
-/// Creates a held-back stand-in under the ID of each refused entity or group, so that its aliases and members
-/// can be imported. Returns the IDs that are held back.
+/// Creates a placeholder under the ID of each refused entity or group, so that its aliases and members can be
+/// imported. The placeholder has the policy `HELD_BACK`, so its people cannot log in. Returns the IDs that have
+/// this policy at the target.
 async fn stand_ins(
     importer: &mut Importer,
     source: &Source<'_>,

@@ -29,8 +29,8 @@ use crate::policy::{
     Acl, CALLER_RULES_MAX, CompiledPolicy, RULES_MAX, RuleIndex, Subject, store as policies,
 };
 
-/// How long a caller with too many rules is refused before they are counted again: a policy may
-/// have expired.
+/// How long the refusal of a caller with too many rules is cached. The rules are then counted again, because a
+/// timed policy may have expired.
 const REFUSED_MS: u64 = 10_000;
 
 /// Recently used ACLs and policies.

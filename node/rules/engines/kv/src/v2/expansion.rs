@@ -411,8 +411,8 @@ impl<'a, 'c> Expansion<'a, 'c> {
         Ok(json)
     }
 
-    /// Returns the fields of a source merged over those that it inherits. References are not expanded, and text that
-    /// looks like a reference is escaped.
+    /// Returns the fields of a source merged over those that it inherits, without expanding references. If a source
+    /// does not use references, its text is escaped, so that a later expansion leaves it as it is.
     fn merge(&mut self, index: usize, depth: usize) -> Result<WipedValue, Error> {
         let source = Rc::clone(&self.sources[index]);
         self.use_key(index, ALL_KEYS)?;
