@@ -186,7 +186,7 @@ impl<'t> Parser<'t> {
     /// Consumes `word` if it comes next as a word of its own, and returns whether it did.
     fn keyword(&mut self, word: &str) -> bool {
         match self.rest.trim_start().strip_prefix(word) {
-            Some(after) if after.starts_with([' ', '(']) => {
+            Some(after) if after.starts_with(|next: char| next.is_whitespace() || next == '(') => {
                 self.rest = after;
                 true
             }
@@ -227,6 +227,7 @@ mod tests {
             ("labels.team = \"shop\"", true),
             ("labels.team:* labels.other:*", false),
             ("labels.other!=x AND -name:test", true),
+            ("NOT\tname:test AND\nname:db", true),
             ("NOT (name:a OR name:b)", false),
             // With the usual precedence it would hold.
             ("name:none AND name:none OR name:db", false),
