@@ -110,6 +110,7 @@ def after_a_clone(lead: Person, dana: Person) -> None:
     dana.sh("echo KEY=mine > .conclave.dev.local; git check-ignore .conclave.dev.local")
     equal(dana.sh("conclave run -- printenv KEY; CONCLAVE_ENV=staging conclave run -- printenv KEY").split(), ["mine", "staged"], "overrides")
     dana.sh("git add -f .conclave.dev.local; conclave run -- true", "must not be in git", code=1)
+    dana.sh("GIT_TEST_ASSUME_DIFFERENT_OWNER=1 conclave run -- true", "git cannot tell whether")
     dana.sh("git rm -qf .conclave.dev.local")
 
 

@@ -309,10 +309,18 @@ fn overrides(file: &Path, environment: &str) -> Result<Map<String, Value>, Failu
     // Refuse a file that git tracks, because a file that came with a clone could set LD_PRELOAD, or send a
     // password to another host.
     let tracked = git::output(file.parent().unwrap_or(file), &["ls-files", "--", &format!(":(icase){name}")]);
-    if tracked.is_ok_and(|names| !names.is_empty()) {
-        return Err(refuse(format!(
-            "personal overrides must not be in git. If they are yours: git rm --cached {name}"
-        )));
+    match tracked {
+        Ok(names) if !names.is_empty() => {
+            return Err(refuse(format!(
+                "personal overrides must not be in git. If they are yours: git rm --cached {name}"
+            )));
+        }
+        // In a container, git is often missing, or distrusts the mounted checkout.
+        Err(_) if path.ancestors().any(|folder| folder.join(".git").exists()) => eprintln!(
+            "Warning: git cannot tell whether {} came with the checkout. Its variables are used: check that they are yours",
+            path.display()
+        ),
+        _ => {}
     }
 
     Ok(env_file::read(&path)?.values)
