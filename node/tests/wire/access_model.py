@@ -336,16 +336,31 @@ class Model:
             self.requests = {name: one for name, one in self.requests.items()
                              if not one.approver or (project_of(one.secret), holder_of(one.maker)) != (key.place, key.name)}
 
+    def _passes_on(self, actor: str, secrets: set[str]) -> Verdict:
+        """Nobody passes on a secret that they are denied. A deny that the model cannot place may count too."""
+        is_denied = holder_of(actor) == self.now.denied
+        secrets = {secret.removesuffix(KEY) for secret in secrets}
+        allowed = not any(self.is_barred(actor, secret) or (is_denied and secret == "pay") for secret in secrets)
+        return verdict(allowed, is_denied or holder_of(actor) in self.now.bars)
+
+    def _makes_credential(self, actor: str, place: str) -> Verdict:
+        if self.role(actor, place) < MAINTAINER:
+            return Verdict.REFUSE
+        return self._passes_on(actor, self._rights_in({parent_of(place)}))
+
     def set_role(self, actor: str, project: str, name: str, role: str) -> Verdict:
-        allowed = self.role(actor, project) == MAINTAINER
+        found = verdict(self.role(actor, project) == MAINTAINER)
+        if found == Verdict.ACCEPT and name in PEOPLE and ROLES.index(role) > self.role(name, project):
+            places = {place for place in ENVIRONMENTS if project_of(place) == project}
+            found = self._passes_on(actor, self._rights_in(places if role == "maintainer" else places - self.now.production))
         self._decide(actor, Key("role", project, name), ROLES.index(role))
         if actor != ROOT:
             self.sponsored.add((project, name))
-        return verdict(allowed)
+        return found
 
     def add_service(self, actor: str, place: str, name: str) -> Verdict:
         self._decide(actor, Key("service", place, name), 1)
-        return verdict(self.role(actor, place) == MAINTAINER)
+        return self._makes_credential(actor, place)
 
     def remove_service(self, actor: str, place: str, name: str) -> Verdict:
         self._decide(actor, Key("service", place, name), NONE)
@@ -354,7 +369,7 @@ class Model:
     def rotate(self, actor: str, place: str, name: str, number: int) -> Verdict:
         self.now.revoked |= {one for one in self.now.credentials if holder_of(one) == name}
         self.now.rotated[name] = self.last_rotated[name] = number
-        return verdict(self.role(actor, place) == MAINTAINER)
+        return self._makes_credential(actor, place)
 
     def set_team(self, actor: str, is_in: bool) -> Verdict:
         self._decide(actor, Key("team", TEAM, IN_TEAM), int(is_in))
@@ -438,9 +453,11 @@ class Model:
         return actor == ROOT or (self.role(actor, place) == self.role(actor, secret) == MAINTAINER and not widens)
 
     def share(self, actor: str, how: str, name: str, place: str, secret: str) -> Verdict:
-        if not self._can_share(actor, place, secret):
+        passing = self._passes_on(actor, {secret})
+        if not self._can_share(actor, place, secret) or passing == Verdict.REFUSE:
             return Verdict.REFUSE
-        return self._change_share(actor, how, name, Key("share", place, secret), 1, project_of(place))
+        found = self._change_share(actor, how, name, Key("share", place, secret), 1, project_of(place))
+        return passing if found == Verdict.ACCEPT else found
 
     def unshare(self, actor: str, how: str, name: str, place: str, secret: str, project: str) -> Verdict:
         if self.role(actor, project) < MAINTAINER:

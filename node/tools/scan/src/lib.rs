@@ -17,6 +17,7 @@ pub mod mask;
 mod matcher;
 mod needles;
 mod ordinary;
+pub mod quoting;
 mod stream;
 #[cfg(test)]
 mod tests;

@@ -3,12 +3,12 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use conclave_proto::variable;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use zeroize::Zeroizing;
 
 use crate::ordinary::{is_ordinary, is_varied};
+use crate::quoting;
 
 /// Maximum number of times that a text is unpacked. JSON inside Base64 is unpacked twice.
 const DEPTH_MAX: usize = 4;
@@ -138,8 +138,8 @@ impl Needles {
         // Add the JSON-escaped spelling, to find JSON inside Base64 and JSON inside JSON.
         self.add(text.replace('\\', "\\\\").replace('"', "\\\""));
         // Add the spellings that `conclave env` prints.
-        self.add(variable::escape_for_sh(text));
-        self.add(variable::escape_for_compose(text));
-        self.add(variable::escape_for_powershell(text));
+        self.add(quoting::escape_for_sh(text));
+        self.add(quoting::escape_for_compose(text));
+        self.add(quoting::escape_for_powershell(text));
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_proto::{key_name, variable};
+use conclave_scan::quoting;
 
 use crate::dialects;
 use crate::env_file::is_shell_name;
@@ -128,7 +129,7 @@ fn for_shell(name: &str, value: &str) -> Lines {
     if is_in(SHELL_NAMES, name) {
         return Err(RESERVED_NAME);
     }
-    Ok(format!("export {name}='{}'\n", variable::escape_for_sh(value)))
+    Ok(format!("export {name}='{}'\n", quoting::escape_for_sh(value)))
 }
 
 /// Writes one line of ASCII, because PowerShell splits a program's output into lines, and decodes it in the
@@ -144,7 +145,7 @@ fn for_powershell(name: &str, value: &str) -> Lines {
         return Err("it is longer than a variable of Windows can be");
     }
 
-    let escaped = variable::escape_for_powershell(value);
+    let escaped = quoting::escape_for_powershell(value);
     Ok(format!("${{env:{name}}} = \"{escaped}\"\n"))
 }
 
@@ -169,7 +170,7 @@ fn for_compose(name: &str, value: &str) -> Lines {
         return Err(UNFIT_NAME);
     }
 
-    let escaped = variable::escape_for_compose(value);
+    let escaped = quoting::escape_for_compose(value);
     Ok(format!("{name}=\"{escaped}\"\n"))
 }
 

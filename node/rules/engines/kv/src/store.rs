@@ -2,7 +2,6 @@
 
 use std::ops::ControlFlow;
 
-use conclave_access::policy::{Caller, Grant};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, Mount, MountTable};
@@ -11,7 +10,6 @@ use conclave_proto::path::SecretPath;
 use zeroize::Zeroizing;
 
 use crate::records::{self, Address};
-use crate::rights::{self, Place};
 use crate::v2::details::Details;
 use crate::v2::value::Value;
 use crate::v2::{Author, Meta, replicas};
@@ -54,33 +52,6 @@ impl<'a> Location<'a> {
         let found = self.each(ctx, None, |secret| match secret.readable_version(ctx.now_ms) {
             Some(_) => Ok(ControlFlow::Break(())),
             None => Ok(ControlFlow::Continue(())),
-        })?;
-        Ok(found.is_some())
-    }
-
-    /// Whether a rule or a statement keeps the caller from reading a secret at or below this location. The
-    /// location's own path counts even if it has no secret yet.
-    pub fn is_any_denied(&self, ctx: &Context<'_>, caller: &Caller) -> Result<bool, Error> {
-        if let Some(path) = &self.path {
-            let found = Secret::find(ctx, self.mount, path.clone())?;
-            if rights::is_read_denied(caller, Place::new(self.mount, path, found.as_ref())) {
-                return Ok(true);
-            }
-        }
-
-        // Most callers have nothing that could deny them a secret, and then the folder need not be searched.
-        let has_statements = caller.is_judged(self.mount.record.has_resource_policies);
-        let may_match = |denial: &Grant| {
-            let head = denial.pattern.head();
-            head.starts_with(self.mount.path()) || self.mount.path().starts_with(head.as_str())
-        };
-        if !has_statements && !caller.acl().denials().any(may_match) {
-            return Ok(false);
-        }
-
-        let found = self.each(ctx, None, |secret| {
-            let is_denied = rights::is_read_denied(caller, Place::from(&secret));
-            Ok(if is_denied { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
         Ok(found.is_some())
     }

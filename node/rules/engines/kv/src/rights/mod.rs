@@ -7,14 +7,16 @@
 pub(crate) mod actions;
 pub(crate) mod resource;
 
+use std::ops::ControlFlow;
+
 use conclave_access::policy::iam::{Action, Actions, Question, Truth};
-use conclave_access::policy::{Access, Caller, Right, Scope};
+use conclave_access::policy::{Access, Caller, Grant, Right, Scope};
 use conclave_kernel::cloud_apis::CloudApis;
-use conclave_kernel::{Error, Mount, Operation, ResolvedPath};
+use conclave_kernel::{Context, Error, Mount, Operation, ResolvedPath};
 use conclave_proto::path::SecretPath;
 
 use self::actions::SecretRequest;
-use crate::store::Secret;
+use crate::store::{Location, Secret};
 use crate::v2::Meta;
 
 /// A secret, or the path at which it would be.
@@ -162,8 +164,37 @@ pub(crate) fn may_read<'a>(caller: &Caller, place: impl Into<Place<'a>>, folder:
     caller.is_root() || place.holds(caller, &place.right(Operation::Read, folder), folder)
 }
 
+impl Location<'_> {
+    /// Whether a rule or a statement keeps the caller from reading a secret at or below this location. The
+    /// location's own path counts even if it has no secret yet.
+    pub fn is_any_denied(&self, ctx: &Context<'_>, caller: &Caller) -> Result<bool, Error> {
+        if let Some(path) = &self.path {
+            let found = Secret::find(ctx, self.mount, path.clone())?;
+            if is_read_denied(caller, Place::new(self.mount, path, found.as_ref())) {
+                return Ok(true);
+            }
+        }
+
+        // Most callers have nothing that could deny them a secret, and then the folder need not be searched.
+        let has_statements = caller.is_judged(self.mount.record.has_resource_policies);
+        let may_match = |denial: &Grant| {
+            let head = denial.pattern.head();
+            head.starts_with(self.mount.path()) || self.mount.path().starts_with(head.as_str())
+        };
+        if !has_statements && !caller.acl().denials().any(may_match) {
+            return Ok(false);
+        }
+
+        let found = self.each(ctx, None, |secret| {
+            let is_denied = is_read_denied(caller, Place::from(&secret));
+            Ok(if is_denied { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        Ok(found.is_some())
+    }
+}
+
 /// Whether a denial keeps the caller from reading the data. A denial that a more specific rule lifts does not count.
-pub(crate) fn is_read_denied(caller: &Caller, place: Place<'_>) -> bool {
+fn is_read_denied(caller: &Caller, place: Place<'_>) -> bool {
     !may_read(caller, place, "data") && place.denies(caller, &place.right(Operation::Read, "data"), "data")
 }
 
