@@ -254,7 +254,7 @@ impl Drill {
                 let Some(accessor) = &self.revoked[*write] else { continue };
                 let lookup = operator
                     .ask(0, Request::post("auth/token/lookup-accessor", json!({ "accessor": accessor })))?;
-                if lookup.status != 403 {
+                if !lookup.body.to_string().contains("invalid accessor") {
                     return Ok(Err(format!(
                         "the token that was revoked with {} answers {lookup}",
                         key(*write)

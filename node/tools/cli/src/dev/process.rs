@@ -229,7 +229,7 @@ pub fn is_server_of(pid: u32, data_dir: &Path) -> bool {
 /// Checks the command line of `pid` on a system without `/proc`, such as macOS. `ps` joins the arguments with spaces.
 fn has_data_dir_by_ps(pid: u32, data_dir: &Path) -> bool {
     let mut ps = Command::new("/bin/ps");
-    ps.args(["-ww", "-o", "command=", "-p", &pid.to_string()]);
+    ps.args(["-w", "-w", "-o", "command=", "-p", &pid.to_string()]);
     let Ok(output) = ps.output() else { return false };
 
     // `ps` escapes other characters than ASCII, depending on the locale, so only the start of such a path is compared.
