@@ -200,10 +200,6 @@ impl Sink for FileSink {
         self.append(lines)
     }
 
-    fn syncs(&self) -> bool {
-        self.sync
-    }
-
     fn undoes(&self) -> bool {
         self.undone
     }

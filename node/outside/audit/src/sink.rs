@@ -18,11 +18,6 @@ pub trait Sink: Send {
     /// The system's error. [`Sink::undoes`] and [`Sink::may_take_later`] then say how to go on.
     fn write(&mut self, lines: &[u8]) -> io::Result<()>;
 
-    /// Whether each write waits for the disk. Its cost then hardly depends on the number of lines.
-    fn syncs(&self) -> bool {
-        false
-    }
-
     /// Whether the last failed write left nothing behind, so that later lines may reuse its numbers in the
     /// hash chain.
     fn undoes(&self) -> bool {

@@ -28,9 +28,6 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 const SETTLE_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of writes whose requests have not been notified yet: beyond it, the device's thread waits.
 const WRITTEN_MAX: usize = 64;
-/// A device counts as busy if one write has had the records of this many requests. A single client never reaches
-/// this number.
-const BUSY_REQUESTS: usize = 4;
 /// Maximum number of steps to free disk space at one time: deleting the rotated files, rotating the current
 /// file, and deleting that file too.
 const GIVING_WAY_STEPS_MAX: usize = 3;
@@ -103,12 +100,8 @@ impl WriteOutcome {
 /// The loop of the device's thread: writes the queued records until the device is closed.
 fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc::Sender<WriteOutcome>) {
     let mut is_unsettled = false;
-    let mut should_gather = false;
     loop {
         queue.wait(is_unsettled.then_some(SETTLE_DELAY));
-        if should_gather {
-            queue.gather();
-        }
 
         let mut writer = lock_watching(writer, runtime);
         let Some(work) = queue.take() else {
@@ -134,7 +127,6 @@ fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc:
             writer.give_way();
         }
 
-        should_gather = writer.sink.syncs() && group.len() >= BUSY_REQUESTS;
         let written = writer.write(&mut group);
         queue.done(group);
         is_unsettled = writer.sink.is_unsettled();

@@ -32,10 +32,6 @@ const DOZE: Duration = Duration::from_millis(1);
 /// Replaces [`DOZE`] while records are written in place. Also how long such a write may take before it counts
 /// as hanging.
 pub(super) const WATCH: Duration = Duration::from_millis(20);
-/// The longest time for which a busy device gathers records, so that they share one sync.
-const GATHERING_MAX: Duration = Duration::from_millis(1);
-/// How often a device that gathers records checks whether more have come.
-const GATHERING_STEP: Duration = Duration::from_micros(200);
 
 /// The concatenated records of several requests, which are written in one batch.
 ///
@@ -65,11 +61,6 @@ impl Group {
 
     pub(super) fn is_empty(&self) -> bool {
         self.jobs.is_empty()
-    }
-
-    /// The number of requests.
-    pub(super) fn len(&self) -> usize {
-        self.jobs.len()
     }
 
     /// The records of each request.
@@ -234,23 +225,6 @@ impl Queue {
                 None => self.due.wait_while(&mut waiting, |waiting| !waiting.due),
             }
             waiting.asleep = false;
-        }
-    }
-
-    /// Called by the device's thread: waits while further records keep arriving, so that they share one sync.
-    pub(super) fn gather(&self) {
-        let until = Instant::now() + GATHERING_MAX;
-        let mut jobs_seen = 0;
-        loop {
-            let waiting = self.waiting.lock();
-            let is_growing = waiting.jobs > jobs_seen;
-            if !is_growing || waiting.bytes >= GROUP_BYTES || Instant::now() + GATHERING_STEP > until {
-                return;
-            }
-
-            jobs_seen = waiting.jobs;
-            drop(waiting);
-            std::thread::sleep(GATHERING_STEP);
         }
     }
 
