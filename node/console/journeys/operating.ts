@@ -5,7 +5,7 @@ import { execFileSync } from "node:child_process";
 import { X509Certificate } from "node:crypto";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import type { Locator } from "playwright-core";
+import type { Locator, Page } from "playwright-core";
 import {
   button,
   CANARY,
@@ -43,6 +43,12 @@ import { preparePromotion } from "./projects.ts";
 import { prepareApproval } from "./requests.ts";
 import { logIn, PASSWORD } from "./seed.ts";
 
+/** Brings a policy onto the first page of the list. Only a long list has a filter, and earlier journeys decide the length. */
+async function findPolicy(page: Page, name: string): Promise<void> {
+  await page.getByRole("link", { name: "default", exact: true }).waitFor();
+  if (await field(page, "Filter").isVisible()) await fill(page, { Filter: name });
+}
+
 async function people(): Promise<void> {
   const page = await visit("/ui/access", ROOT);
   await press(page, "New user");
@@ -53,7 +59,7 @@ async function people(): Promise<void> {
   await api("GET", "secret/data/shop/staging/mail", undefined, token);
   for (const [tab, text] of Object.entries({ Roles: "orders", Groups: "developers", Tokens: "user eve at", Policies: "support" })) {
     await follow(page.getByRole("main"), tab);
-    if (tab === "Policies") await fill(page, { Filter: text });
+    if (tab === "Policies") await findPolicy(page, text);
     await see(page, text);
     await inspect(page, tab.toLowerCase());
   }
@@ -92,7 +98,7 @@ async function policy(): Promise<void> {
   await see(page, "Saved the policy shop-rw");
   assert.equal((await api("GET", "sys/policies/acl/shop-rw")).data.expiration, undefined);
   await follow(page, "Policies");
-  await fill(page, { Filter: "support" });
+  await findPolicy(page, "support");
   await follow(page, "support");
   await fill(page, { "Text of the policy": 'path "secret/data/shop/*" {\n  capabilities = ["raed"]\n}' });
   await see(page, "line 2: invalid capability");
