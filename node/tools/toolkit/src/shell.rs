@@ -12,7 +12,7 @@ pub fn quote_for_sh(word: &str) -> String {
     if is_plain(word, "/._-@:+,=") {
         return word.to_owned();
     }
-    format!("'{}'", word.replace('\'', r"'\''"))
+    format!("'{}'", conclave_scan::quoting::escape_for_sh(word))
 }
 
 /// Quotes `word` if PowerShell would not take it literally.

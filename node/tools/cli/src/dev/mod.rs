@@ -5,7 +5,7 @@
 //! `DIR/cluster.json`, which it writes when the cluster is ready. If that file exists, the cluster is restarted.
 //!
 //! Before the command signals a process of an earlier run, it checks by the command line that the process is still
-//! that node. Without `/proc`, it can only check that the process exists.
+//! that node.
 
 mod api;
 mod bootstrap;
