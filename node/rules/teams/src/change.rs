@@ -18,7 +18,7 @@ use conclave_schema::payload::Payload;
 use crate::actor::Actor;
 use crate::project::audience::Audiences;
 use crate::project::lockout::Effects;
-use crate::project::{Project, promotion, unshared};
+use crate::project::{Environment, Project, promotion, unshared};
 use crate::request::{self, Asked, Grounds};
 
 pub fn handle(
@@ -139,8 +139,9 @@ fn draft(
     // The parent of a promoted preview comes first, because the preview has inherited its keys.
     let mut siblings = Vec::new();
     if let Some(from) = from {
-        let lasting = project.environments.iter().filter(|one| one.preview.is_none() && *one != from);
-        for one in project.parent(from).into_iter().chain(lasting) {
+        let first = project.parent(from);
+        let is_other = |one: &&Environment| one.preview.is_none() && *one != from && Some(*one) != first;
+        for one in first.into_iter().chain(project.environments.iter().filter(is_other)) {
             siblings.push(folder(&one.name)?);
         }
     }

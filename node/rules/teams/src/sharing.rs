@@ -9,7 +9,7 @@ use conclave_schema::{Either, Encode};
 
 use crate::actor::Actor;
 use crate::project::share::{self, ShareChange, ShareResponse};
-use crate::project::{Project, passing_on};
+use crate::project::{PassedOn, Project};
 use crate::request::{self, Asked, Grounds};
 
 pub fn write(
@@ -80,7 +80,7 @@ fn plan<T: Encode>(
     change.is_forced = asked.remove && (force || asked.grounds.emergency.get()?);
     let Plan { txn: written, reply } = change.plan(ctx, actor, (name, environment), actor.policies())?;
     if !asked.remove {
-        passing_on::check_share(ctx, actor, &change.shared)?;
+        PassedOn::by_share(&change.shared).check(ctx, actor)?;
     }
     let mut reply = applied(reply);
 

@@ -5,10 +5,9 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 
 use conclave_access::policy::explain::CONDITIONS_UNKNOWN;
-use conclave_access::policy::iam::Origin;
 use conclave_access::policy::{Access, Acl, Caller, Identity, NO_PARAMETERS, OwnRoute, Permit, Right, Scope};
 use conclave_access::rights;
-use conclave_access::token::{self, Identified};
+use conclave_access::token::{Identified, load_caller};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::view::{Cursor, Record, ViewError};
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, ResolvedPath, View};
@@ -99,19 +98,6 @@ impl Target {
             list_limit: call.query.first("limit"),
         }
     }
-}
-
-/// Returns the caller with all attributes that IAM statements can ask about.
-pub fn load_caller(
-    ctx: &Context<'_>,
-    by: &Identified,
-    mounts: &MountTable,
-    origin: Origin,
-) -> Result<Caller, Error> {
-    if by.identity.is_root() {
-        return Ok(by.identity.plain_caller().clone());
-    }
-    token::caller_of(ctx, mounts, (&by.entry, by.resolved.as_deref()), by.identity.shared_acl(), origin)
 }
 
 /// Returns `path` with its names in lower case, as they are stored. Returns `None` if it is already spelled

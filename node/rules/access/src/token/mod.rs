@@ -46,7 +46,7 @@ pub use entry::{Imported, LoginOrigin, TokenEntry, TokenKind};
 pub use identify::{Identified, TOKEN_BYTES_MAX, TokenCaches, identify};
 pub use lookup::{AuditDetails, AuthBlock, LookupData};
 pub use method::Method;
-pub use profile::caller_of;
+pub use profile::{caller_of, load_caller};
 pub use record_types::RECORD_TYPES;
 pub use renew::{Renewed, plan_renew};
 pub use revoke::{end_all, end_invalid, plan_revoke, plan_revoke_once, plan_revoke_orphan};

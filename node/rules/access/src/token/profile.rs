@@ -6,11 +6,25 @@ use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error, Mount, MountTable};
 
 use super::entry::TokenEntry;
+use super::identify::Identified;
 use super::live::{self, Lineage};
 use crate::identity::ResolvedEntity;
 use crate::policy::iam::binding::{self, CLUSTER, Name};
 use crate::policy::iam::{Origin, Profile};
 use crate::policy::{Acl, Caller, name};
+
+/// Returns the caller with all attributes that IAM statements can ask about.
+pub fn load_caller(
+    ctx: &Context<'_>,
+    by: &Identified,
+    mounts: &MountTable,
+    origin: Origin,
+) -> Result<Caller, Error> {
+    if by.identity.is_root() {
+        return Ok(by.identity.plain_caller().clone());
+    }
+    caller_of(ctx, mounts, (&by.entry, by.resolved.as_deref()), by.identity.shared_acl(), origin)
+}
 
 /// Builds the `Caller` for a token's holder, with the rights of `acl` and all names that statements can
 /// match.

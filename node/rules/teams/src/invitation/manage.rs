@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 use super::account;
 use super::standing::{self, ADMINISTRATOR};
 use crate::project::team::Team;
-use crate::project::{Project, checked_name, parse_role, passing_on, sponsor};
+use crate::project::{PassedOn, Project, checked_name, parse_role, sponsor};
 use crate::{Actor, Draft};
 
 /// The role in an invitation that names only teams.
@@ -175,7 +175,7 @@ fn build_template(
             )));
         }
         let project = draft.step(ctx, "sys/projects", |ctx, _, txn| Project::require(ctx, txn, project))?;
-        passing_on::check_role(ctx, actor, &project, parse_role(role)?)?;
+        PassedOn::by_role(ctx, actor.mounts, &project, parse_role(role)?)?.check(ctx, actor)?;
         sponsors.extend(sponsor::given_by(ctx, actor, &project)?);
         draft.warnings.extend(approval_warning(actor, &project));
         projects.insert(project.name, project.id);

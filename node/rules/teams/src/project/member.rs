@@ -19,7 +19,7 @@ use super::held::Grant;
 use super::precedence::RoleCheck;
 use super::record::{Project, parse_role};
 use super::sponsor::{self, Sponsors};
-use super::{generated, ledger, passing_on, share, team};
+use super::{PassedOn, generated, ledger, share, team};
 use crate::actor::Actor;
 use crate::draft::Draft;
 
@@ -329,7 +329,7 @@ pub fn write(
         draft.warnings.extend(invitation_warning(ctx, actor, &entity)?);
     }
     if Some(role) > before {
-        passing_on::check_role(ctx, actor, &project, role)?;
+        PassedOn::by_role(ctx, actor.mounts, &project, role)?.check(ctx, actor)?;
     }
 
     let sponsors = sponsor::given_by(ctx, actor, &project)?;

@@ -18,7 +18,7 @@ pub mod moved;
 pub mod names;
 mod object;
 pub mod overwrite;
-pub(crate) mod passing_on;
+mod passing_on;
 pub(crate) mod policies;
 pub(crate) mod precedence;
 pub(crate) mod promotion;
@@ -37,6 +37,7 @@ pub mod unshared;
 
 pub(crate) use self::generated::{begin, put, put_narrower, put_renamed};
 pub(crate) use self::object::RECORD_TYPES;
+pub(crate) use self::passing_on::PassedOn;
 pub(crate) use self::policies::check_literal;
 pub use self::record::{Aliases, Environment, Preview, Project, Shared, checked_name, parse_role};
 pub use self::service_record::{Service, default_login_mount, has_login_role};

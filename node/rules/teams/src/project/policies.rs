@@ -128,7 +128,7 @@ fn of_writer(project: &Project, environment: &Environment) -> String {
 
 /// Returns an environment and its previews. The environment's services serve the previews too, so that a
 /// preview needs no credential of its own.
-fn with_previews<'a>(
+pub(super) fn with_previews<'a>(
     project: &'a Project,
     environment: &'a Environment,
 ) -> impl Iterator<Item = &'a Environment> {

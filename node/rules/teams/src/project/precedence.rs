@@ -118,16 +118,19 @@ pub fn check_approved_access(
 
 /// Whether any policy denies the share of the key `old`, but not that of the key `new`.
 pub(super) fn denies_only_old_key(ctx: &Context<'_>, old: &Shared, new: &Shared) -> Result<bool, Error> {
+    let found = find_policies(ctx, |own| denies_key(own, old) && !denies_key(own, new))?;
+    Ok(!found.is_empty())
+}
+
+/// Returns the names of the policies that pass `test`, each compiled alone. Generated policies are left out.
+fn find_policies(ctx: &Context<'_>, test: impl Fn(&Acl) -> bool) -> Result<BTreeSet<String>, Error> {
+    let mut found = BTreeSet::new();
     for name in store::names(ctx.view, ctx.barrier, ctx.now_ms)? {
-        if name.starts_with("project.") {
-            continue;
-        }
-        let own = compile(ctx, &[&name], &Subject::default())?;
-        if denies_key(&own, old) && !denies_key(&own, new) {
-            return Ok(true);
+        if !name.starts_with("project.") && test(&compile(ctx, &[&name], &Subject::default())?) {
+            found.insert(name);
         }
     }
-    Ok(false)
+    Ok(found)
 }
 
 /// A generated policy that gets new rules.
@@ -221,22 +224,14 @@ fn widened_policies(
 /// Returns the names of the policies with a denial that the new rules could override. Usually there is none,
 /// and then nobody's rights need to be looked at.
 fn denying_policies(ctx: &Context<'_>, widened: &[Widened]) -> Result<BTreeSet<String>, Error> {
-    let mut denying = BTreeSet::new();
     if widened.is_empty() {
-        return Ok(denying);
+        return Ok(BTreeSet::new());
     }
 
-    for name in store::names(ctx.view, ctx.barrier, ctx.now_ms)? {
-        if name.starts_with("project.") {
-            continue;
-        }
-        let own = compile(ctx, &[&name], &Subject::default())?;
+    find_policies(ctx, |own| {
         let has_template = own.void().iter().any(|source| source.capabilities.denies());
-        if has_template || widened.iter().any(|one| one.lifted_denial(&own).is_some()) {
-            denying.insert(name);
-        }
-    }
-    Ok(denying)
+        has_template || widened.iter().any(|one| one.lifted_denial(own).is_some())
+    })
 }
 
 /// Returns paths that some principal is denied, and that the new rules of one of its policies would open.

@@ -283,16 +283,26 @@ pub(super) fn follow_rename(
     txn: &mut Txn,
 ) -> Result<Vec<(String, RenamedShare)>, Error> {
     let [old, new] = [&key.from, &key.to].map(|name| format!("{}#{name}", key.secret));
+    let projects = Project::all(ctx)?;
+    let mut shares = projects.iter().flat_map(|project| &project.environments).flat_map(|one| &one.shared);
+    let Some(renamed) = shares.find(|one| one.shown() == old) else { return Ok(Vec::new()) };
+
+    let path = format!("{}#{}", split_key(&renamed.path).0, key.to);
+    let is_denied =
+        precedence::denies_only_old_key(ctx, renamed, &Shared { path, mount: renamed.mount.clone() })?;
+
     let mut receivers = Vec::new();
-    for project in Project::all(ctx)? {
+    for project in &projects {
         for Environment { name, shared, .. } in &project.environments {
-            let Some(renamed) = shared.iter().find(|one| one.shown() == old) else { continue };
+            if !shared.contains(renamed) {
+                continue;
+            }
 
             let right = Right::new(Operation::Write, format!("{}/shared/{name}", project.path()));
             let replace = |ctx: &mut Context<'_>| {
                 let change = ShareChange {
                     renames: Some(renamed.clone()),
-                    ..ShareChange::new(ctx, actor, &project, name, &new, false)?
+                    ..ShareChange::new(ctx, actor, project, name, &new, false)?
                 };
                 Ok(change.plan(ctx, actor, (&project.name, name), actor.policies())?.txn)
             };
@@ -302,10 +312,7 @@ pub(super) fn follow_rename(
                 receivers.push((project.folder(name), RenamedShare::Unchanged));
                 continue;
             }
-
-            let path = format!("{}#{}", split_key(&renamed.path).0, key.to);
-            if precedence::denies_only_old_key(ctx, renamed, &Shared { path, mount: renamed.mount.clone() })?
-            {
+            if is_denied {
                 receivers.push((project.folder(name), RenamedShare::Denied));
                 continue;
             }

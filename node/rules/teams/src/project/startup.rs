@@ -13,7 +13,7 @@ use conclave_kernel::backend::read_rights::TargetRead;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::finding::shown;
 use conclave_kernel::mount::is_at_or_below;
-use conclave_kernel::{Context, Error, MountTable, View, stored};
+use conclave_kernel::{Context, Error, MountTable, View, restore, stored};
 use conclave_kv::reading::{self, Reach, Readable, Reading};
 use conclave_kv::references::{self, Rights};
 use conclave_proto::key_name;
@@ -467,10 +467,7 @@ fn removed_services_warning(ctx: &mut Context<'_>, present: &dyn View) -> Result
         return Ok(None);
     }
 
-    let mut names = removed[..removed.len().min(NAMED_MAX)].join(", ");
-    if removed.len() > NAMED_MAX {
-        names += &format!(", and {} more", removed.len() - NAMED_MAX);
-    }
+    let names = restore::listed(removed);
     Ok(Some(format!(
         "These services are not in the backup, and cannot log in after the restore: {names}. Add them again with \
          'conclave project service add'"

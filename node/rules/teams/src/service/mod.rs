@@ -32,7 +32,7 @@ use self::instructions::Instructions;
 use crate::actor::Actor;
 use crate::draft::{Draft, decode};
 use crate::project::startup::main_secret;
-use crate::project::{self, Project, Service, checked_name, confinement, has_login_role, passing_on};
+use crate::project::{self, PassedOn, Project, Service, checked_name, confinement, has_login_role};
 
 /// Maximum number of services in one project.
 const SERVICES_MAX: usize = 256;
@@ -63,7 +63,7 @@ impl ServiceRequest<'_> {
     ) -> Result<Plan<ServiceSetup>, Error> {
         let (mut draft, mut project) = project::begin(ctx, &self.actor, self.project)?;
         let environment = project.environment(self.environment)?;
-        passing_on::check_service(ctx, &self.actor, &project, environment)?;
+        PassedOn::by_service(ctx, self.actor.mounts, &project, environment)?.check(ctx, &self.actor)?;
         let name = checked_name("service", self.name)?;
         if self.find(&project).is_ok() {
             return Err(Error::invalid(format!(
@@ -149,7 +149,8 @@ impl ServiceRequest<'_> {
         let (mut draft, project) = project::begin(ctx, &self.actor, self.project)?;
         let service = self.find(&project)?;
         let mount = self.approle_mount(ctx, &project)?;
-        passing_on::check_service(ctx, &self.actor, &project, project.environment(self.environment)?)?;
+        PassedOn::by_service(ctx, self.actor.mounts, &project, project.environment(self.environment)?)?
+            .check(ctx, &self.actor)?;
         let request = payload.parse()?;
         // An invalid address must fail before the earlier secret IDs are destroyed.
         instructions::address(&request.cluster)?;

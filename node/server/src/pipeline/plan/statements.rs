@@ -4,13 +4,13 @@
 use conclave_access::policy::{Caller, Policy};
 use conclave_access::principals;
 use conclave_access::rights::Paths;
-use conclave_access::token::Identified;
+use conclave_access::token::{Identified, load_caller};
 use conclave_kernel::{Context, Error, Mount, MountTable, PlanOutcome, Reply};
 use conclave_kv::{references, statements};
 use conclave_teams::project::names;
 
 use super::{Decision, moved};
-use crate::pipeline::access::{load_caller, path_properties};
+use crate::pipeline::access::path_properties;
 
 const UNDOING_ROUTES: [&str; 2] = ["sys/trash/restore/", "sys/history/rollback/"];
 

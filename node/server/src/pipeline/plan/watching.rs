@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use conclave_access::token::load_caller;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{MountTable, Operation, ResolvedPath, View};
 use conclave_kv::{references, statements};
@@ -16,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::cluster::long_read::{STEPS_MAX, StepLimitedView};
 use crate::cluster::watchers::{Notification, event_id};
 use crate::failure::Failure;
-use crate::pipeline::access::{load_caller, permit_read};
+use crate::pipeline::access::permit_read;
 use crate::registry::ENGINES;
 use crate::seal::Unsealed;
 

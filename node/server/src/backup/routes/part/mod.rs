@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use conclave_access::policy::Caller;
 use conclave_access::review::{Review, lock_out};
-use conclave_access::token::Identified;
+use conclave_access::token::{Identified, load_caller};
 use conclave_api::cluster::backup::{PartRestoreQuery, RestoredPart};
 use conclave_kernel::crypto::{Backup, Kind, Owner, plain_key};
 use conclave_kernel::trash::SINCE_FORMAT;
@@ -29,7 +29,7 @@ use super::upload;
 use crate::backup::{self, Contents, Excerpt, Record, room};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::pipeline::access::{load_caller, requester};
+use crate::pipeline::access::requester;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::{Answer, Call, Service, plan};
 use crate::registry::{METHODS, RECORD_TYPES};

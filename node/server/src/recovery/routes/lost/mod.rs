@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_access::policy::Right;
+use conclave_access::token::load_caller;
 use conclave_api::cluster::site::{
     LostChanges, LostFolder, LostFolderQuery, LostFolderSummary, LostFolders, UnansweredMember,
 };
@@ -31,7 +32,7 @@ use crate::cluster::{Cluster, long_read};
 use crate::failure::Failure;
 use crate::fair::Resource;
 use crate::node::Node;
-use crate::pipeline::access::{self, listing_accessors};
+use crate::pipeline::access::listing_accessors;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::question::{Question, ask_peer};
 use crate::pipeline::{Answer, Call, Service, plan, queueing};
@@ -127,7 +128,7 @@ pub async fn changes(
     let (folder, barrier) = open(service, cluster, name).await?;
     let listed = plan::as_caller(&TABLE, cluster, call, |present, caller, table| {
         let present = &*present;
-        let caller = access::load_caller(present, caller, table, call.origin())?;
+        let caller = load_caller(present, caller, table, call.origin())?;
         let mut page = SortedPage::parse(&call.query.fields())?;
         let (cut, has_all_deletions) = folder.cut()?;
         let sees_credentials =
