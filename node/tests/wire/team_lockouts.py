@@ -142,6 +142,9 @@ def a_value_that_is_written_back_keeps_its_reference() -> None:
 def every_command_takes_a_services_credential() -> None:
     says(sh("conclave project preview create shop/pr-4; conclave kv get -format=env secret/shop/pr-4/app; conclave scan", **JOB), "STRIPE=test")
     says(sh("conclave token lookup", **{name: JOB[name] for name in ("CONCLAVE_ROLE_ID", "CONCLAVE_SECRET_ID")}), "root", "uses your token")
+    says(sh("BAO_TOKEN=$(conclave print token) conclave kv get -format=env secret/shop/staging/app", **JOB), "uses your token", "STRIPE=test")
+    says(sh("mkdir ../job; cd ../job; conclave setup; conclave get STRIPE", **JOB), "for secret/shop/staging/app", "test")
+    says(sh("cd ../job; conclave setup other", 1, **JOB), "belongs to the project shop")
     wrong = JOB | {"CONCLAVE_SECRET_ID": "wrong"}
     says(sh("conclave kv get secret/shop/staging/app", 2, **wrong), "the service's credential")
     sh("conclave status", **wrong)

@@ -209,7 +209,7 @@ impl Session {
 
     /// Returns the token for the command's requests. Without a current token, the first call logs in with the
     /// service's credential in the environment, if there is one.
-    fn request_token(&self) -> Result<Option<Secret<String>>, Failure> {
+    pub fn request_token(&self) -> Result<Option<Secret<String>>, Failure> {
         if let Some(token) = self.request_token.get() {
             return Ok(token.clone());
         }

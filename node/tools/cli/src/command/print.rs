@@ -10,7 +10,7 @@ use crate::session::Session;
 
 #[derive(Subcommand)]
 pub enum Print {
-    /// Print the current token: from the environment, or else from the last login
+    /// Print the current token: from the environment, from the last login, or from a new login with a service's credential
     Token,
     /// Print the completion script for a shell: source <(conclave print completions bash)
     Completions {
@@ -27,7 +27,7 @@ pub enum Print {
 /// Runs `conclave print`. `program` returns the definition of all commands, for the completions and the manual pages.
 pub fn run(print: &Print, session: &Session, program: fn() -> clap::Command) -> Result<Report, Failure> {
     match print {
-        Print::Token => match session.token()? {
+        Print::Token => match session.request_token()? {
             Some(token) => Ok(Report::text(format!("{}\n", token.expose()))),
             None => Err(Failure::refused("no token found: log in, or set CONCLAVE_TOKEN")),
         },

@@ -1,10 +1,8 @@
 //! Finds the secrets that a command about keys works on: from flags, the project file or a service's login.
 
 use clap::Args;
-use conclave_agent::{Credential, OWN_ENVIRONMENT};
-use conclave_api::teams::ServiceEnvironment;
+use conclave_agent::Credential;
 use conclave_client::{Client, Error, ErrorCode, Outcome, Request, is_encrypted};
-use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
 use conclave_toolkit::project_file::{self, Project, SECRET_DEFAULT, SECRET_ITSELF};
@@ -66,7 +64,8 @@ impl ScopeFlags {
         let environment = self.env.or_else(project_file::environment_variable);
         let file = session.project_files()?.project.as_ref().map(|(_, project)| project);
         let file = file.filter(|project| name.is_none_or(|name| name == project.name));
-        let service = if credential.is_some() || file.is_none() { service(&client).await? } else { None };
+        let service =
+            if credential.is_some() || file.is_none() { api::own_service(&client).await? } else { None };
         let service = service.filter(|service| name.is_none_or(|name| project_file::serves(service, name)));
 
         // A service's environment takes precedence over that of the project file.
@@ -93,16 +92,6 @@ impl ScopeFlags {
         }
         project.paths(&project.environment).map_err(Failure::usage)?;
         Ok(Scope { client, project })
-    }
-}
-
-/// Asks for the environment of the service that is logged in. Returns `None` if the caller is not a service
-/// of a project, or if the server is of an earlier release, which refuses the request.
-pub async fn service(client: &Client) -> Result<Option<ServiceEnvironment>, Failure> {
-    match client.send(Request::get(OWN_ENVIRONMENT)).await {
-        Ok(answer) => Ok(Some(ServiceEnvironment::from_json(answer.data())?)),
-        Err(error) if error.is_denied() || error.is_missing() => Ok(None),
-        Err(error) => Err(error.into()),
     }
 }
 

@@ -3,7 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use conclave_agent::OWN_ENVIRONMENT;
+use conclave_api::teams::ServiceEnvironment;
 use conclave_client::{Answer, Client, Error, Request};
+use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
 use serde_json::json;
@@ -22,6 +25,16 @@ pub fn name(typed: &str) -> Result<String, String> {
         "" | "." | ".." => Err("a name is missing".to_owned()),
         _ if typed.contains('/') => Err("give only the name, without a slash".to_owned()),
         _ => Ok(printable(typed)),
+    }
+}
+
+/// Asks for the environment of the service that is logged in. Returns `None` if the caller is not a service
+/// of a project, or if the server is of an earlier release, which refuses the request.
+pub async fn own_service(client: &Client) -> Result<Option<ServiceEnvironment>, Failure> {
+    match client.send(Request::get(OWN_ENVIRONMENT)).await {
+        Ok(answer) => Ok(Some(ServiceEnvironment::from_json(answer.data())?)),
+        Err(error) if error.is_denied() || error.is_missing() => Ok(None),
+        Err(error) => Err(error.into()),
     }
 }
 

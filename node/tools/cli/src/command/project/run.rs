@@ -18,7 +18,6 @@ use serde_json::{Map, Value};
 
 use super::api::{self, API, summary_request};
 use super::setup::{self, has_name};
-use crate::command::key::scope::service;
 use crate::session::Session;
 use crate::terminal::{printable, quoted};
 use crate::{git, git_hook};
@@ -182,7 +181,7 @@ impl ProjectLookup for NamedProject {
     fn fetch<'a>(&'a self, client: &'a Client) -> BoxFuture<'a, Result<Project, Failure>> {
         Box::pin(async move {
             // As in `conclave get`, a service's token selects that service's environment by default.
-            if let Some(own) = service(client).await?
+            if let Some(own) = api::own_service(client).await?
                 && project_file::serves(&own, &self.name)
             {
                 let environment = self.environment.as_ref().unwrap_or(&own.environment).clone();

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use clap::Args;
-use conclave_api::teams::{ProjectList, ProjectSummary};
+use conclave_api::teams::{ProjectList, ProjectSummary, ServiceEnvironment};
 use conclave_api::token::TokenLookup;
 use conclave_client::{Client, ErrorKind, Request};
 use conclave_schema::Response;
@@ -106,6 +106,14 @@ async fn project(
         Some((name, environment)) => (Some(name), args.env.as_deref().or(Some(environment))),
         None => (given, args.env.as_deref()),
     };
+
+    // A service may list no project, but can ask for its own environment.
+    if names.is_empty()
+        && let Some(service) = api::own_service(client).await?
+    {
+        return project_of_service(&service, given, environment, &args.secret, before);
+    }
+
     let obvious = names.iter().copied().find(|name| names.len() == 1 || folder.ends_with(name));
     let name = given.or(before.map(|project| project.name.as_str())).or(obvious);
     let is_named = |summary: &&ProjectSummary| {
@@ -126,6 +134,35 @@ async fn project(
     };
     complete(client, summary, environment.or(before.map(|project| project.environment.as_str())), secrets)
         .await
+}
+
+/// Returns the project of the service that is logged in. `name`, `environment` and `secrets` are from the command line.
+fn project_of_service(
+    service: &ServiceEnvironment,
+    name: Option<&str>,
+    environment: Option<&str>,
+    secrets: &[String],
+    before: Option<&Project>,
+) -> Result<Project, Failure> {
+    if name.is_some_and(|name| !project_file::serves(service, name)) {
+        return Err(Failure::usage(format!(
+            "this service belongs to the project {}: name that one",
+            service.project
+        )));
+    }
+
+    let mut project = Project::of_service(service);
+    if let Some(before) = before.filter(|before| project_file::serves(service, &before.name)) {
+        project.environment.clone_from(&before.environment);
+        project.secrets.clone_from(&before.secrets);
+    }
+    if let Some(environment) = environment {
+        environment.clone_into(&mut project.environment);
+    }
+    if !secrets.is_empty() {
+        project.secrets = secrets.to_vec();
+    }
+    Ok(project)
 }
 
 /// Whether `wanted` is the present name or one of the former names of a project or environment.
