@@ -295,12 +295,24 @@ fn refused_target(
         let scope = (paths.scope)(caller, &resolved, &read, None)?;
         let found = caller.explain(&read, &scope);
         let verdict = caller.decide(&read, &scope);
-        if !found.allowed && keys.iter().any(|key| verdict.key_share(&target, key).is_none()) {
+        let unshared = Vec::from_iter(keys.iter().filter(|key| verdict.key_share(&target, key).is_none()));
+        if found.allowed || unshared.is_empty() {
+            continue;
+        }
+
+        // A denial of the whole secret is named first, because it also overrides the shares of its keys.
+        if !verdict.is_denied()
+            && let Some(denial) = unshared.iter().find_map(|key| caller.acl().key_denial(&target, key))
+        {
             return Ok(Some(Explanation {
-                reason: format!("it refers to {target}, and there {}", found.reason),
-                ..found
+                reason: format!("it refers to a key of {target}, and a rule denies the share of that key"),
+                decided_by: Some(denial.into()),
+                needed: found.needed,
+                ..Explanation::default()
             }));
         }
+        let reason = format!("it refers to {target}, and there {}", found.reason);
+        return Ok(Some(Explanation { reason, ..found }));
     }
     Ok(None)
 }

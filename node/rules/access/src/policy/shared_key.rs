@@ -46,6 +46,13 @@ impl Acl {
         (!self.denies(api_path, Operation::Read)).then_some(grant)
     }
 
+    /// Returns the rule that denies exactly this key. A broader `deny` does not count, because it could not
+    /// outrank the key's share.
+    pub fn key_denial(&self, api_path: &str, key: &str) -> Option<&Grant> {
+        let grant = self.find(&rule_path(api_path, key), Operation::Read)?;
+        (grant.pattern.is_exact() && grant.capabilities.denies()).then_some(grant)
+    }
+
     /// Returns the rule that names exactly this key.
     fn named_key(&self, api_path: &str, key: &str) -> Option<&Grant> {
         let right = Right::new(Operation::Read, rule_path(api_path, key));
