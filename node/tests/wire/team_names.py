@@ -228,6 +228,8 @@ def a_deny_on_a_shared_key_outlasts_renames() -> None:
     run("project member add -role=maintainer pump well-maintainer")
     deny("pump-maintainer", rule("sys/shared-keys/secret/data/well/prod/app#K", "deny"))
     equal(read("pump/prod/app", barred), 403, "a denied key")
+    decided = explain("secret/pump/prod/app", barred).get("decided_by") or {}
+    equal(decided.get("path"), "sys/shared-keys/secret/data/well/prod/app#K", "the rule that explain names")
 
     refused("project rename well/prod live", "only an administrator", boss)
     refused("project service add pump/prod api", "a policy denies you", barred)
@@ -258,6 +260,31 @@ def a_denied_maintainer_passes_nothing_on() -> None:
             refused(line, "a policy denies you", barred)
         run(f"project service add safe/dev own{number}", barred)
         run(f"project invite -role=developer safe colleague{number}", barred)
+
+
+def a_deny_stops_what_was_begun_before_it() -> None:
+    for project in "cellar", "attic":
+        run(f"project create {project}")
+    write("cellar/prod/db", KEY="wine")
+    barred, approver = member("cellar", "maintainer"), member("attic", "maintainer")
+    run("project member add -role=maintainer attic cellar-maintainer")
+    send("POST", "sys/projects/attic", {"approve_changes": ["prod"]})
+
+    invited = {"names": ["cousin"], "projects": ["cellar"], "role": "maintainer"}
+    code = {"code": send("POST", "sys/invitations", invited, barred)["data"]["invitations"][0]["code"]}
+    proposed = send("POST", "sys/projects/attic/shared/prod", {"path": "secret/cellar/prod/db#KEY", "reason": "a test"}, barred)["data"]["id"]
+
+    def link_works() -> bool:
+        return bool(request(NODE, "POST", "/v1/sys/invitation/lookup", code, token=None).status == 200)
+
+    for text in rule("secret/data/cellar/prod/db", "deny"), statement("Deny", "cellar/prod/db-*"):
+        deny("cellar-maintainer", text)
+        check(not link_works(), f"an invitation works despite {text}")
+        refused(f"access approve {proposed}", "a policy denies the requester", approver)
+
+    deny("cellar-maintainer", rule("secret/data/elsewhere", "deny"))
+    check(link_works(), "the invitation without the denial")
+    run(f"access approve {proposed}", approver)
 
 
 def a_restore_names_the_services_that_it_removes() -> None:
@@ -328,5 +355,6 @@ timed_access_records_shared_keys()
 a_released_name_leaves_a_list_of_reads_true()
 a_deny_on_a_shared_key_outlasts_renames()
 a_denied_maintainer_passes_nothing_on()
+a_deny_stops_what_was_begun_before_it()
 a_restore_names_the_services_that_it_removes()
 cache_rules_match_every_name()

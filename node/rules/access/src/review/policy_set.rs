@@ -6,7 +6,9 @@ use std::sync::Arc;
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Barrier, Context, Error, MountTable, View};
 
+use super::Review;
 use super::principal::Principal;
+use crate::identity::ResolvedEntity;
 use crate::memory::Meter;
 use crate::policy::acl::{TimedPolicy, check_size};
 use crate::policy::{Acl, Caller, CompiledPolicy, Named, Policy, RuleIndex, Subject, name, store};
@@ -21,6 +23,23 @@ pub struct PolicySet {
     /// The number of counted rules of each policy. It includes the policies that are not in `compiled`, because
     /// they still count towards a caller's limits.
     sizes: HashMap<String, usize>,
+}
+
+impl Review<'_> {
+    /// Returns a person as a caller: once for each of their known logins, and once with the entity's rights alone.
+    pub fn callers_of(&self, ctx: &Context<'_>, person: &Arc<ResolvedEntity>) -> Result<Vec<Caller>, Error> {
+        let mut principals = self.logins_of(ctx, person, &mut Vec::new())?;
+        principals.push(Principal::from_entity(Arc::clone(person)));
+
+        let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+        let mut policies = PolicySet::default();
+        let mut callers = Vec::new();
+        for principal in &principals {
+            policies.add_for(ctx, principal)?;
+            callers.push(policies.caller(ctx, principal, (self.mounts, &settings))?);
+        }
+        Ok(callers)
+    }
 }
 
 impl PolicySet {

@@ -58,10 +58,11 @@ impl Principal {
         }
     }
 
-    pub(super) fn from_entity(resolved: ResolvedEntity) -> Self {
+    pub(super) fn from_entity(resolved: impl Into<Arc<ResolvedEntity>>) -> Self {
+        let resolved = resolved.into();
         let own =
             Self::new(PrincipalKind::Entity, resolved.entity.name.clone(), resolved.entity.policies.clone());
-        Self { identity: Some(Arc::new(resolved)), ..own }
+        Self { identity: Some(resolved), ..own }
     }
 
     /// Returns the principal's own policies and those of its entity and groups.

@@ -2,7 +2,8 @@
 //! maker could create it again.
 
 use conclave_access::identity::{self, ResolvedEntity};
-use conclave_access::policy::{self, Acl, Right};
+use conclave_access::policy::iam::Origin;
+use conclave_access::policy::{self, Acl, Caller, Right};
 use conclave_access::review::lock_out;
 use conclave_access::token::{self, TokenEntry};
 use conclave_api::teams::{InvitationState, InvitationSummary};
@@ -13,8 +14,8 @@ use conclave_logins::{METHODS, invited};
 use conclave_proto::log::Txn;
 use conclave_system::invitation::{Invitation, Reset};
 
-use crate::project::Project;
 use crate::project::team::{self, Team};
+use crate::project::{PassedOn, Project, parse_role};
 
 /// The name of the administrators' role in invitations, and of their policy.
 pub const ADMINISTRATOR: &str = "administrator";
@@ -95,7 +96,7 @@ pub fn maker_state(
 
     require(ctx, txn, token::token_key(ctx.barrier, &invitation.token_hash))?;
     let has_token = token::find(ctx.view, ctx.barrier, &invitation.token_hash, ctx.now_ms)?.is_some();
-    let is_open = has_token && could_make(ctx, txn, &invitation.token, invitation)?;
+    let is_open = has_token && could_make(ctx, txn, mounts, &invitation.token, invitation)?;
     Ok(if is_open { InvitationState::Open } else { InvitationState::Suspended })
 }
 
@@ -109,6 +110,7 @@ pub fn outlasts_token(
 ) -> Result<bool, Error> {
     // Model the token of a new login. It keeps only the policies that the login method would give again.
     let mut next = invitation.token.clone();
+    next.parent = None;
     let mut given = vec![policy::name::ROOT.to_owned()];
     if let Some(origin) = &next.login
         && let Some(mount) = mounts.iter().find(|mount| mount.uuid() == origin.mount_uuid)
@@ -125,7 +127,7 @@ pub fn outlasts_token(
     }
 
     next.policies.retain(|name| given.contains(name));
-    could_make(ctx, txn, &next, invitation)
+    could_make(ctx, txn, mounts, &next, invitation)
 }
 
 /// Whether a token with this entry could create the invitation now. An invitation without sponsors needs an
@@ -133,25 +135,58 @@ pub fn outlasts_token(
 fn could_make(
     ctx: &Context<'_>,
     txn: &mut Txn,
+    mounts: &MountTable,
     entry: &TokenEntry,
     invitation: &Invitation,
 ) -> Result<bool, Error> {
     let Some(acl) = token::acl_of(ctx.view, ctx.barrier, ctx.now_ms, entry)? else { return Ok(false) };
     require(ctx, txn, policy::store::epoch_key())?;
+
     let mut policies = entry.policies.clone();
+    let mut person = None;
     if !entry.entity_id.is_empty() {
-        let person = ResolvedEntity::load(ctx.view, ctx.barrier, &entry.entity_id)?;
-        let Some(person) = person.filter(|person| person.entity.admits(entry.created_ms)) else {
+        let found = ResolvedEntity::load(ctx.view, ctx.barrier, &entry.entity_id)?;
+        let Some(found) = found.filter(|found| found.entity.admits(entry.created_ms)) else {
             return Ok(false);
         };
-        txn.preconditions.extend(person.preconditions);
-        policies.extend(person.policies);
+        txn.preconditions.extend(found.preconditions.iter().cloned());
+        policies.extend(found.policies.iter().cloned());
+        person = Some(found);
     }
 
-    let administers = || lock_out::administers(&acl, policies.iter().map(String::as_str));
-    let has_rights = rights(invitation).iter().all(|right| acl.holds(right));
-    let needs_administrator = invitation.sponsors.is_empty();
-    Ok(has_rights && (!needs_administrator || administers()))
+    if !rights(invitation).iter().all(|right| acl.holds(right)) {
+        return Ok(false);
+    }
+    if lock_out::administers(&acl, policies.iter().map(String::as_str)) {
+        return Ok(true);
+    }
+    if invitation.sponsors.is_empty() {
+        return Ok(false);
+    }
+
+    match token::caller_of(ctx, mounts, (entry, person.as_ref()), acl, Origin::default()) {
+        Ok(maker) => may_pass_on_role(ctx, mounts, &maker, invitation),
+        // An ancestor of the token has ended, and the token with it.
+        Err(Error::Denied) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether the maker is denied none of the secrets that the invited person would read.
+fn may_pass_on_role(
+    ctx: &Context<'_>,
+    mounts: &MountTable,
+    maker: &Caller,
+    invitation: &Invitation,
+) -> Result<bool, Error> {
+    for name in invitation.projects.keys() {
+        let Some(project) = Project::find(ctx, name)? else { return Ok(false) };
+        let passed = PassedOn::by_role(ctx, mounts, &project.value, parse_role(&invitation.role)?)?;
+        if passed.find_denied(ctx, mounts, maker)?.is_some() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Makes `txn` require that the record at `key` stays unchanged, or stays absent.

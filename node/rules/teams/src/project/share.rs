@@ -2,8 +2,11 @@
 //! References to that secret need such a share.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use conclave_access::identity::ResolvedEntity;
 use conclave_access::policy::{Right, shared_key};
+use conclave_access::review::Review;
 use conclave_api::teams::{OutgoingShare, ProposedShare, Role, SharedPaths};
 use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, Reply, format};
@@ -11,12 +14,13 @@ use conclave_kv::Location;
 use conclave_kv::proposal::RenamedKey;
 use conclave_kv::references::lacks_key;
 use conclave_kv::unguarded::is_unguarded;
+use conclave_logins::METHODS;
 use conclave_proto::log::Txn;
 use conclave_schema::Either;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Environment, Project, Shared};
-use super::{Share, Source, generated, lockout, policies, precedence, unshared};
+use super::{PassedOn, Share, Source, generated, lockout, policies, precedence, unshared};
 use crate::actor::Actor;
 use crate::draft::append_planned;
 
@@ -114,6 +118,31 @@ impl ShareChange {
         let mounts = MountTable::load(ctx.view, ctx.barrier)?;
         if let Some(present) = self.shared.follow(ctx, &mounts, self.source.as_ref())? {
             self.shared = present;
+        }
+        Ok(())
+    }
+
+    /// Checks at the approval that the requester may still pass the secret on, because an administrator may have
+    /// denied it to them since they asked.
+    pub(crate) fn check_requester(
+        &self,
+        ctx: &Context<'_>,
+        approver: &Actor<'_>,
+        requester: &Arc<ResolvedEntity>,
+    ) -> Result<(), Error> {
+        if self.removes || self.is_by_administrator {
+            return Ok(());
+        }
+
+        let passed = PassedOn::by_share(&self.shared);
+        let review = Review { acl: approver.acl(), mounts: approver.mounts, methods: METHODS };
+        for caller in review.callers_of(ctx, requester)? {
+            if let Some(path) = passed.find_denied(ctx, approver.mounts, &caller)? {
+                return Err(Error::refused(format!(
+                    "permission denied: a policy denies the requester secrets at {path}, so they cannot share it. Refuse the \
+                     request, or ask an administrator to change the policy"
+                )));
+            }
         }
         Ok(())
     }

@@ -255,12 +255,13 @@ pub fn decide(
     let step = Some(Step { by: name_of(actor), at_ms: ctx.now_ms, comment });
     match (verdict, request.is_pending(ctx.now_ms)) {
         (Verdict::Approve(rights), true) => {
-            let requester = approver::check(ctx, &mut txn, actor, &project, &request)?;
+            let requester = Arc::new(approver::check(ctx, &mut txn, actor, &project, &request)?);
             project.environment(&request.environment)?;
             request.maker.join(actor.caller.maker());
             request.decided = step;
             match (&mut proposal, &request.subject) {
                 (_, Subject::Share(change)) => {
+                    change.check_requester(ctx, actor, &requester)?;
                     let mut change = change.clone();
                     change.is_forced |= force;
                     let policies = requester.policies.iter().map(String::as_str);
@@ -283,7 +284,6 @@ pub fn decide(
                     warnings.extend(effects.warnings);
                 }
                 (None, _) => {
-                    let requester = Arc::new(requester);
                     precedence::check_approved_access(
                         ctx,
                         actor,
