@@ -9,6 +9,7 @@ import json
 import ssl
 import sys
 import tempfile
+import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -51,7 +52,8 @@ def join(product: Product, kind: Kind, probe: Probe) -> Visit:
 
 
 def oidc(product: Product, kind: Kind, probe: Probe) -> Visit:
-    url = f"https://{probe.address}"
+    # A failure is remembered for a second by its URL, and a probe may get the port of the one before it.
+    url = f"https://{probe.address}/{uuid.uuid4()}"
     message = product.write("auth/jwt/config", oidc_discovery_url=url, oidc_discovery_ca_pem=kind.trusted.read_text())
     yield lambda: message
 
