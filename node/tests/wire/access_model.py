@@ -343,11 +343,6 @@ class Model:
         allowed = not any(self.is_barred(actor, secret) or (is_denied and secret == "pay") for secret in secrets)
         return verdict(allowed, is_denied or holder_of(actor) in self.now.bars)
 
-    def _makes_credential(self, actor: str, place: str) -> Verdict:
-        if self.role(actor, place) < MAINTAINER:
-            return Verdict.REFUSE
-        return self._passes_on(actor, self._rights_in({parent_of(place)}))
-
     def set_role(self, actor: str, project: str, name: str, role: str) -> Verdict:
         found = verdict(self.role(actor, project) == MAINTAINER)
         if found == Verdict.ACCEPT and name in PEOPLE and ROLES.index(role) > self.role(name, project):
@@ -360,16 +355,19 @@ class Model:
 
     def add_service(self, actor: str, place: str, name: str) -> Verdict:
         self._decide(actor, Key("service", place, name), 1)
-        return self._makes_credential(actor, place)
+        if self.role(actor, place) < MAINTAINER:
+            return Verdict.REFUSE
+        return self._passes_on(actor, self._rights_in({parent_of(place)}))
 
     def remove_service(self, actor: str, place: str, name: str) -> Verdict:
         self._decide(actor, Key("service", place, name), NONE)
         return verdict(self.role(actor, place) == MAINTAINER)
 
     def rotate(self, actor: str, place: str, name: str, number: int) -> Verdict:
+        """The actor only retires the old credentials, so a deny is not in their way."""
         self.now.revoked |= {one for one in self.now.credentials if holder_of(one) == name}
         self.now.rotated[name] = self.last_rotated[name] = number
-        return self._makes_credential(actor, place)
+        return verdict(self.role(actor, place) == MAINTAINER)
 
     def set_team(self, actor: str, is_in: bool) -> Verdict:
         self._decide(actor, Key("team", TEAM, IN_TEAM), int(is_in))
