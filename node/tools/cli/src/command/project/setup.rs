@@ -107,7 +107,7 @@ async fn project(
         None => (given, args.env.as_deref()),
     };
 
-    // A service may list no project, but can ask for its own environment.
+    // The list of projects is empty for a service, so its project is taken from its own environment.
     if names.is_empty()
         && let Some(service) = api::own_service(client).await?
     {
