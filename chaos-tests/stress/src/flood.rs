@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytes::Bytes;
 use futures::future::join_all;
+use futures::{StreamExt as _, stream};
 use reqwest::Method;
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -15,6 +16,9 @@ use crate::client::{Client, MOUNT, User};
 const VALUE_BYTES: usize = 400_000;
 /// The pause after a failed request. Without it, the flood would spin where nothing listens.
 const PAUSE: Duration = Duration::from_millis(20);
+/// The connections on which a flood's values are replaced. The node may still hold the flood's own connections
+/// then, and twice that number would pass its limit for one address, which the modest user shares.
+const SHRINK_CONNECTIONS: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Load {
@@ -77,8 +81,11 @@ impl Flood {
     pub async fn shrink(self, url: &str, user: &User) -> anyhow::Result<()> {
         if self.load == Load::LargeWrites {
             let (client, body) = (Client::new(url, user)?, json!({"value": ""}));
-            let paths: Vec<String> = (0..self.connections).map(path).collect();
-            join_all(paths.iter().map(|path| client.put(path, &body))).await;
+            let replace = |number: usize| {
+                let (client, body) = (&client, &body);
+                async move { drop(client.put(&path(number), body).await) }
+            };
+            stream::iter(0..self.connections).for_each_concurrent(SHRINK_CONNECTIONS, replace).await;
         }
         Ok(())
     }
