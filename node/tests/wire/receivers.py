@@ -224,9 +224,12 @@ def main() -> None:
     check("must be a URL" in conclave("receiver", "add", "slack", "console_url=conclave.example:8200", code=2), "no scheme")
     failures_are_findings(url)
     hurry_the_failing_rotation()
-    all_get("This is a test", "secret/tls#past")
+    all_get("This is a test")
+    # A leader scans the secrets when the first chat is added, and then pauses for 1,000 times as long as the scan took.
+    # So the later chats are sure to be told only by the next leader, which has not scanned yet.
+    eventually(lambda: messages("slack", "secret/tls#past"), "the first chat is not told of secret/tls#past", PATIENCE_S)
     an_emergency_outlives_the_leader()
-    all_get("node-down", "No backups", "The receiver gone", "secret/rotation/key")
+    all_get("secret/tls#past", "node-down", "No backups", "The receiver gone", "secret/rotation/key")
     equal(len(messages("slack", "secret/tls#past")), 1, "messages about one finding, from two leaders")
     os.kill(NODES[1]["pid"], signal.SIGKILL)
     all_get("no-majority")
