@@ -16,8 +16,8 @@ use crate::client::{Client, MOUNT, User};
 const VALUE_BYTES: usize = 400_000;
 /// The pause after a failed request. Without it, the flood would spin where nothing listens.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The connections on which a flood's values are replaced. The node may still hold the flood's own connections
-/// then, and twice that number would pass its limit for one address, which the modest user shares.
+/// The number of connections that [`Flood::shrink`] uses. It is small because the node may still hold the flood's
+/// connections, and at its limit the node would also close those of the modest user, who has the same address.
 const SHRINK_CONNECTIONS: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,10 +81,7 @@ impl Flood {
     pub async fn shrink(self, url: &str, user: &User) -> anyhow::Result<()> {
         if self.load == Load::LargeWrites {
             let (client, body) = (Client::new(url, user)?, json!({"value": ""}));
-            let replace = |number: usize| {
-                let (client, body) = (&client, &body);
-                async move { drop(client.put(&path(number), body).await) }
-            };
+            let replace = async |number: usize| drop(client.put(&path(number), &body).await);
             stream::iter(0..self.connections).for_each_concurrent(SHRINK_CONNECTIONS, replace).await;
         }
         Ok(())
