@@ -2,6 +2,8 @@
 //!
 //! OCSP is asked about 100 serial numbers, whose signatures Conclave caches, and about 10,000, which are more
 //! than it caches.
+//!
+//! A mount caches 4,096 signatures for a minute. A cached answer is about as fast as a KV read.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

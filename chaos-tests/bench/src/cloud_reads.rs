@@ -2,6 +2,9 @@
 //!
 //! The load reads 10,000 secrets. Each request to AWS's API has a signature of its own, made before its turn.
 //! One folder is then filled, to time all pages of `ListSecrets` against one LIST of the same names.
+//!
+//! The first page costs one LIST. AWS allows 100 secrets in a page, so the other pages follow one another.
+//! They read each secret's metadata again, check the permissions and describe it, which a LIST does not.
 
 use std::time::{Duration, Instant};
 

@@ -2,6 +2,14 @@
 //!
 //! The user and system time of a turn of four seconds is divided by its requests, and the median of three
 //! turns is shown. The kernel's own threads, such as the file system's journal, are not counted.
+//!
+//! A write costs about as much as four reads, since all three nodes apply it on the same cores, and a
+//! follower's read may have to wait for it.
+//!
+//! No single function dominates the profile: without the audit log, none has more than 6 % of a read or 9 %
+//! of a write, and the kernel has 40 % of either. Most of a read is spent in the API's threads, and about
+//! half of a write in Raft's. Larger thread caches in jemalloc gain nothing. Huge pages gain little and cost
+//! more memory, so they are off.
 
 use std::time::Duration;
 

@@ -6,6 +6,8 @@
 //! The node has the default audit device, and no TLS. For the console, the requests of its first page are
 //! sent once, and the growth of the audit log is multiplied by how often the console sends them in an hour of
 //! constant changes. At the end, one person maintains all projects, and each project gets its previews.
+//!
+//! The time of a rename grows with the number of policies.
 
 mod setup;
 
