@@ -1,5 +1,8 @@
 //! Counts the elections during the rests between episodes, when no fault is injected. The leader is healthy then, so
 //! every such election is unnecessary.
+//!
+//! A silent leader is replaced also if it only waits for a processor, so the report gives the machine's load
+//! at each such election.
 
 use std::fmt::Write as _;
 use std::time::Duration;

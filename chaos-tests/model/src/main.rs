@@ -2,7 +2,7 @@
 //!
 //! The events are messages, losses, timeouts, restarts with other settings, and operators' requests. Any time
 //! may pass between a decision and its action. `make test` runs the small bounds. One test puts in each
-//! design mistake of `chaos-tests/PLANTED.md`, and expects it to break its invariant.
+//! design mistake of `proto/faults/src/bugs.rs`, and expects it to break its invariant.
 //!
 //! The model has no snapshots, joint configurations, joining nodes, failing disks or earlier releases. It
 //! does not check the driver, the measurements, or which callers are admitted. Its surveys take no time, its

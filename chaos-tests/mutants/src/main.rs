@@ -1,6 +1,10 @@
 //! `make chaos-mutants`: a server with one planted bug at a time, and whether the tests and chaos notice.
 //!
 //! A harness that misses a known bug would miss unknown ones too.
+//!
+//! `ways.rs` lists the checks of each bug, and each must pass without it. A test catches the bug if it then
+//! fails. Chaos, a drill or the simulation catches it only if one of the bug's own checkers reports a
+//! violation. Another checker's violation, an undecided case and a run that breaks off do not count.
 
 mod check;
 mod process;

@@ -7,16 +7,22 @@ const { values, positionals } = parseArgs({
   options: {
     // Serves `dist/` in front of the nodes, in place of the console that the program has in it.
     proxy: { type: "boolean", default: false },
+    // Times loading, scrolling and filtering, in place of the journeys.
     measure: { type: "boolean", default: false },
+    // Only the journeys of `make test-external`.
     daily: { type: "boolean", default: false },
+    // A pattern that selects journeys by name.
     only: { type: "string", default: "" },
     nodes: { type: "string", default: "3" },
     // Seconds that a step may take.
     patience: { type: "string", default: "30" },
+    // A folder that keeps a picture of every screen.
     screenshots: { type: "string" },
     // Rewrites the README's picture, in place of checking that it is current.
     "write-picture": { type: "boolean", default: false },
+    // The first of the nodes' ports, if they are to be fixed.
     "base-port": { type: "string", default: "0" },
+    // The server's program, without which the database journey is skipped.
     valkey: { type: "string", default: "" },
   },
 });

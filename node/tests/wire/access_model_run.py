@@ -1,4 +1,16 @@
-"""Random people do random things. After each step, every credential tries every secret, and `access_model.py` says who may. It needs a new cluster."""
+"""Random people do random things. After each step, every credential tries every secret, and `access_model.py` says who may. It needs a new cluster.
+
+People grant, share, rename, restore and leave. These must agree with the model:
+
+- reads by every credential, at the four APIs and the agent's proxy. Where nothing should have changed, one of them is enough;
+- `policy explain`, capabilities and `access who`. An answer that should be unchanged is checked at every seventh step;
+- `audit query` and a request's list of reads, which must have exactly the secrets that were read;
+- `conclave run`, which must start each service unless the step has warned of that;
+- reports, which may omit nothing of a leaver, and nobody who gains access.
+
+The model has no rotations of secrets, copies, quotas, audit filters or node failures.
+A failure prints its steps: pass them to `--replay FILE`, and delete lines to find those that matter.
+"""
 
 import argparse
 import ast

@@ -2,6 +2,9 @@
 
 A command ends at its closing quote, or else with its clause. One in quotes that has no arguments may be a mere name, such as 'conclave kv edit'.
 With the argument `list`, all commands are printed.
+
+So in a message, put a command in quotes or at the end of a clause, and write placeholders in capitals. Only a quoted command without interpolated
+values may omit required arguments. If this script cannot follow a command, write it out, or name a test that runs it in `EXCEPTIONS`.
 """
 
 import os

@@ -1,6 +1,14 @@
 """The Helm chart, the image and the Compose example on real pods. It needs root.
 
 By hand, with any build and some of the scenarios: `CONCLAVE=target/release/conclave target/venv/bin/python node/tests/wire/in_pods.py serving`
+
+install              the time from `helm install` to the first secret
+serving              a deleted pod, a rolling upgrade and scaling under a working client; the sync, CSI and a sidecar
+fitting, non_voters  the chart's options, such as a given certificate
+losses               a partition at the first start, and emptied volumes
+image, compose       the image's entry point, and the Compose example
+
+Add `ipv6` for a Kubernetes without IPv4.
 """
 
 import json

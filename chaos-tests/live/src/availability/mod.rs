@@ -1,5 +1,12 @@
 //! Judges availability during faults. At each node, *modest clients* read, write and log in at a low rate and never retry.
 //! Each request must succeed within a time limit that depends on the faults that were in effect meanwhile.
+//!
+//! Each fault declares what it does to nodes and links, and that holds from its start until the cluster has
+//! healed. Syncs of the data and of the audit log add up. A throttled node adds what a second's work takes
+//! longer there.
+//!
+//! Slow, hung and frozen disks, long and cut links, throttles and floods kill nothing. They last for at least
+//! 10 s, and need no special build.
 
 pub mod stalls;
 mod verdict;

@@ -1,5 +1,8 @@
 //! Clients that make credentials, withdraw them and try them, at all nodes and also during restores. Each judges the answers
 //! itself: a credential never works after its withdrawal was acknowledged, and works until then.
+//!
+//! Most withdrawals happen during a restore. They are revocations of tokens, secret IDs and access keys, new
+//! passwords, and offboardings.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -6,6 +6,10 @@
 //! every write passes: [`Trigger`] lists them, `trigger.rs` performs them. A point counts as hit
 //! only if the process ended there by itself, or stood still there and its disk then lost what was
 //! not synced. Points are armed while servers run, so that a crash costs one restart.
+//!
+//! The two ways alternate. Depending on the seed, the file system's journal or some files reach the disk
+//! before a power cut. Afterwards the run checks the clients' answers, the data that the nodes serve, and
+//! whether their states are equal.
 
 mod epilogue;
 mod hits;

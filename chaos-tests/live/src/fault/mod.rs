@@ -2,6 +2,10 @@
 //!
 //! A fault reports whether it happened as meant. One that did not (the node to be paused did not
 //! lead, not one packet met the cut) is made and healed like any other, but not counted.
+//!
+//! Faults that destroy a node's only copy of a write (`damage`, `rollback`, `wipe`) hit only a minority. For
+//! all nodes there is `restore-elsewhere`, and a table test harms each file of a single node. Clocks that are
+//! all wrong by less than three days are believed, so the smaller clock faults hit one node.
 
 mod agent;
 mod churn;

@@ -10,6 +10,9 @@
 //! number of a run is a fencing token: a new run stops the one before it. So there is no lock that would have
 //! to expire after a client was killed.
 //!
+//! An item is never here without its entry. So a later run skips what is unchanged, and removes what is gone at
+//! the source.
+//!
 //! A write by an ordinary route that is already on its way can still arrive after a new run has begun.
 //!
 //! Some items, such as users, stay deleted after a restore while their entries come back. So a restore keeps
