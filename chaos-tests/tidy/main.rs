@@ -6,6 +6,7 @@
 //! does.
 
 mod advisories;
+mod budgets;
 mod cycles;
 mod edges;
 mod faults;
