@@ -86,8 +86,11 @@ services:
       agent: {condition: service_healthy}
 
 volumes:
+  # For the nodes: the seal key, and the first password and credentials.
   keys:
+  # For the agent: the application's login, and the cluster's CA.
   credentials:
+  # Each node's data, encrypted.
   n1:
   n2:
   n3:

@@ -1,6 +1,19 @@
 #!/usr/bin/dumb-init /bin/sh
 # The image's entry point. It takes the arguments and variables of Vault's and OpenBao's images.
 # dumb-init is process 1: it passes signals on, and reaps what the agent's commands leave behind.
+#
+# The default command is `server -dev`. A subcommand needs no name of the program before it, and any other command runs as it is.
+# `server` reads the folder `config` of /conclave, /vault and /openbao. `vault server` reads only what its flags name.
+#
+#   VAULT_LOCAL_CONFIG         a configuration in JSON; also as CONCLAVE_LOCAL_CONFIG
+#   VAULT_DEV_ROOT_TOKEN_ID    the root token of -dev
+#   VAULT_DEV_LISTEN_ADDRESS   where -dev listens; 0.0.0.0:8200, unless the command starts with the program's name
+#   VAULT_REDIRECT_INTERFACE   the network interface whose address goes into api_addr
+#   VAULT_CLUSTER_INTERFACE    the same for cluster_addr
+#   SKIP_CHOWN                 if started as root, leave the folders' owners as they are
+#   SSL_CERT_FILE              CA certificates in place of Mozilla's
+#
+# Each VAULT_ variable may also begin with BAO_.
 # shellcheck shell=busybox
 set -eu
 

@@ -1,5 +1,17 @@
 # `conclave agent kubernetes-csi`: the provider "conclave" for the Secrets Store CSI driver, on each node.
 # `make image` makes the image. The chart (deploy/helm/conclave) has this as an option, for a cluster that it runs.
+#
+# A class of Vault's provider works with `provider: conclave`, and without vaultNamespace. Its parameter `audience` must
+# be that of the role. As in Vault's provider, a filePermission needs its leading zero: 400 is decimal, and gives the
+# mode 0620. Do not use secretObjects with leases, which gives one pod's lease to all pods: use the sync.
+#
+# Each volume has its own login and leases. They are renewed while the pod runs, and revoked about a minute after it has
+# stopped. If the provider may not get pods, it renews for a day after the driver's last call. With -cache, as in the
+# chart, they survive a restart of the provider. A new pod can then start during an outage if its volume has only KV
+# secrets that its service account has had on this machine. Problems are reported in the provider's log, and by Events
+# of the pod.
+#
+# With 1,000 volumes, the provider needs about 80 MiB (node/tests/wire/many_volumes.py).
 apiVersion: v1
 kind: ServiceAccount
 metadata:

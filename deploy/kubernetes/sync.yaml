@@ -1,5 +1,24 @@
 # `conclave agent kubernetes-sync`: Secrets of this namespace that are kept equal to secrets of Conclave.
 # `make image` makes the image. The chart (deploy/helm/conclave) has this as an option, for a cluster that it runs.
+#
+# The settings of agent.hcl, beside those of every agent:
+#
+#   kubernetes_secret "NAME"
+#     path, data     a secret whose fields are all copied, and templates for further keys
+#     type           of the Secret; by default Opaque
+#     namespace      of the Secret; by default the sync's own
+#     restart        Deployments, StatefulSets and DaemonSets that get a rolling restart when the values change
+#     owner          such as deployment/web: Kubernetes deletes the Secret with it
+#   kubernetes
+#     login_as       { service_account = ..., audience = ... }: the sync requests a token of this account for each login,
+#                    so the application needs no rights in Kubernetes
+#     state_secret   keeps the token and the leases for the sync's next pod. Permission to read it gives that token
+#     prune          true deletes a Secret when its block is removed, or when its path is deleted while the sync runs
+#     host, ca_cert, token_path   of Kubernetes's API, for a sync outside a pod. Its own namespace is then `default`
+#
+# Certificates are replaced after two thirds of their lifetime. The sync never touches a Secret that lacks its label. It
+# leaves out keys with other characters than letters, digits, "-", "_" and ".". A workload that is paused, or has the
+# strategy OnDelete or a partition, keeps the old values. Events report all of these.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

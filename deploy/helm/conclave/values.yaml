@@ -1,6 +1,7 @@
-# The manual explains these: node/docs/operating/kubernetes.md. values.schema.json refuses all other keys.
+# The chart's values. values.schema.json refuses all other keys. The manual has the steps: node/docs/operating/kubernetes.md.
 
 # For the `condition` of a chart that depends on this one. Nothing else reads it.
+# A second cluster in one release needs an alias and a nameOverride.
 enabled: true
 # Set these two before the first install only: under another name, the pods get new volumes and found a new cluster.
 # In place of `conclave` in names and in the label app.kubernetes.io/name:
@@ -17,15 +18,22 @@ image:
   tag: ""
   pullPolicy: IfNotPresent
   # Names of Secrets.
+  # They must exist beforehand, because the hook runs before Helm creates a parent chart's objects.
   pullSecrets: []
 
 # 1, 3, 5 or 7. Change it by `helm upgrade`, which removes members before their pods go. `kubectl scale` does not.
+# The hook does that with the role scale-down, so keep that role. It refuses if a pod that is to stay does not serve. If
+# it fails halfway, upgrade again, or delete the pods that were to go, and they return as members. Volumes stay until
+# you delete their claims. A new pod joins as a voter, even after a switch of sites.
 replicas: 3
 # Their pods run only in these zones (the label topology.kubernetes.io/zone), and tell the cluster in which.
 # More than one needs Kubernetes 1.35. Empty: anywhere, and the nodes have no zone.
 zones: []
 
 # More nodes, which serve everything and do not vote: near far clients, or as a second site.
+# They are a second StatefulSet, NAME-non-voter, behind the same Service. Its pods keep their names when they get the
+# votes, and `helm upgrade` then refuses to remove them. A second site lists one zone, since a promotion goes to one.
+# One disruption budget covers both sets: while any pod is down, no other can be evicted.
 nonVoters:
   # 0 to 7.
   replicas: 0
@@ -33,18 +41,23 @@ nonVoters:
   zones: []
 
 # What unseals the nodes. By default, a random key in the Secret NAME-seal, which is drawn once and never deleted.
+# A hook draws it, so `helm template`, Argo CD and Flux never make another. If the Secret is gone and a cluster was
+# founded, the hook fails.
 seal:
   # A Secret of yours instead, with 32 bytes (raw, hex or base64) as its field `key`.
   existingSecret: ""
   # A KMS instead: `seal` blocks in HCL. They land in a ConfigMap, so pass credentials by extraEnv or by the service account.
   kms: ""
   # Use the key beside the KMS, for example while you move from one to the other.
+  # A running cluster needs that until `conclave operator seals add` has added the KMS.
   keepKey: false
 
 # Requests that the new cluster runs once, after it has set up the administrator's login and a KV engine at secret/.
 # They land in a ConfigMap, so put no secrets here. Changing them later has no effect. For example:
 #   - path: sys/policies/acl/shop
 #     data: {policy: 'path "secret/data/shop" { capabilities = ["read"] }'}
+# If one fails, `conclave status` gives its name in the rendered configuration: correct it, upgrade, and delete the
+# pods.
 initialize: []
 
 storage:
@@ -76,6 +89,8 @@ service:
   type: ClusterIP
   annotations: {}
   # As in a Service. Empty: Kubernetes' default.
+  # Local as externalTrafficPolicy keeps the clients' addresses. The nodes listen on IPv4 and IPv6: for both, set
+  # ipFamilyPolicy to PreferDualStack.
   loadBalancerSourceRanges: []
   loadBalancerClass: ""
   externalTrafficPolicy: ""
@@ -90,6 +105,7 @@ tls:
   # A Secret with tls.crt and tls.key, such as cert-manager makes. A renewal needs no restart.
   existingSecret: ""
   # The Service's port for it. If that is 8200, the certificate of the cluster's CA moves to 8202.
+  # Pods serve yours on 8443, and the cluster's on 8200.
   port: 8200
 
 ingress:
@@ -107,6 +123,7 @@ trustedProxies: []
 networkPolicy:
   enabled: true
   # Who may reach the API, as the `from` of a NetworkPolicy. Empty: everybody. Only the nodes ever reach the cluster port.
+  # If you set this, include the Ingress controller.
   clients: []
 
 # For the Prometheus operator. Without its custom resources in the cluster, the chart makes none of these.
@@ -147,7 +164,8 @@ sync:
 
 # The Job that runs before each install, upgrade and rollback.
 hook:
-  # Empty: small requests, and a small limit of each kind that the servers have, since a quota demands these of every pod.
+  # Empty: small requests, and a small limit of each kind that the servers have, since a quota demands these of every pod:
+  # 500m of CPU, 256Mi of memory, 128Mi of ephemeral storage.
   resources: {}
   # These win over the two below.
   podAnnotations: {}
@@ -157,7 +175,7 @@ hook:
 podAnnotations: {}
 podLabels: {}
 
-# The rest is about the servers' pods.
+# The rest is about the servers' pods. A pod is ready while it serves, and alive while it answers, also sealed or without a majority.
 logLevel: info
 # More configuration, in HCL.
 extraConfig: ""

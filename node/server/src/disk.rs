@@ -1,4 +1,10 @@
 //! How many bytes and inodes a disk of the node has left, and for how long that will last.
+//!
+//! The trend is that of the last day, and needs an hour of uptime.
+//!
+//! Beside the state, a data directory needs room for Raft's log: up to half the state's size, and at a leader twice
+//! that size while a node catches up. A snapshot's files and the state before a restore each take up to the state's
+//! size again.
 
 use std::collections::VecDeque;
 use std::path::Path;

@@ -4,6 +4,13 @@
 //! webpki verifies signatures. Its own path search is not used: it follows the rules of the
 //! public web, cannot be configured, and knows neither the limits of a trusted authority nor most kinds of
 //! name constraints.
+//!
+//! One valid path is enough, so cross-signed, spare and expired certificates may come in any order. A trusted
+//! certificate that is no authority vouches only for itself, and its own signature is not checked. Version 1 is
+//! accepted for roots, for clients, and where no name is checked, but not for intermediates.
+//!
+//! Key usages, names, basic and name constraints, CRL locations and the extensions about policies may be critical. Any
+//! other critical extension is refused.
 
 use std::collections::VecDeque;
 

@@ -1,7 +1,7 @@
 //! Checks the limits that the certificates of a path impose (RFC 5280, 6.1). The limits in the trusted
 //! authority's certificate apply like those of an intermediate.
 //!
-//! Where Go and OpenSSL disagree, `node/docs/reference/tls.md` has the choice and its reason.
+//! Where Go and OpenSSL disagree, `proto/tls/tests/chains/main.rs` has the choice and its reason.
 
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;

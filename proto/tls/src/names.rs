@@ -1,5 +1,21 @@
 //! Name constraints (RFC 5280, 4.2.1.10). An authority's constraints apply to every certificate below it,
 //! whether they are marked critical or not.
+//!
+//! A constraint binds the `subjectAltName`, the subject, and the e-mail addresses in the subject. The subject of an
+//! intermediate is exempt if it is that of its issuer. Case counts only before the `@` of an address, and outside
+//! ASCII.
+//!
+//! | kind | constraint | covers |
+//! |---|---|---|
+//! | DNS | `shop.example` | that host and all below it; as an exclusion, also `*.example` |
+//! | URI, e-mail | `shop.example` | that host; as an exclusion, also all below it |
+//! | DNS, URI, e-mail | `.shop.example` | only the hosts below it |
+//! | e-mail | `ann@shop.example` | that mailbox |
+//! | IP | `10.0.0.0/8` | that network. If only IPv4 networks are permitted, no IPv6 address is |
+//! | directory | `O=Shop` | names that begin so |
+//!
+//! A name that cannot be compared, such as an IPv4 address written as IPv6 or a Windows principal, is refused if its
+//! kind is constrained.
 
 use std::fmt;
 use std::net::IpAddr;

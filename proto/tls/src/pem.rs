@@ -1,4 +1,8 @@
 //! Reads certificates and private keys from PEM texts and files. No error message quotes their contents.
+//!
+//! Files may have CRLF, byte order marks, indentation, and text or keys between the certificates. They may be in UTF-16
+//! with a byte order mark, or joined without a newline. Fields of the API take neither indentation nor encrypted keys.
+//! DER and `TRUSTED CERTIFICATE` must be converted, as by `openssl x509`.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,11 @@
 //! Verifies servers and clients in a handshake. In every mode, the peer must prove that it has the key of its certificate.
+//!
+//! A connection that names a CA is verified against it, whatever turns that off: PostgreSQL's `sslmode`, MySQL's `tls=`
+//! and `tls_skip_verify`, Redis' `insecure_tls` or missing `tls`, and MongoDB's `tlsInsecure` and
+//! `tlsAllowInvalidCertificates`. For MySQL, `tls_server_name` does the same. The Kubernetes login accepts a CA with
+//! plain HTTP on loopback, because it requires the setting. Stored settings that break this rule keep working, and
+//! their other fields can be changed. The rule applies once the address, the CA or the setting that turns it off
+//! changes.
 
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};

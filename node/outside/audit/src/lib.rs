@@ -12,8 +12,8 @@
 //! Once a device has been busy for longer than its limit, no request waits for it until it makes progress.
 //!
 //! The API restricts file devices because of CVE-2025-6000, in which an audit device wrote an executable
-//! file. There is no `stdout` device, because the program's log goes there: a reader that stops reading would
-//! block every thread that logs.
+//! file. A device on `stdout` shares it with the program's log, so a reader that stops reading blocks every
+//! thread that logs.
 
 mod activity;
 mod device;

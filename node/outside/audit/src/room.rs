@@ -7,6 +7,9 @@
 //! The room is measured every second, after a quarter of the remaining room is written, and after a failed
 //! write. The `retention` record then has `"reason":"disk-space"`. On a full disk it is written after the
 //! deletion, so a crash between the two leaves a log that `verify` reports as cut.
+//!
+//! A log gives way when less than a sixteenth of the disk, at most 256 MiB, is free, or shortly before clients' writes
+//! would be refused. It shrinks to 1/64 of the disk or 16 MiB, whichever is less, and to 128 KiB on a full disk.
 
 use std::io;
 use std::path::PathBuf;

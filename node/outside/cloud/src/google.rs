@@ -1,4 +1,7 @@
 //! Google Cloud's access tokens, from its Application Default Credentials: a credentials file, or the metadata server.
+//!
+//! A file is a `service_account`, an `authorized_user`, an `external_account` with its token in a file, or an
+//! `impersonated_service_account` of one of these.
 
 use std::path::PathBuf;
 

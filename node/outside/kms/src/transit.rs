@@ -1,4 +1,6 @@
 //! A key of the transit engine of Vault, OpenBao or another Conclave.
+//!
+//! The token is renewed every minute, or after a third of a shorter lifetime. A token in a file is read for each call.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,6 @@
 //! The configuration's section `[backup]`: a backup schedule, with the same field names as in the API.
+//!
+//! The API shows this schedule as `config-file`, and cannot change it.
 
 use std::convert::Infallible;
 
@@ -44,12 +46,14 @@ settings! {
     /// Number of backups to keep; older ones are deleted after a new one was verified [default: 1].
     retain: "backup-retain", "CONCLAVE_BACKUP_RETAIN";
     /// Directory to write backups to, or the key prefix in a bucket.
+    ///
+    /// A directory on the disk of data_dir is lost with that disk.
     path_prefix: "backup-path-prefix", "CONCLAVE_BACKUP_PATH_PREFIX";
     /// Prefix of the file names [default: vault-snapshot].
     file_prefix: "backup-file-prefix", "CONCLAVE_BACKUP_FILE_PREFIX";
     /// Where backups are written: local, or aws-s3 for any S3-compatible store.
     storage_type: "backup-storage-type", "CONCLAVE_BACKUP_STORAGE_TYPE";
-    /// Maximum total size of all backups in the directory, in bytes [default: no limit].
+    /// Maximum total size of the backups with this file prefix, in bytes; a backup beyond it fails [default: no limit].
     local_max_space: "backup-local-max-space", "CONCLAVE_BACKUP_LOCAL_MAX_SPACE";
     /// Bucket to write backups to.
     aws_s3_bucket: "backup-aws-s3-bucket", "CONCLAVE_BACKUP_AWS_S3_BUCKET";

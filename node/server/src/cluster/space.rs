@@ -4,6 +4,15 @@
 //! with the most headroom decides, so that one small disk stops no client. A writer can fill a disk between
 //! two reports, so each report is turned into a limit on the bytes that may be appended to the log from then
 //! on.
+//!
+//! The headroom leaves out 48 MiB, unflushed writes, and room for compactions, which is the size of the data up to 1
+//! GiB. The reserves are smaller on a disk below 256 MiB. The *margin* is a sixteenth of the disk, from 32 to 256 MiB.
+//!
+//! - With less headroom than the margin, writes above 64 KiB are refused. So are all new data and logins of a client
+//!   that has recently written over 1/32 of the margin to that mount.
+//! - Without headroom, all new data in secrets engines is refused too, except credentials that they issue.
+//!
+//! If only a minority is full, those nodes report `disk_full`, and exit when a write fails.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

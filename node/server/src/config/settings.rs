@@ -211,6 +211,9 @@ pub(super) struct Settings {
     #[arg(long, env = "CONCLAVE_ENTRIES_KEPT")]
     pub entries_kept: Option<u64>,
     /// Memory that the caches share, in MiB; at least 16 [default: 256].
+    ///
+    /// It is no hard limit. A quarter is for policies, entities and groups, which suffices for about 300,000 policy
+    /// rules in use.
     #[arg(long, env = "CONCLAVE_CACHE_MIB")]
     pub cache_mib: Option<usize>,
     /// Memory for RocksDB's block cache, in MiB [default: a quarter of `cache_mib`].
@@ -227,6 +230,9 @@ pub(super) struct Settings {
     pub audit_dir: Option<PathBuf>,
     /// More directories in which `audit enable` may name a file by its whole path [default: those that exist of
     /// /vault/logs, /vault/audit and /var/log/vault, and of the same for openbao and conclave].
+    ///
+    /// Each node needs its own. `audit query` searches one only while a device writes there. A file with Vault's
+    /// records is renamed to before-TIME-NAME, so choose another name while Vault writes to it.
     #[arg(long, env = "CONCLAVE_AUDIT_EXTRA_DIRS", value_delimiter = ',')]
     pub audit_extra_dirs: Option<Vec<String>>,
     /// Audit log file name (in --audit-dir). Requests fail if it cannot be written. Configure other audit

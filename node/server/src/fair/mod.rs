@@ -6,6 +6,17 @@
 //!
 //! `flows.rs` decides who is next, `queue.rs` decides who is refused, and `heavy.rs` remembers the callers
 //! that were throttled, for operators.
+//!
+//! Small reads, `sys/health` and traffic between nodes are never queued. A body that takes more than half a second to
+//! arrive stops counting when another caller waits, so slow senders hold up nobody. A request that is larger than a
+//! caller's limit counts as that limit. A full queue refuses the caller with the most queued work.
+//!
+//! The queues do not cover everything:
+//!
+//! - A flood from a user's own address can delay that user's first login at a node.
+//! - A large request that is signed with an access key counts by address and key until it is read.
+//! - TLS handshakes, requests to other servers, and answers that a client does not fetch are not divided by caller.
+//! - HTTP/2 takes in 256 KiB of a body for each round trip.
 
 mod caller;
 mod flows;

@@ -3,6 +3,10 @@
 //! The entry is the listed address at which the node finds itself. It is kept in a file, because a member
 //! needs it before it can answer requests. Only an empty node creates that file, so a member that joined
 //! under its host name keeps that address.
+//!
+//! The entry gives `api_addr` and a name in the certificate. Its host also gives `cluster_addr`, unless the cluster
+//! port is bound to one address. A list of one entry counts only with `initialize` or `founding`, because it may name a
+//! load balancer. A loopback address counts only if the list has several entries, and all are loopback addresses.
 
 use std::io;
 

@@ -3,6 +3,11 @@
 //!
 //! The ballast is released piece by piece, because whatever fills the disk may take each piece too. The last
 //! third is released only to let the node or an offline command start.
+//!
+//! The file `ballast` has 48 to 256 MiB. It does not help on ZFS, which cannot allocate space ahead. `ballast-inodes`
+//! has 384 files, and a node with fewer than 192 free inodes has no headroom. While a node cannot create files, it
+//! postpones its flushes and snapshots. It stops only if several MiB are written meanwhile, or if the failure begins
+//! during a flush or a compaction.
 
 use std::fs::{self, File};
 use std::io;

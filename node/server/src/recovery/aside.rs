@@ -1,4 +1,7 @@
 //! The folders of a data directory that hold data which the node has set aside. Each name is a prefix and a time.
+//!
+//! Data that is only outdated is deleted once the node has caught up. Of damaged data, the two newest folders stay. In
+//! folders with an earlier release's prefix, such as `diverged-`, revocations are only listed and not repeated.
 
 use std::io;
 use std::path::Path;

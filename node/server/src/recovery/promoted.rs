@@ -1,5 +1,8 @@
 //! Settles a promotion or a recovery: one transaction prepares the state for the case that another history has
 //! gone on, or still does.
+//!
+//! After a promotion the CRLs are signed again, with a higher number, and watchers get `conclave/list-again`. If two
+//! zones were promoted, a watcher that moves between them may not, and must be restarted.
 
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::hold::{Hold, Scope};

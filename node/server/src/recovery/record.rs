@@ -1,4 +1,6 @@
 //! The record of the recoveries that a data directory has had ([`crate::recovery::command::recover`]).
+//!
+//! It is `recoveries.jsonl`. The audit log has no record of such a recovery.
 
 use std::io::Write as _;
 use std::path::Path;

@@ -1,5 +1,13 @@
 //! `service_registration "kubernetes"`: keeps labels on this node's pod that show its state. Services select
 //! pods by them.
+//!
+//! The labels are `vault-initialized`, `vault-sealed` and `vault-version`, as in `sys/health` but with `-` for `+`,
+//! `vault-active`, which is true at an unsealed leader, and `vault-perf-standby`, which is always false. Each also
+//! exists with `openbao-`. A node that stops labels its pod as sealed and not active.
+//!
+//! The pod is `pod_name` in `namespace`, or `VAULT_K8S_POD_NAME` in `VAULT_K8S_NAMESPACE`, or else the host's name in
+//! the namespace of the service account. That account must be allowed to `patch` pods. If the labels cannot be set, the
+//! node logs why, serves as usual, and retries.
 
 use std::time::Duration;
 

@@ -1,5 +1,12 @@
 //! Maintains a member's data directory: restores what was deleted by accident, and frees the space of deleted
 //! data.
+//!
+//! If the `*.log` files are deleted, a running node saves their data again. It cannot repair an emptied `*.sst` file.
+//! After a clean stop or a minute without writes, deleting them loses nothing, unless the disk was too full to flush.
+//! After a crash the node must heal from the others, unless the files are put back. A copy of a running node's files
+//! either has every earlier write, or is refused as damaged.
+//!
+//! Files are compacted within seconds if a purge frees a tenth of the data, or a hundredth while space is short.
 
 use std::sync::Arc;
 use std::time::Duration;

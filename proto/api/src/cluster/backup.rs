@@ -13,11 +13,13 @@ pub struct BackupScheduleStatus {
     pub snapshot_node: String,
     pub last_snapshot_start: String,
     pub last_snapshot_end: String,
+    /// Where the last good backup is. A `file://` URL is a file on `last_snapshot_node`.
     pub last_snapshot_url: String,
     pub last_snapshot_node: String,
     /// The size of the last backup, in bytes.
     pub last_snapshot_size: u64,
     pub last_snapshot_index: u64,
+    /// The current failure. Empty if the last backup was good.
     pub last_snapshot_error: String,
     pub last_snapshot_error_node: String,
     pub failing_since: String,

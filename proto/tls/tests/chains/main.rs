@@ -1,4 +1,41 @@
 //! Path validation: chosen chains with their errors, and random ones beside OpenSSL and OpenBao.
+//!
+//! Where OpenSSL 3.0 and OpenBao 2.7 disagree:
+//!
+//! | case | Conclave | as | reason |
+//! |---|---|---|---|
+//! | a path length that holds only if self-issued intermediates do not count | refuses | OpenBao | A role admits no more after a move. RFC 5280 would accept. |
+//! | a wildcard that covers an excluded host; a URI or mailbox below an excluded host | refuses | OpenBao | An exclusion is read widely. |
+//! | a URI or mailbox below a permitted host that has no leading dot | refuses | OpenSSL | RFC 5280 says so. Permit `.shop.example` too. |
+//! | a subject or directory name outside the constraints | refuses | OpenSSL | Roles match on the subject. |
+//! | only `anyExtendedKeyUsage`; a peer's key usage without `digitalSignature`; a common name outside the DNS constraints | accepts | OpenBao | These keep working after a move. |
+//! | critical constraints on directory names or other kinds; a name such as `urn:x` below constraints on other kinds | accepts | OpenSSL | RFC 5280 allows them. OpenBao refuses such a path, so the row above does not apply to it. |
+//! | a malformed certificate that the peer sends, and no path needs | refuses | OpenBao | A role admits no more after a move. |
+//! | `requireExplicitPolicy` that is not critical | ignores it | OpenSSL | Policies are not evaluated. |
+//!
+//! Conclave refuses these, though both may accept them:
+//!
+//! | case | reason |
+//! |---|---|
+//! | a critical `requireExplicitPolicy` | Policies are not evaluated, and a critical demand must not be ignored. |
+//! | a mailbox with quotes, below e-mail constraints | It has many spellings, and could slip past an exclusion. |
+//! | an address in the subject that is below an excluded host, or meets an empty exclusion | It is treated like one in `subjectAltName`. |
+//! | two paths, each of which only one of them accepts | Each path breaks a rule of the table above. |
+//! | small RSA keys | They are too weak. |
+//! | a chain that needs more than 32 intermediates, 100 signature checks, or 32 MiB of comparisons of names | The peer must not choose how much work it causes. |
+//!
+//! A path that only OpenSSL can judge, such as one with critical constraints on directory names, must be the one that
+//! OpenSSL tries. Of two current certificates of one authority, it must use the trusted one, or else the first.
+//!
+//! OpenBao gets clients at its certificate login, and servers as OIDC providers. These are the results of
+//! `CHAINS_COUNT=10000 cargo test -p conclave-tls --test chains -- --nocapture`:
+//!
+//! | OpenSSL 3.0.19 and OpenBao 2.7.2 | Conclave accepts | Conclave refuses |
+//! |---|---|---|
+//! | both accept | 2,377 | 16, each for a reason above |
+//! | both refuse | 0 | 6,064 |
+//! | only OpenSSL accepts | 129 | 164 |
+//! | only OpenBao accepts | 881 | 369 |
 
 mod draft;
 mod generator;
@@ -95,7 +132,7 @@ fn hosts_match_names_as_in_openbao() {
     }
 }
 
-/// `node/docs/reference/tls.md` has the reasons.
+/// This file's first comment has the reasons.
 fn is_documented(why: &str, drafts: &[Draft]) -> bool {
     let mut words = drafts.iter().flat_map(|draft| &draft.lines).flat_map(|line| line.split([' ', ',']));
     why.contains("critical requireExplicitPolicy")

@@ -3,6 +3,13 @@
 //!
 //! The disk is read and written on threads that may block, a few chunks ahead of the network and no more.
 //! Arriving chunks are checked by the storage's writer before Raft hears of the snapshot.
+//!
+//! A link carries at most 4 MiB in each round trip. It needs 10 Mbit/s, because messages have up to 2 MiB, and a
+//! connection that answers nothing for 2.5 s counts as dead. A receiver without room refuses the snapshot, and both
+//! nodes log that. A new node is sealed, and counts as not answering, until it has the snapshot.
+//!
+//! Files that have changed are sent again if nothing arrives for 15 minutes, or if the leader's log outgrows 512 MiB
+//! and twice the state. A new leader usually sends everything again.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! The `filter` of an audit device: an expression in Vault's syntax that selects the requests which the device records.
+//!
+//! A filter also matches secrets that were read through references, shares or previews, and each name of a renamed
+//! project or environment. So to leave one out, it must exclude all its names. Alerts always pass. Vault's `fallback`
+//! does not exist.
 
 use std::iter::Peekable;
 use std::sync::LazyLock;

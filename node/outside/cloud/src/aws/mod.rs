@@ -1,5 +1,10 @@
 //! AWS's credentials, in the order of its own libraries: given keys, variables, a web identity, the shared files, the container's
 //! endpoint, the instance's metadata.
+//!
+//! A profile that the settings name comes before the variables. A profile has keys, or a `role_arn` with
+//! `source_profile`, `credential_source` or `web_identity_token_file`. The role of `AWS_ROLE_ARN` is not assumed twice.
+//! Hosts follow the region, also in China, GovCloud and the European Sovereign Cloud. `AWS_CA_BUNDLE` names the
+//! authorities of STS and KMS.
 
 mod metadata;
 mod profile;

@@ -2,6 +2,9 @@
 //!
 //! `NO_PROXY` is interpreted as by Go's programs. reqwest's own parser supports neither ports nor
 //! `*.example`, and its `*` does not match IP addresses.
+//!
+//! The variables may be in upper or lower case. An `https://` proxy needs an authority that is trusted for the server
+//! behind it. ACME challenges, audit sockets and a transit seal with `tls_server_name` never use a proxy either.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,6 +1,11 @@
 //! The one rule for which failures are transient, and when a request is sent again.
 //!
 //! A request that may have taken effect is sent again only if it is idempotent.
+//!
+//! Failed connections, 408, 429, the throttling of AWS and Google, and 404 and 410 of Azure's metadata service are
+//! always retried. After 500, 502, 503, 504 or a lost response, only reads, deletions, calls to a KMS, token reviews
+//! and AWS's actions are, except `CreateAccessKey` and those with an MFA code. A TLS error is final. A `Retry-After`
+//! beyond the request's deadline fails the request.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,4 +1,7 @@
 //! An AES or RSA key in a hardware security module (HSM), by PKCS#11.
+//!
+//! An HSM may require read-write sessions and choose GCM's nonce itself, as AWS CloudHSM does. That is tested only with
+//! a mock module. Vault's `generate_key` and `hmac_` settings are not used.
 
 mod module;
 

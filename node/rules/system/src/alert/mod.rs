@@ -9,6 +9,12 @@
 //! One node judges what clients did at all nodes. So a client that uses several nodes has one threshold, and
 //! is new to the cluster only once. A client's baseline (`usual`) is in the replicated state, while recent
 //! numbers of requests are only in the leader's memory.
+//!
+//! A client is an entity, a token without one, or the callers of a network (/24, /64) without a valid token. Its
+//! repeats within an hour count towards the same alert, except emergencies. Silenced requests are still learned from.
+//! The rules about new secrets and networks ignore clients beyond the baselines' limits, and tokens without an entity
+//! that expire while they are learned. A failover resets the counts, and `revoked-token` then misses tokens that were
+//! revoked earlier. Backups do not include alerts.
 
 pub mod api;
 mod detector;

@@ -1,5 +1,8 @@
 //! The audit devices that were enabled through the API: one record of the replicated state, so that every
 //! node opens the same ones. The server interprets their options.
+//!
+//! The node that is asked tests a new device first. The others record from the moment that they have applied the
+//! change. A device that is enabled again with the same name and file continues its hash chain.
 
 use std::collections::BTreeMap;
 

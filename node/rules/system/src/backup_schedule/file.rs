@@ -1,5 +1,7 @@
 //! The names of backup files. Old backups are found and deleted by their names, so a name says which cluster and
 //! schedule the file belongs to.
+//!
+//! An example is `vault-snapshot-20261223T184500Z-1a2b3c4d-offsite.snap`.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;

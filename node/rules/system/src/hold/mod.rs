@@ -5,6 +5,15 @@
 //! has the keys of its original. Records that are older than the hold's revision came with the backup. When a
 //! held cluster restores a backup, it ends none of the other cluster's leases, because the databases went on
 //! without it.
+//!
+//! A held cluster does not revoke the backup's leases with their token or mount either, and then postpones that token's
+//! or mount's other leases too. It refuses to renew them, which could shorten what the other cluster has granted since.
+//! It refuses `lease reconcile -revoke`, which would drop the other cluster's newer users. `rotate-role` and
+//! `rotate-root` must be forced, because they would change its passwords. Restoring a backup into its own cluster
+//! neither starts nor ends a hold.
+//!
+//! The same refusals hold for a single held mount, whose scheduled rotations of transit keys wait too. Its imported
+//! leases are not revoked at their expiry, because the old server may have renewed them.
 
 pub mod api;
 #[cfg(test)]

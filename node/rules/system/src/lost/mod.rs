@@ -4,6 +4,19 @@
 //! Neither site has the state at the cut any more. But a record's revision says whether it was written since,
 //! and the old site's log says which records it deleted. Once a change was fetched or repeated here, the
 //! states no longer differ in it, and it leaves the list.
+//!
+//! Limits:
+//!
+//! - If the old site's log no longer reaches back to the cut, deletions and revocations can be missing. The command
+//!   warns of that. The last changes in the list may never have been acknowledged.
+//! - If the old site has replaced its root key since, only an automatic seal opens its data. If it has rotated its
+//!   keyring, its later backups count as another cluster's.
+//! - A restore brings no user's password, and a mount comes without its users and secret IDs. An existing key of
+//!   identity tokens takes no newer pairs.
+//! - Both sites may have used a secret's version number, so clients that use check-and-set must read again. An
+//!   idempotency key is lost with its write, so a repeat makes the write here.
+//! - An object that was deleted here is listed as `written` if the old site has changed it.
+//! - Audit files stay at their nodes, so a query finds the lost requests once those have rejoined.
 
 mod credentials;
 mod people;

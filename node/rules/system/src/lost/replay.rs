@@ -1,4 +1,7 @@
 //! Repeats a revocation of the old site. A revocation grants nothing, so it needs no operator's approval.
+//!
+//! Only the node's log reports it, not the audit log. Credentials that may merely have expired, protected users and the
+//! last administrator are skipped.
 
 use conclave_access::identity::{self, timed};
 use conclave_access::method::LoginMethods;

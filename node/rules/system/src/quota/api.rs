@@ -19,9 +19,10 @@ const INTERVAL_S_MAX: u64 = 366 * 86_400;
 #[derive(Default, Request, Response)]
 #[api(settings, ignored = "absolute_rate_limit_exempt_paths")]
 pub struct QuotaConfig {
-    /// Write refusals by rate limits to the audit log.
+    /// Write refusals by rate limits to the audit log, which a flood can then fill.
     enable_rate_limit_audit_logging: bool,
-    /// Tell clients in headers how many requests they have left.
+    /// Tell clients how many requests they have left, in `X-Ratelimit-Limit`, `-Remaining` and `-Reset`. The last has the
+    /// seconds until the whole allowance is back.
     enable_rate_limit_response_headers: bool,
     /// Paths to which no rate limit applies.
     #[api(with = exempt_paths)]

@@ -3,6 +3,8 @@
 //!
 //! Of all rules that match a path, only the most specific one applies, as in Vault. In a renamed folder, each name
 //! of the path can add a rule. Lease-count quotas: [`conclave_kernel::lease::quota`].
+//!
+//! Below `auth/`, case is ignored. A read through a reference counts only at the path that was asked for.
 
 pub mod api;
 pub mod lease_api;

@@ -7,6 +7,10 @@
 //!
 //! Both states are read side by side in key order, and only records whose bytes differ are examined. Each
 //! batch has its own views, so the cluster keeps serving meanwhile.
+//!
+//! The warnings name each user, role, group, entity and policy that gains access, with the first paths, up to 100. Of
+//! the secrets whose resource policy gets looser, the first 20 are named with those who gain, unless they were moved
+//! since the backup. A rename that the restore undoes is no gain.
 
 mod administrator;
 mod leases;

@@ -3,6 +3,9 @@
 //! The new CA is stored after the root key was replaced, so that the old root key does not open it. The
 //! leader goes on if the request was interrupted. While the members still trust the old CA, they unseal no
 //! peer and renew no certificate for another node, because that CA's key may have leaked.
+//!
+//! A renewal keeps the key, but join tokens pin the certificate. So earlier join tokens stop working, and a removed
+//! node must be emptied to join again. The CA cannot be replaced again during the overlap.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

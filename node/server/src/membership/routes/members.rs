@@ -1,4 +1,8 @@
 //! The cluster's nodes: inviting, listing and removing them, and moving leadership.
+//!
+//! A change of the voters gets 400 if no living majority or no unsealed voter would be left, and 503 without a
+//! majority. It gets 504 if a node fails meanwhile: the change is then pending or has an unknown outcome until that
+//! node is started.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,6 +11,8 @@
 //! former place under another name. Where no addresses are listed, this signature lets a key file admit the
 //! node at any address, because key file and disk together open the data anyway. The signature counts for
 //! nothing once the member is removed or barred, or the CA is replaced.
+//!
+//! Admissions are audited as `sys/cluster/admit/NAME`.
 
 use std::sync::Arc;
 

@@ -1,5 +1,9 @@
 //! The leader completes pending changes of the membership, gives and takes votes until they agree with the members' suffrages,
 //! replaces dead voters by spares, and removes dead members if it is set to.
+//!
+//! A node's settings `non_voter` and `spare` count only at its first join, and its `zone` at each start. A node that
+//! replaces a member inherits its suffrage. A node with a full disk gets no vote. A sealed node counts as unhealthy,
+//! but keeps its vote. Unlike in Vault, a zone can have several voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Keeps this node's key and certificate fresh, and reports copies of members. The leader also maintains the cluster's CA.
+//!
+//! An unsealed node renews its certificate at each start and daily. That of a sealed node is renewed after about 20
+//! days.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

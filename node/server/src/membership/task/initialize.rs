@@ -7,6 +7,10 @@
 //! The encrypted record of the progress has the root token and the names of the requests that are done. A
 //! request with an unknown field is refused instead of getting a warning, because its correction would be
 //! taken for a repeat.
+//!
+//! The requests' IDs begin with `initialize-`, and their warnings go to the leader's log. `auth/token/create` is
+//! refused without `no_parent`, unless a later request uses its response. A cluster that was founded by `operator init`
+//! never runs the blocks.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -13,6 +13,10 @@
 //! A node that lags may still encrypt with the old term. So each client's write requires the keyring's
 //! revision, and the leader strips the values from a transaction with an older one before it appends it. The
 //! write conflicts, and is planned again.
+//!
+//! The replacement is refused during a rekey or a change of the seals. Key shares that were sent in a wrapped response,
+//! or that have no public key yet, must be replaced once first. Tokens, leases and access keys that are stored stay
+//! valid.
 
 use std::sync::Arc;
 

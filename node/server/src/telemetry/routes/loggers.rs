@@ -13,7 +13,8 @@ use crate::telemetry::logging::{level_of, loggers};
 
 #[derive(Request)]
 pub struct LevelRequest {
-    /// The least severe level to write.
+    /// The least severe level to write. The named parts are `audit`, `expiration`, `http`, `seal`, `storage.raft`,
+    /// `system`, and `core` for the rest.
     #[api(required)]
     level: Option<OneOf<LogLevel>>,
 }

@@ -1,4 +1,7 @@
 //! `sys/monitor`: streams this node's log.
+//!
+//! The stream ends within a second when the token loses its rights. Without a leader, a node streams for as long as it
+//! serves stale reads.
 
 use std::io;
 use std::sync::Arc;

@@ -27,6 +27,12 @@
 //!   planned at.
 //! - A reader takes the later of the time that came with its read index and the time of the newest entry that
 //!   it has applied. A new leader may give out a read index before it has applied the end of its log.
+//!
+//! While a jump beyond the limit waits, tokens, secret IDs, invitations, join tokens and temporary access that have
+//! expired by the clocks are refused. They work again if the clocks are set back. The trash, leases, rotations, the
+//! OIDC provider's access tokens, `delete_version_after` and the dates in responses go by the cluster's time.
+//! Certificates and identity tokens are dated by the clocks, and issuers are not renewed. New tokens and leases lose
+//! the size of the jump when it is accepted. A node that is over ten days ahead cannot join.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

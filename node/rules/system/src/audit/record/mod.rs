@@ -4,6 +4,18 @@
 //! A request has two records: one is written before the request takes effect, and one before it is answered. Both
 //! have the caller and the request, so that part is made once ([`AuditedRequest::write`]) for each device, with
 //! that device's hashes. The second record of a login has the holder of the new token in place of the caller.
+//!
+//! - `sys/health`, `sys/seal-status`, `sys/leader` and `GET sys/init` have no records. A request that a lagging node
+//!   relays is also in the leader's log, with the same ID. A rotation's writes are recorded, but a failing device does
+//!   not stop them.
+//! - A device has one hash key for all nodes, which key rotations do not change. A sealed node has no key, and leaves
+//!   out what it would hash.
+//! - The responses with projects, one project, or `sys/internal/ui/resultant-acl` are `{"omitted": true}`, because they
+//!   are large and hold no secret.
+//! - For a promotion or an approved change, `references` lists the sources, and the changed secrets with an
+//!   `operation`.
+//! - A request to a cloud's API has its `action` and `secret_version`. If the client did not wait, the record says 504.
+//! - There is no `client_certificate_serial_number`, because only logins verify certificates.
 
 use std::net::SocketAddr;
 use std::ops::Range;

@@ -1,4 +1,6 @@
 //! `sys/storage/raft/snapshot-auto`: Vault Enterprise's API, which OpenBao does not have.
+//!
+//! A later write changes only the fields that it names, and starts a backup if it changes any.
 
 use conclave_api::cluster::backup::BackupScheduleStatus;
 use conclave_kernel::fields::unknown_warning;

@@ -1,5 +1,8 @@
 //! Stores backups in a bucket. A backup is uploaded in parts while it is made, so that neither memory nor
 //! disk holds the whole file. The object appears only when all of its parts have arrived.
+//!
+//! Without `s3:ListBucketMultipartUploads`, the parts of an interrupted upload stay in the bucket. If a crash has left
+//! an unverified file, the next backup verifies it, and deletes it if it is damaged.
 
 use std::io::{self, Read, Write};
 

@@ -1,6 +1,9 @@
 //! `conclave debug`: watches a node for a while, and writes an archive with the same layout as `vault debug`.
 //!
 //! None of the data that the command requests contains a secret, a token or the path of a secret.
+//!
+//! The log is captured at the level `trace`, and running requests have their route's pattern in place of their path.
+//! `vault debug` works too, but lacks the target `cluster`, and ends early when a path is refused.
 
 use std::cell::RefCell;
 use std::fs;
@@ -46,6 +49,10 @@ pub struct Debug {
     #[arg(default_value = "true", default_missing_value = "true")]
     compress: bool,
     /// What to capture; can be repeated [default: all]
+    ///
+    /// The token needs read on sys/config/state/sanitized, sys/host-info, sys/in-flight-req, sys/metrics,
+    /// sys/replication/status and sys/cluster/members, and for the log read and sudo on sys/monitor. The archive's
+    /// index.json lists what could not be captured. There are no Go profiles for pprof.
     #[arg(long, value_enum, value_delimiter = ',')]
     target: Vec<Target>,
     /// The format of the log

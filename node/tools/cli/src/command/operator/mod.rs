@@ -55,6 +55,8 @@ pub enum Operator {
     /// Provide an unseal key to the addressed node
     Unseal(Unseal),
     /// Check that an unseal or recovery key is a current one, without using it (exit code 2: it is not)
+    ///
+    /// A node without a majority may not know of a rekey. Rate limits count the check as sys/unseal.
     CheckShare(CheckShare),
     /// Seal the addressed node
     Seal(NodeFlag),
@@ -87,6 +89,9 @@ pub enum Operator {
     ///
     /// Replace a leaked seal or leaked key shares first: the present ones open the new root key
     /// too. Batch tokens and STS sessions become invalid.
+    ///
+    /// It needs working seals and a majority of unsealed voters, and can be repeated after a crash. root_key_term at
+    /// sys/key-status rises each time.
     RotateRoot(seals::RotateRootArgs),
     /// Show the current encryption key's term, its install time and how often it was used
     KeyStatus,
@@ -105,6 +110,10 @@ pub enum Operator {
     Recover(Recovery),
     /// List the writes that a restore or a failover left behind, save them as a backup, or delete them
     /// (needs sudo)
+    ///
+    /// It connects to the member that has the data: name another address of it with --address if you cannot reach it. A
+    /// large cluster needs a longer --timeout. Issued credentials, leases, passwords, recreated entities and new
+    /// versions of existing secrets stay in the list after you have dealt with them.
     Lost(lost::Lost),
 }
 
@@ -140,6 +149,9 @@ pub struct Init {
     #[arg(long, value_name = "NUMBER")]
     recovery_threshold: Option<u32>,
     /// Files of PGP public keys, separated by commas: each unseal key is encrypted to one of them, in order
+    ///
+    /// Keys may be binary, armored or in base64: RSA with 2048 bits or more, Curve25519, P-256, P-384 or P-521, in
+    /// version 4 of the format. The newest subkey that may encrypt is used.
     #[arg(long, value_name = "FILES", value_delimiter = ',')]
     pgp_keys: Vec<String>,
     /// Like --pgp-keys, for the recovery keys
@@ -152,6 +164,8 @@ pub struct Init {
     #[arg(long = "stored-shares", hide = true)]
     _stored_shares: Option<String>,
     /// Do not let members unseal a restarted member: operators must do it
+    ///
+    /// This is permanent. Unlike in strict mode, the key on a node's disk can still vote.
     #[arg(long)]
     no_peer_unseal: bool,
     /// Only report whether the node is initialised (exit code 2: it is not, 1: no response)

@@ -51,6 +51,9 @@ pub struct Rekey {
     #[arg(long, value_name = "FILES", value_delimiter = ',', requires = "init")]
     pgp_keys: Vec<String>,
     /// With --pgp-keys: keep a copy of the encrypted keys in the cluster
+    ///
+    /// With --verify, the earlier copy stays until the new keys are valid. A rekey without this flag leaves the
+    /// outdated copy, whose nonce shows which rekey it is from.
     #[arg(long, requires = "pgp_keys")]
     backup: bool,
     /// Show the encrypted keys that --backup stored

@@ -24,11 +24,16 @@ pub enum Seals {
     /// Try every seal at every node, and say whether a cold start would work (exit code 2: a seal fails)
     List,
     /// Add a seal of the nodes' configuration, once it has worked on every node
+    ///
+    /// A warning names the members that are down or sealed. A change that waits for key shares expires after a day.
     Add {
         /// The name in its seal block, or else its type
         name: String,
     },
     /// Remove a seal, unless nothing else unseals the cluster
+    ///
+    /// Without key shares, another seal must work at every member that answers. After the last seal is removed, the
+    /// recovery keys are called unseal keys again.
     Remove {
         /// The seal's name, as "list" shows it
         name: String,
@@ -98,6 +103,9 @@ pub struct RotateRootArgs {
     #[arg(long)]
     keep_batch_tokens: bool,
     /// Also replace the CA of the nodes, whose key the old root key opens on any copy of a disk
+    ///
+    /// Earlier join tokens stop working, and a node from an earlier disk snapshot must be emptied and join again. A
+    /// member that restarts meanwhile needs its seal or key shares.
     #[arg(long)]
     replace_ca: bool,
     /// How long the API keeps certificates of the old CA, so that clients can get the new one [default: 720h]

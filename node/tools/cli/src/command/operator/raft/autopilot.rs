@@ -21,15 +21,21 @@ pub enum Autopilot {
     /// Show when a new node becomes a voter, and when a dead one is removed
     GetConfig,
     /// Set when a new node becomes a voter, and when a dead one is removed; other settings stay
+    ///
+    /// A value of 0 changes nothing, except for --server-stabilization-time. A restore changes none of these settings.
     SetConfig(SetConfig),
 }
 
 #[derive(Args)]
 pub struct SetConfig {
     /// Remove dead nodes automatically; needs --min-quorum
+    ///
+    /// Non-voters stay, as do spares whose zone has no living voter, because their site may only be cut off.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     cleanup_dead_servers: Option<bool>,
-    /// Time without contact after which a node is removed, at least 1m
+    /// Time without contact after which a node is removed, at least 1m (24h in a new cluster)
+    ///
+    /// Keep it above your longest maintenance, and above the time in which a new node receives the data.
     #[arg(long, value_name = "DURATION")]
     dead_server_last_contact_threshold: Option<String>,
     /// Number of voters that the cleanup always leaves, at least 3
@@ -41,13 +47,16 @@ pub struct SetConfig {
     /// Number of log entries that a healthy node may be behind
     #[arg(long, value_name = "NUMBER")]
     max_trailing_logs: Option<u64>,
-    /// Time for which a new node must be healthy before it votes
+    /// Time for which a new node must be healthy before it votes (none in a new cluster, unlike in Vault)
     #[arg(long, value_name = "DURATION")]
     server_stabilization_time: Option<String>,
     /// Preferred zone of the leader, while that zone has a healthy voter; empty: any
     #[arg(long, value_name = "ZONE")]
     leader_zone: Option<String>,
     /// Time without contact after which a spare replaces a voter
+    ///
+    /// That needs a majority and an unsealed leader. A spare of the same zone is preferred. Another zone's is used only
+    /// if that zone then has less than half of the votes, and never if it has non-voters but no voter.
     #[arg(long, value_name = "DURATION")]
     spare_promotion_threshold: Option<String>,
 }

@@ -22,8 +22,11 @@ use crate::session::Session;
 #[derive(Subcommand)]
 pub enum Raft {
     /// Join the addressed node, which must be new, to a cluster, by the seal or by key shares
+    ///
+    /// With retry_join and key shares, "operator unseal" alone is enough. If none of the cluster's seals opens a backup
+    /// that it has restored, the node needs the backup's key shares, or its seal after "operator seals add".
     Join(join::Join),
-    /// Block nodes from being admitted under this name; a current member stays until it is removed
+    /// Block nodes from being admitted under this name, even with a join token; a current member stays until it is removed
     Bar(join::Name),
     /// Admit nodes under a barred name again
     Unbar(join::Name),

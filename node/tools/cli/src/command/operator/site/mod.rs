@@ -18,6 +18,10 @@ use crate::session::Session;
 pub enum SiteCommand {
     /// Planned failover: move all votes and the leadership to one zone, while the cluster works;
     /// nothing is lost
+    ///
+    /// It is refused while a node of the zone is down, far behind or out of disk space, or while all of them are
+    /// sealed. An interrupted switch completes by itself. If a site has several zones, use "operator raft promote" and
+    /// "demote".
     Switch(Switch),
     /// Disaster recovery: fail over to one zone when the voters are gone; their newest writes may
     /// be lost

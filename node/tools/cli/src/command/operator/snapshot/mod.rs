@@ -53,6 +53,8 @@ pub enum Snapshot {
         file: PathBuf,
     },
     /// Run a scheduled backup now, and wait until it is verified
+    ///
+    /// It counts towards the schedule's retain, and the interval begins anew.
     Backup(Backup),
     /// Verify a backup offline, and show what it contains (exit code 1: it is damaged)
     #[command(alias = "inspect")]
@@ -61,6 +63,9 @@ pub enum Snapshot {
         #[arg(long, value_name = "PATH")]
         config: Option<PathBuf>,
         /// The backup: a file, s3://BUCKET/KEY, or the URL that a schedule's status shows
+        ///
+        /// A presigned URL works too. The download goes to TMPDIR, with AWS credentials that are found as a node finds
+        /// them. For another store, set AWS_ENDPOINT_URL, and if needed AWS_CA_BUNDLE.
         file: PathBuf,
     },
     /// Replace all data with a backup, or with --only bring back a part of it.
@@ -68,6 +73,9 @@ pub enum Snapshot {
     /// What was revoked, replaced or destroyed since stays so, and newer keys are kept.
     Restore(Restore),
     /// Bring back the state that the last restore replaced
+    ///
+    /// A second undo undoes the first. The state takes disk space for the trash's retention, or until the next restore
+    /// begins, even one that fails. Without a trash, there is no undo.
     Undo(Undo),
 }
 
@@ -110,6 +118,9 @@ pub struct Restore {
     #[arg(long, short)]
     yes: bool,
     /// The backup: a file, s3://BUCKET/KEY, or the URL that a schedule's status shows
+    ///
+    /// A presigned URL works too. The download goes to TMPDIR, with AWS credentials that are found as a node finds
+    /// them. For another store, set AWS_ENDPOINT_URL, and if needed AWS_CA_BUNDLE.
     file: PathBuf,
 }
 
