@@ -3,6 +3,8 @@
 //! Each seal wraps and unwraps a key of 32 bytes. Nothing that a KMS returns is trusted: a newly wrapped slot
 //! key is unwrapped again as a check, and an unwrapped slot key must open a root key that matches the
 //! cluster's commitment.
+//!
+//! A key file is read anew for each use.
 
 use std::fs::File;
 use std::io::Read as _;

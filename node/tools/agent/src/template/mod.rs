@@ -2,6 +2,9 @@
 //!
 //! The secrets that a template needs are only known by running it. So it is rendered in rounds, each with the secrets
 //! that the previous one has missed, until none is missing.
+//!
+//! The agent keeps each secret that a template has read current until it is deleted or denied, so its work grows with
+//! what it has ever read.
 
 mod absent;
 mod builtins;
