@@ -1,5 +1,5 @@
 //! Classes of errors that were found in Vault and OpenBao, tested on whole servers:
-//! `node/docs/reference/advisories.md` names each.
+//! `chaos-tests/tidy/advisories.txt` names each.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

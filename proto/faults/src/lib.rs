@@ -3,8 +3,8 @@
 //! - [`planted`]: bugs that a harness must detect, or its clean runs prove nothing;
 //! - [`failpoint`]: points before and after every durable step, at which a server can be stopped.
 //!
-//! Each fault is a row in a table, which the harness and the documentation use, and one call in the code that
-//! it affects. Without the Cargo features `planted-bugs` and `fail-points`, these calls compile to nothing.
+//! Each fault is a row in a table, which the harness uses, and one call in the code that it affects.
+//! Without the Cargo features `planted-bugs` and `fail-points`, these calls compile to nothing.
 //! No release is built with the features. The program of `make try` shares the tests' build, and calls [`disable`].
 
 #[cfg(feature = "fail-points")]
