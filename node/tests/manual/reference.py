@@ -91,6 +91,8 @@ class Help:
     # By the title of their section: the names of subcommands, arguments or flags, with their descriptions.
     sections: dict[str, dict[str, str]] = field(default_factory=dict)
     notes: str = ""
+    # The paragraphs between the first one and the usage.
+    details: list[str] = field(default_factory=list)
 
 
 def conclave(*arguments: str, code: int = 0) -> str:
@@ -109,15 +111,11 @@ def conclave(*arguments: str, code: int = 0) -> str:
     return done.stdout if code == 0 else done.stderr
 
 
-def join_paragraphs(text: str) -> str:
-    """The first paragraph of a help text has no full stop of its own."""
-    return " ".join(re.sub(r"(?<=[^\s.:?!])\n\s*\n(?=\S)", ". ", text).split())
-
-
 def parse_help(*command: str) -> Help:
     about, rest = conclave(*command, "--help").split("\nUsage: ", 1)
     usage, *blocks = re.split(r"\n\n(?=\S)", rest.strip())
-    parsed = Help(join_paragraphs(about), [line.strip() for line in usage.splitlines()])
+    first, *details = (" ".join(paragraph.split()) for paragraph in about.strip().split("\n\n"))
+    parsed = Help(first, [line.strip() for line in usage.splitlines()], details=details)
     for block in blocks:
         title, _, body = block.partition(":\n")
         if title == "Commands" or title.startswith("Commands for "):
@@ -257,6 +255,7 @@ def command_blocks(helps: dict[str, Help], groups: dict[str, list[Row]]) -> Iter
     for name, parsed in helps.items():
         yield f"{'##' if len(name.split()) == 2 else '###'} {name}"
         yield command_summary(name, parsed)
+        yield from map(prose, parsed.details)
 
         rows = shared_rows.link_to_groups(flag_rows(parsed), groups)
         first = first_with.setdefault(tuple(rows), name)

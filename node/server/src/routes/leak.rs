@@ -6,7 +6,6 @@
 //! ```
 //!
 //! Searching the audit logs may take long, so the credentials that the state knows are revoked first.
-//! `node/docs/guides/leaked.md` has the answer's fields.
 
 use std::sync::Arc;
 use std::time::Duration;

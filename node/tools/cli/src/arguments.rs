@@ -89,6 +89,9 @@ pub enum Command {
     /// Print the value of a key
     Get(Get),
     /// Add or change keys, and keep the others
+    ///
+    /// If the project file lists several secrets, a key is changed in the last one that has it. A new key
+    /// goes into app, or else into the last secret.
     Set(Set),
     /// Remove keys, and keep the others
     Unset(Unset),
@@ -109,6 +112,10 @@ pub enum Command {
     #[command(subcommand)]
     History(History),
     /// Protect a mount, folder, secret, key, policy or role from deletion, or list what is protected
+    ///
+    /// Protection also refuses lowering a secret's max_versions or delete_version_after, overwriting or
+    /// trimming a key, and disabling a mount that has a protected path. It does not stop offboarding, or
+    /// expiry in the trash.
     Protect(Protect),
     /// Allow the deletion of a protected path again
     Unprotect(Unprotect),
@@ -179,6 +186,10 @@ pub enum Command {
     #[command(subcommand)]
     Receiver(Receiver),
     /// Show a leaked credential's owner and use, or revoke it (needs sudo)
+    ///
+    /// For STS's temporary credentials, give the session token. Batch tokens that the credential has made are
+    /// revoked, but not listed. The exit code is 2 if the credential is unknown, or if any stays valid after
+    /// -revoke.
     Leaked(Leaked),
     /// Print the log of a node, as it is written
     Monitor(Monitor),
@@ -206,10 +217,25 @@ pub enum Command {
     #[command(alias = "proxy")]
     Agent(Agent),
     /// Run a command with your secrets as environment variables
+    ///
+    /// The command replaces this process, so signals and the exit code are its own. The code is 127 if the
+    /// command is not found, and 126 if it cannot be executed.
+    ///
+    /// With -watch or -mask, this process stays. SIGTERM and SIGINT then end the command and its children,
+    /// and SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 go only to the command.
+    ///
+    /// With -mask, the command writes to a pipe, so it may drop colours or buffer its output. A process that
+    /// it leaves running loses its output after a second.
     Run(Run),
     /// Link this folder to a project, so that login, run, get and set need no flags
     Setup(Setup),
     /// Find your secrets and Conclave's tokens in files or in git (exit code 2: found)
+    ///
+    /// The exit code is also 2 if the cluster could not be asked. It is 1 for a wrong path or revision, an
+    /// unreadable file or a shallow clone. The token needs the permissions of the policy default.
+    ///
+    /// To remove the hooks, delete their lines from BEGIN conclave to END conclave, and run: git config
+    /// --remove-section conclave
     Scan(Scan),
     /// Print each change of the secrets below a path, as it happens
     Watch(Watch),

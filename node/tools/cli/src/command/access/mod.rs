@@ -28,6 +28,18 @@ const BATCH_TOKENS: &str = "Batch tokens are not stored, so they are not listed.
 #[derive(Subcommand)]
 pub enum Access {
     /// List the users, roles, groups, entities and tokens that may read or change a path, and by which rules
+    ///
+    /// Under May, write-policy changes the secret's resource policy, which can grant all the rest.
+    /// read-replica reads the values in another region, read-raw gets references only as they are written,
+    /// and read-key gets single keys through a share or a preview. The other words name the requests of KV:
+    /// update includes patches and imports, and destroy includes deleting the metadata.
+    ///
+    /// "With conditions" means that the rule depends on the request, and "if the template fits" that it
+    /// depends on the person. Under By rule, shop:1 is line 1 of the policy shop, and shop#1 its first
+    /// statement.
+    ///
+    /// A user of LDAP or GitHub has the groups of their last login or renewal, and (everyone) stands for all
+    /// who can log in there. An entity's row has what its tokens get beyond their own policies.
     Who {
         /// A secret as `kv get` takes it, such as secret/payment, or any other path of the API
         path: String,

@@ -42,6 +42,15 @@ pub enum Audit {
         path: String,
     },
     /// Search the audit logs of all nodes, or the given files, for the requests to a path
+    ///
+    /// A path also matches a secret's replicas, its paths before a move, and an object's ID, parts and other
+    /// spellings. The cluster remembers its last 16 moves of mounts.
+    ///
+    /// -by finds an orphan token only while the logs have its creation, and no child tokens in a log that is
+    /// piped in. If two people have had the name, it finds both: give one of the JSON's entity_ids instead.
+    /// It also takes the hash that a row shows in place of an accessor.
+    ///
+    /// The exit code is 2 if an incomplete search found nothing, or if the name in -by is unknown.
     Query(Query),
     /// List the recent alerts about unusual requests
     Alerts,

@@ -35,6 +35,10 @@ pub enum Invitation {
         people: People,
     },
     /// List the recent invitations to the projects that you manage
+    ///
+    /// An invitation is listed until 7 days after its expiry. It is suspended while its creator may not make
+    /// it, or while one of its projects or teams is deleted. It outlasts its creator's logout, but not their
+    /// offboarding.
     List {
         /// Only invitations to this project
         project: Option<String>,

@@ -49,8 +49,18 @@ pub enum Project {
         project: Option<String>,
     },
     /// List who has changed which keys, members, services, shares and settings, the newest first
+    ///
+    /// The list reaches as far as the versions of secrets, the trash, and the last 20 versions of the
+    /// project, its roles and its teams.
+    ///
+    /// It leaves out members who come through an identity provider, new credentials, -approve-changes, notes,
+    /// destroyed versions, undeletions, and the secrets of removed previews.
     Activity(activity::Activity),
     /// Change a project's environments or settings
+    ///
+    /// A test name has the word local, dev, development, ci, test, testing, qa, preview, stg, stage or
+    /// staging, and none of prod, production, prd or live. To confirm that an environment without one is not
+    /// production, repeat the present -production.
     Update {
         #[command(flatten)]
         settings: Settings,
@@ -62,6 +72,13 @@ pub enum Project {
         yes: bool,
     },
     /// Rename a project or an environment; its secrets move, and the old name keeps working
+    ///
+    /// Deleting, purging, moving, importing and protecting need the new name. Policies, groups and login
+    /// roles keep a project's first name, so no other project can take it. Restoring an older backup brings
+    /// the old names back.
+    ///
+    /// A rename moves at most 1,000 secrets and 16 MiB, and none that is rotated, replicated or encrypted by
+    /// its client.
     Rename(rename::Rename),
     /// Stop accepting the old name of a renamed project or environment
     ReleaseName(rename::Release),

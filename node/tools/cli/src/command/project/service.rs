@@ -56,6 +56,10 @@ pub enum Credential {
     /// Add a credential; the others stay valid
     Add(Named),
     /// List the credentials, with their last use
+    ///
+    /// A credential is in-use while it has valid tokens, which expire an hour after their last renewal.
+    /// Without one, it is idle if it has logged in, unused if it never has, and unknown if that was not
+    /// recorded. If it is retiring, repeat the interrupted retire.
     List(Named),
     /// Revoke one credential, with its tokens
     Retire {

@@ -36,6 +36,9 @@ pub enum Token {
     /// Renew a token, by default the current one
     Renew(Renew),
     /// Revoke a token, or all of a user, a role or an entity, with all child tokens
+    ///
+    /// If no token matches -user, -role or -entity, the exit code is 0, so a cleanup can run twice. It is 2
+    /// only for a name that seems mistyped, because nothing has or had it.
     Revoke(Revoke),
     /// Show the capabilities of a token at a path, by default of the current one
     Capabilities(Capabilities),

@@ -40,6 +40,10 @@ pub enum History {
         versions: Diff,
     },
     /// Write an earlier version again; passwords and secret IDs stay as they are now
+    ///
+    /// A connection keeps its present username, and is not tested. A role keeps its role ID, and a group
+    /// leaves out members who were deleted or offboarded. Version 0 of the policy default is its built-in
+    /// text.
     Rollback {
         #[command(flatten)]
         target: Target,

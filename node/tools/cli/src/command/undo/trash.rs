@@ -26,6 +26,13 @@ pub enum Trash {
         prefix: Option<String>,
     },
     /// Restore an item from the trash, with its versions, or undo the last write in KV version 1
+    ///
+    /// The trash also has the earlier state of a key that was overwritten or trimmed, and of a connection
+    /// whose rotate-root password was replaced. What one request has deleted comes back together, such as all
+    /// issuers and keys at pki/root.
+    ///
+    /// An object comes back only at its own path. If other configuration is there, delete it, and name the
+    /// older entry with -id.
     Restore {
         #[command(flatten)]
         selection: Selection,
