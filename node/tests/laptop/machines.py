@@ -93,7 +93,12 @@ def discard_output(terminal: int) -> None:
 
 
 class Wine(Laptop):
-    """Windows programs in the Wine installation `prefix`. Its git is Linux's, behind wine_git.rs."""
+    """Windows programs in the Wine installation `prefix`. Its git is Linux's, behind wine_git.rs.
+
+    Only a run on Windows can judge that files are private (Wine's `icacls` does nothing), Git for Windows and its shell, the real
+    `cmd.exe`, exit codes above 255, and Ctrl-Break. No run tries the real `npm.cmd`, hook managers, hidden prompts, the line of
+    progress, Windows PowerShell 5.1, the browser of an OIDC login, Windows' store of CAs, or `conclave ssh`.
+    """
 
     is_windows = True
     is_wine = True

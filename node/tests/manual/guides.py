@@ -15,6 +15,8 @@ A block below a line `<!-- not run: REASON -->` is left out. The first block of 
 
 A line `<!-- given: NAME -->` above the first block names a fixture, so that the page needs no setup of its own. The commands of
 `given/NAME.md` then run before the page's, in the same shell.
+
+The pages in `scenarios/` run like guides, but are no part of the manual: they test how features work together.
 """
 
 import contextlib
@@ -42,6 +44,7 @@ MOVING = DOCS / "guides/moving.md"
 # It starts six nodes, so it runs only if it is named.
 REGIONS = DOCS / "operating/regions.md"
 FIXTURES = Path(__file__).resolve().with_name("given")
+SCENARIOS = FIXTURES.with_name("scenarios")
 COMMAND_TIMEOUT_S = 60
 MOMENT_S = 30
 PAGES_AT_ONCE = 3
@@ -221,7 +224,7 @@ def run_commands(name: str, found: list[Command], stand_in: Callable[[Sandbox], 
 
 
 def run_page(page: Path) -> bool:
-    name = str(page.relative_to(DOCS))
+    name = str(page.relative_to(page.parents[1]))
     try:
         found = commands(page.read_text())
     except PageError as error:
@@ -234,7 +237,7 @@ def selected_pages(arguments: list[str]) -> list[Path]:
     is_external = arguments == ["--external"]
     if arguments and not is_external:
         return [Path(name).resolve() for name in arguments]
-    pages = [TUTORIAL, *sorted(set(DOCS.glob("guides/*.md")) - {MOVING})]
+    pages = [TUTORIAL, *sorted(set(DOCS.glob("guides/*.md")) - {MOVING}), *sorted(SCENARIOS.glob("*.md"))]
     return [page for page in pages if (STAND_INS.get(page.name) in OUTSIDE_SERVERS) == is_external]
 
 

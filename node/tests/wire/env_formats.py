@@ -1,4 +1,7 @@
-"""`conclave env`: generated values go through each format to its real reader, by the recipes of the manual."""
+"""`conclave env`: generated values go through each format to its real reader, by the recipes of the manual.
+
+Docker's client and Compose talk to a mock of the engine, act stands in for GitHub's runner, and of Vite and Next.js only the loaders run.
+"""
 
 import json
 import os

@@ -3,6 +3,7 @@
 In the end it kills all nodes, so it needs a cluster of its own.
 """
 
+import json
 import os
 import re
 import shlex
@@ -96,16 +97,19 @@ def without_any_node(revoked):
 
 def as_documented():
     """The examples for systemd and Docker Compose, run as these do it."""
-    with open(os.path.join(os.path.dirname(__file__), "../../docs/guides/running-commands.md"), encoding="utf-8") as page:
+    with open(os.path.join(os.path.dirname(__file__), "../../docs/guides/services.md"), encoding="utf-8") as page:
         text = page.read()
     unit = dict(re.findall(r"^(\w+)=(.*)$", text.split("```ini\n")[1].split("```")[0], re.MULTILINE))
-    service = yaml.safe_load(text.split("```yaml\n")[1].split("```")[0])["services"]["shop"]
+    service = yaml.safe_load(text.split("```yaml\n")[1].split("```")[0])["services"]["orders"]
     by_systemd = (shlex.split(unit["ExecStart"]), dict(pair.split("=", 1) for pair in shlex.split(unit["Environment"])))
-    write(other="documented")
+    conclave("project", "create", "orders")
+    conclave("set", "-project=orders", "-env=prod", "other=documented")
+    added = json.loads(conclave("project", "service", "add", "-format=json", "orders/prod", "web"))
+    login = {"CONCLAVE_ROLE_ID": added["role_id"], "CONCLAVE_SECRET_ID": added["secret_id"]}
     for command, variables in (by_systemd, (service["command"], service["environment"])):
-        equal(command[-1], "/usr/bin/shop", "the program of the example")
+        equal(command[-1], "/usr/bin/orders", "the program of the example")
         command = [os.environ["CONCLAVE"], *command[1:-1], "sh", "-c", 'echo "$other"; exec sleep 1000']
-        variables = {**variables, "CONCLAVE_TOKEN": TOKEN, "CONCLAVE_ADDR": VARIABLES["BAO_ADDR"], "XDG_CACHE_HOME": VARIABLES["XDG_CACHE_HOME"]}
+        variables = {**variables, **login, "CONCLAVE_ADDR": VARIABLES["BAO_ADDR"], "XDG_CACHE_HOME": os.path.join(FOLDER, "service")}
         process = subprocess.Popen(command, env={"PATH": os.environ["PATH"], "CONCLAVE_CACERT": CA_CERT or "", "AWS_EC2_METADATA_DISABLED": "true", **variables},
                                    stdout=subprocess.PIPE, text=True)
         equal(process.stdout.readline(), "documented\n", "the program has its secret")
