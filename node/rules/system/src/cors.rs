@@ -1,4 +1,6 @@
 //! `sys/config/cors`: the origins whose pages may call the API from a browser.
+//!
+//! A sealed node cannot read the settings, and so sends no CORS headers. Preflight requests are not audited.
 
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Barrier, Context, Error, Plan, Reply, View, stored};

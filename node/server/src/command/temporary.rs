@@ -1,4 +1,7 @@
 //! The folder of a node that keeps nothing: that of `server -dev`, or of `storage "inmem"`.
+//!
+//! It is in `TMPDIR` or `/dev/shm`. If the node is killed, its encrypted data stays until the next such node
+//! starts.
 
 use std::fs::{self, File};
 use std::io;

@@ -6,6 +6,8 @@
 //!
 //! A merged entity's record names the entity that it was merged into. Each merge rewrites the records that
 //! led to the merged entity, so the lookup is always one step.
+//!
+//! An MFA enforcement of a merged entity then applies to the remaining one, which needs its own TOTP secret.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
 //! Names, IDs and metadata of entities, aliases and groups.
+//!
+//! A generated name has 16 hex digits, because the 8 of Vault would collide.
 
 use std::collections::BTreeMap;
 

@@ -17,6 +17,9 @@
 //! A first check (`Identity::screen`) runs before a request's body is read. Rules see a path both as it was
 //! sent and as it is stored (`Access::canonical_path`). A rule that denies matches every spelling
 //! (`Pattern::canonical`), because its name may come from a template.
+//!
+//! A rule or policy with an `expiration` stops existing at that time. A write that was allowed just before
+//! may still be committed while it waits for a leader, which is 5 seconds at most by default.
 
 mod access;
 pub mod acl;

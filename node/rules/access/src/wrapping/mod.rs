@@ -3,6 +3,10 @@
 //! The wrapping token has one use, no parent and the policy `response-wrapping`; the response is in
 //! its cubbyhole, as in Vault. Unwrapping revokes the token in the same transaction, so that only
 //! one client gets the response, even if several ask different nodes at the same time.
+//!
+//! So a wrapped read counts as a write. Refusals and responses without content are not wrapped. A request
+//! whose response cannot be wrapped, such as `sys/metrics`, is refused, so that nothing is sent unwrapped by
+//! mistake.
 
 use conclave_api::token::{TokenOrOwnRequest, WrapInfo, WrappingLookup};
 use conclave_faults::{Bug, planted};

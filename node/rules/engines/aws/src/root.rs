@@ -46,7 +46,8 @@ pub const STS: &str = "sts";
 #[derive(Request)]
 #[api(ignored = "disable_automated_rotation")]
 pub struct RootRequest {
-    /// ID of the access key. Default: the credentials in the node's environment.
+    /// ID of the access key. Default: the credentials in the node's environment. Those make no federation or
+    /// session tokens, which would hand out the node's permissions.
     #[api(bytes_max = SETTING_BYTES_MAX)]
     access_key: Option<String>,
     /// The secret of the access key.

@@ -4,6 +4,9 @@
 //! arn:aws:iam::123456789012:user/ann           by name, or by the unique ID when the role was written
 //! arn:aws:iam::123456789012:role/services/*    all ARNs with this prefix, including their path
 //! ```
+//!
+//! An ARN that can never match is refused. A path needs `resolve_aws_unique_ids` or a final `*`, and a `*`
+//! needs a whole account ID before it.
 
 use conclave_kernel::Error;
 use conclave_kernel::external_call::Halt;

@@ -33,7 +33,8 @@ type RoleBody = (RoleRequest, TokenRequest, OldTtls, OldPeriod, OldCidrs);
 #[derive(Request)]
 #[api(ignored = "name ocsp_max_retries")]
 pub struct RoleRequest {
-    /// Trusted authorities, or one client's certificate, in PEM. A new role needs it.
+    /// Trusted authorities, or one client's certificate, in PEM. A new role needs it. The first certificate
+    /// decides which of the two it is.
     certificate: Option<String>,
     /// The display name of tokens. Default: the role's name.
     display_name: Option<String>,

@@ -1,4 +1,7 @@
 //! `github`: logins of the members of one organization at GitHub, with a personal access token.
+//!
+//! A team also matches the external group whose alias is its name or slug. Unlike in Vault, reading a missing
+//! mapping gives 404. Another server than github.com needs HTTPS, with a CA that the system trusts.
 
 mod api;
 mod config;

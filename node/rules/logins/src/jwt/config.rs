@@ -83,7 +83,10 @@ pub struct ConfigRequest {
     default_role: String,
     /// Store the settings even if the issuer cannot be read now.
     skip_jwks_validation: bool,
-    /// How groups are fetched from Google Workspace or Entra ID.
+    /// How groups are fetched from Google Workspace or Entra ID. `provider` is `gsuite` or `azure`, or
+    /// `secureauth` or `ibmisam`, which split the claim at commas or spaces. Further keys: `fetch_groups`,
+    /// `api_url`, and for Google `gsuite_service_account`, `gsuite_admin_impersonate`, `domain`,
+    /// `groups_recurse_max_depth`, `fetch_user_info` and `user_custom_schemas`.
     #[api(kind = Object, with = ProviderConfig::read)]
     provider_config: ProviderConfig,
     #[api(hidden)]

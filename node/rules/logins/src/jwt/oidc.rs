@@ -10,6 +10,8 @@
 //!
 //! The state is bound to the mount. Because it is not stored, strangers cannot create records by starting
 //! logins. The accepting transaction records that the state was used, so it works once.
+//!
+//! The user has ten minutes for a login, and up to 30 in the device flow.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

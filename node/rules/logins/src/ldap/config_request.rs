@@ -46,7 +46,8 @@ pub struct ConfigRequest {
     /// The time limit for one server's answers. The time limit of the login request applies too.
     #[api(duration, with = timeout_s)]
     pub request_timeout: Option<u64>,
-    /// The account that searches for users and groups.
+    /// The account that searches for users and groups. Without it or `discoverdn`, a login binds more than
+    /// once, so one-time passwords do not work.
     pub binddn: Option<String>,
     /// The password of the account `binddn`.
     #[api(secret)]
@@ -63,7 +64,8 @@ pub struct ConfigRequest {
     pub upndomain: Option<String>,
     /// With `upndomain`: also find users by `sAMAccountName`.
     pub enable_samaccountname_login: Option<bool>,
-    /// Name the alias after the login's name, and not after `userattr`.
+    /// Name the alias after the login's name, and not after `userattr`. A filter that accepts two names for
+    /// one person then gives them two entities.
     pub username_as_alias: Option<bool>,
     /// Whether the names below `users/` and `groups/` are case-sensitive.
     pub case_sensitive_names: Option<bool>,

@@ -1,4 +1,6 @@
 //! `ldap`: logins with a name and a password that a directory knows, such as OpenLDAP or Active Directory.
+//!
+//! `access who` knows the groups of an imported user only after their first login or renewal here.
 
 mod config;
 mod config_request;

@@ -14,6 +14,9 @@
 //! was sent. The request revokes all leases that it finds, whatever their times. Only the job has a cut-off
 //! time, which is two seconds ahead because another node's clock may have stamped a login. A job is written
 //! and deleted at its revision, and keeps the latest cut-off that any request asked for.
+//!
+//! A request that waits gets 204 when all leases are revoked, 202 if some are left after 45 seconds, and 502
+//! if a secret could not be revoked in its system.
 
 use std::ops::ControlFlow;
 

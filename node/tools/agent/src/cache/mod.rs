@@ -7,6 +7,9 @@
 //! Requests are sent by the maintenance task, so a caller that stops waiting cancels none: it takes the cached
 //! answer, and is notified of the new one. The proxy is the exception: it sends its clients' requests, and confirms
 //! their leases, itself.
+//!
+//! Vault's own proxy caches no KV secret of Conclave, because the responses lack `mount_type`. It would not
+//! see the limits of references and of timed access.
 
 mod answer;
 mod backoff;

@@ -1,4 +1,7 @@
 //! Writes each secret to a JSON file that only its owner can read.
+//!
+//! Binary data is in the field `value`, in base64, and a deleted secret has no file. A folder named `a.json`
+//! becomes `a%2Ejson`, so that the secret `a` can lie beside it.
 
 use std::fs;
 use std::io::{self, ErrorKind, Write as _};

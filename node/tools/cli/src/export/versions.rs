@@ -1,5 +1,7 @@
 //! Exports a secret with versions. Vault takes one version at a time and numbers them itself, so they are
 //! written in their order.
+//!
+//! The versions keep their numbers, but get the time of the export. `delete_version_after` counts from then.
 
 use conclave_api::kv::{SecretMetadata, WriteOptions, WriteSecretRequest};
 use conclave_client::{Client, ErrorCode, Request};

@@ -3,6 +3,9 @@
 //! Each cloud's module reads a `Secret`. The cluster compares it with its own, and writes it in one step
 //! (`import/`). So that an import can resume, a run begins with the secrets that the target lacks, and reads
 //! no values of a secret whose listing is unchanged.
+//!
+//! A version that cannot be read counts as destroyed, unless an earlier import has brought its value.
+//! Google's quota allows about 600 secrets a minute.
 
 mod aws;
 mod azure;

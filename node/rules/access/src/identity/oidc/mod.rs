@@ -11,6 +11,8 @@
 //! ```
 //!
 //! All settings and keys are one record (`table.rs`), so that no reference can be dangling.
+//!
+//! An access token opens only `userinfo`.
 
 mod algorithm;
 pub mod assignment;

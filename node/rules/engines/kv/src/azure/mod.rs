@@ -1,6 +1,9 @@
 //! Azure Key Vault's secrets: `/secrets/NAME` is the secret `NAME` of one KV v2 mount.
 //!
 //! [`wire`] translates a request into a request to the mount. The handlers respond in Key Vault's JSON.
+//!
+//! An earlier version shows the tags that it had when this API replaced them, or else the secret's. A
+//! version's ID is AWS's UUID without hyphens. Every `api-version` is accepted.
 
 mod bundle;
 mod deleted;

@@ -2,6 +2,10 @@
 //!
 //! Requests to Vault's, Google's and Azure's APIs are judged by their operation and folder, so that a denial
 //! holds in all of them.
+//!
+//! A denial covers each way to its effect. One of `PutSecretValue` covers `UpdateSecret` with a value, one of
+//! `DeleteSecret` covers `max_versions` and `delete_version_after`, and one of `ListSecretVersionIds` covers
+//! reads of `metadata/`.
 
 use conclave_access::policy::NO_PARAMETERS;
 use conclave_access::policy::iam::{Action as A, Actions, Facts, Parameter as P, Question};

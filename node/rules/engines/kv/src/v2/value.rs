@@ -3,6 +3,8 @@
 //!
 //! A string that is a JSON object is stored as it is, and so serves as both. Any other string is stored in
 //! the field `value`. Bytes that are not UTF-8 are stored there in base64.
+//!
+//! A JSON object with a repeated name, or with more than 16 levels, counts as any other string.
 
 use std::collections::BTreeMap;
 

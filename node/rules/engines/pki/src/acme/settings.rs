@@ -54,7 +54,8 @@ pub struct Settings {
     pub max_ttl: u64,
     /// `IP:PORT` of the resolver for challenges. Default: the system's.
     pub dns_resolver: String,
-    /// The only networks that challenges may connect to.
+    /// The only networks that challenges may connect to. A loopback, link-local or metadata address must be
+    /// named itself: a wider range does not count.
     pub challenge_permitted_ip_ranges: Vec<String>,
     /// Networks that challenges must not connect to.
     pub challenge_excluded_ip_ranges: Vec<String>,

@@ -15,7 +15,8 @@ const CERTIFICATES_MAX: usize = 8;
 
 #[derive(Request)]
 pub struct OcspSettingsRequest {
-    /// Ask an OCSP responder whether the certificate is revoked.
+    /// Ask an OCSP responder whether the certificate is revoked. Renewals ask too, unless the mount has
+    /// `disable_binding`.
     ocsp_enabled: Option<bool>,
     /// Further CAs to trust for the responders' signatures and TLS certificates, in PEM.
     ocsp_ca_certificates: Option<String>,

@@ -61,7 +61,8 @@ pub enum Kv {
     /// Copy a secret or folder with its versions and metadata, also to another mount
     #[command(alias = "copy")]
     Cp(Transfer),
-    /// Move or rename a secret or folder with its versions and metadata, also to another mount
+    /// Move or rename a secret or folder with its versions and metadata, also to another mount. After an
+    /// interruption, repeat the command
     #[command(alias = "move")]
     Mv(Transfer),
     /// Show which fields differ between two versions, two secrets or two folders
@@ -70,7 +71,7 @@ pub enum Kv {
     References(References),
     /// Find secrets in all mounts by their names, field names and custom metadata
     Search(Search),
-    /// List secrets with their age and their last read
+    /// List secrets with their age and their last read, which is recorded to the hour
     Report(AgeReport),
     /// Find the versions that hold the value on standard input, and who has read them; needs sudo
     FindValue(FindValue),

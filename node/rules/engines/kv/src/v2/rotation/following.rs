@@ -3,6 +3,9 @@
 //! The static role does the rotating. The transaction that puts its new credentials into use makes the
 //! secrets that follow the role fall due (`conclave_credentials::followers`). The leader then writes the next
 //! version of each.
+//!
+//! If the role is deleted, the secret keeps the last password, and follows a new role of that name. With RSA
+//! keys, the password field gets the private key.
 
 use conclave_api::system::WebhookKey;
 use conclave_credentials::followers;

@@ -18,6 +18,10 @@
 //! EngineRecord [mount, "rotation", path...]  the settings and the progress of a secret's rotation
 //!              [mount, "ended", id]          an ended rotation, until its last value is revoked
 //! ```
+//!
+//! After a restore, the values that were made since the backup are written as new versions.
+//! `CancelRotateSecret` pauses the schedule until the next `RotateSecret`. It aborts a webhook's running
+//! rotation, while a static role's is completed.
 
 pub(crate) mod aws;
 mod carried;

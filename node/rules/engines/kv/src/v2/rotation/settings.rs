@@ -56,6 +56,7 @@ pub struct AddressRequest {
     /// The CA certificates for the URL's TLS, in PEM. Default: the system's.
     ca_cert: Option<String>,
     /// The key that signs the requests: `whsec_` followed by base64. Default: a new key, which is returned.
+    /// Your own has 24 to 64 bytes, and an empty one makes a new key.
     secret_key: Option<Zeroizing<String>>,
 }
 
