@@ -1,6 +1,14 @@
 //! The conditions of a rule: parameters of the request, wrapping of the response, page size of lists.
 //!
-//! The order of checks and the rules for merging are Vault's; `node/docs/guides/policies.md` says where we are stricter.
+//! The order of checks and the rules for merging are Vault's. `node/docs/reference/vault-differences.md` says
+//! where we are stricter.
+//!
+//! After the capability and `sudo`, the wrapping TTL is checked, then the parameters, then the page size. A
+//! list without a limit gets `pagination_limit` names.
+//!
+//! Merged rules have all names and values of their parameters, and `[]` still means any value. A rule without
+//! a setting changes nothing. Of two limits the smaller counts, so if the minimum wrapping TTL is then above
+//! the maximum, nothing is allowed.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
