@@ -67,7 +67,7 @@ pub struct Create {
     /// Do not attach the policy "default"
     #[arg(long)]
     no_default_policy: bool,
-    /// Maximum number of uses
+    /// Maximum number of uses; each use counts as a write, so that the limit is exact at all nodes
     #[arg(long, value_name = "NUMBER")]
     use_limit: Option<u64>,
     /// Name of the token in audit logs and lookups
