@@ -50,7 +50,7 @@ const EDGES: &[(&str, &[&str], &[&str])] = &[
     ("conclave-ssh", ENGINE, &["conclave-system"]),
     ("conclave-cloud", &["conclave-proto conclave-runtime"], &[]),
     ("conclave-kms", &["conclave-cloud", "conclave-proto"], &[]),
-    ("conclave-scan", &[], &[]),
+    ("conclave-scan", &["conclave-proto"], &[]),
     ("conclave-vault-storage", &[], &[]),
     (
         "conclave-toolkit",

@@ -9,6 +9,7 @@
 //! - [`csi`]: the calls of Kubernetes' Secrets Store CSI driver;
 //! - [`der`](mod@der): writing the elements of certificates;
 //! - [`duration`]: durations as Go writes them;
+//! - [`environment_name`]: the words that mean production or tests;
 //! - [`error_code`]: the stable codes of errors;
 //! - [`glob`]: patterns with `*`;
 //! - [`key_name`]: the names of a secret's keys, in messages;
@@ -34,6 +35,7 @@ pub mod backoff;
 pub mod counted;
 pub mod der;
 pub mod duration;
+pub mod environment_name;
 mod epoch;
 pub mod error_code;
 pub mod glob;

@@ -2,12 +2,12 @@
 //!
 //! `conclave import` and the scan both use this rule. The console has a copy, and both run the cases of `file_name.json`.
 
+use conclave_proto::environment_name::{FOR_PRODUCTION, FOR_TESTS};
+
 /// Spellings that mean the same environment. The first of each row stands for the others.
 const SPELLINGS: [[&str; 3]; 3] =
     [["dev", "develop", "development"], ["staging", "stage", "stg"], ["prod", "production", "prd"]];
-const PRODUCTION: [&str; 2] = ["prod", "live"];
-const TESTS: [&str; 10] =
-    ["local", "dev", "ci", "staging", "test", "testing", "qa", "preview", "nonprod", "preprod"];
+const NOT_PRODUCTION: [&str; 2] = ["nonprod", "preprod"];
 /// A file with one of these words has placeholders, and is meant to be committed.
 const TEMPLATES: [&str; 7] = ["example", "examples", "sample", "template", "tpl", "tmpl", "dist"];
 /// A file with one of these words has values that were replaced since.
@@ -60,10 +60,10 @@ impl FileName {
 
     /// Whether the name is that of production or of a test environment. Returns `None` if it says neither.
     pub fn is_production(&self) -> Option<bool> {
-        if self.has_any(&PRODUCTION) {
+        if self.has_any(&FOR_PRODUCTION) {
             return Some(true);
         }
-        self.has_any(&TESTS).then_some(false)
+        (self.has_any(&FOR_TESTS) || self.has_any(&NOT_PRODUCTION)).then_some(false)
     }
 
     /// Whether the words of `environment` are part of this name.

@@ -7,6 +7,7 @@ use conclave_kernel::backend::endpoint;
 use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Query, Request, stored};
 use conclave_kv::folder::Folder;
+use conclave_proto::environment_name::{FOR_PRODUCTION, FOR_TESTS};
 use conclave_schema::Choice as _;
 use conclave_schema::list::Keys;
 use serde_json::{Map, Value, json};
@@ -19,11 +20,6 @@ use crate::draft::decode;
 pub const PREVIEW_REMOVAL: &str = "removal of a preview";
 const ENVIRONMENTS_MAX: usize = 16;
 pub const ENVIRONMENTS_DEFAULT: [&str; 3] = ["dev", "staging", "prod"];
-/// Words that mark an environment's name as one for tests, in the order of promotion.
-const FOR_TESTS: [&str; 11] =
-    ["local", "dev", "development", "ci", "test", "testing", "qa", "preview", "stg", "stage", "staging"];
-/// Words that mark an environment's name as production.
-const FOR_PRODUCTION: [&str; 4] = ["prod", "production", "prd", "live"];
 /// The values of the `emergency` setting, strictest first, each with its `emergency_role` and
 /// `has_emergency_reads`.
 const EMERGENCY: [(EmergencyRule, (Option<Role>, bool)); 4] = [
