@@ -23,14 +23,20 @@ pub struct Provenance {
 impl Provenance {
     /// `-` is standard input.
     pub fn of(path: &str) -> Self {
-        let whole = std::path::absolute(path).ok().filter(|_| path != "-").unwrap_or_default();
-        Self {
-            shown: if path == "-" { "standard input" } else { path }.to_owned(),
-            name: FileName::of_path(path),
-            origin: None,
-            is_in_production_folder: FileName::of_path(&whole.to_string_lossy()).is_production()
-                == Some(true),
+        let name = FileName::of_path(path);
+        if path == "-" {
+            return Self {
+                shown: "standard input".to_owned(),
+                name,
+                origin: None,
+                is_in_production_folder: false,
+            };
         }
+
+        let whole = std::path::absolute(path).unwrap_or_default();
+        let is_in_production_folder =
+            FileName::of_path(&whole.to_string_lossy()).is_production() == Some(true);
+        Self { shown: path.to_owned(), name, origin: None, is_in_production_folder }
     }
 
     pub fn fault(&self, reason: &str) -> Failure {
@@ -45,17 +51,14 @@ pub enum Destination<'a> {
     Environment { project: &'a str, name: &'a str },
 }
 
-/// Applies the rule of imports to each `@FILE` among the data arguments of another command. The server is asked only about
-/// a file that says what it is for, so other writes take no further request.
+/// Applies the rule of imports to each `@FILE` among the data arguments of another command.
 pub async fn check_data_files(
     arguments: &[String],
     destination: Destination<'_>,
     client: &Client,
 ) -> Result<(), Failure> {
-    let files = arguments.iter().filter_map(|argument| argument.strip_prefix('@')).map(Provenance::of);
-    let files = Vec::from_iter(
-        files.filter(|file| file.name.is_production().is_some() || file.is_in_production_folder),
-    );
+    let paths = arguments.iter().filter_map(|argument| argument.strip_prefix('@'));
+    let files = Vec::from_iter(paths.map(Provenance::of));
     if files.is_empty() || client.is_forced() {
         return Ok(());
     }
