@@ -9,7 +9,7 @@ from basics import check, equal
 from team_dev import DEV, PROGRAM, ROOT, Person, api
 
 TARGET = Path(sys.prefix).parent
-INSTALL = "conclave scan -install-hook -only=secret/hooked"
+INSTALL = "conclave scan -install-hook -only=secret/hooked -offline=warn"
 DISPLACED = "does not scan for secrets any more"
 # The user's own steps: the first leaves a mark, the second keeps the references of a push.
 MARK = "touch ../committed"

@@ -92,7 +92,7 @@ pub fn install(scope: &str, is_strict: bool) -> Result<[Installed; 2], Failure> 
 
     let program = std::env::current_exe()
         .map_err(|error| Failure::local(format!("cannot find this program's path: {error}")))?;
-    let repeat = format!("{INSTALL} {scope}{}", if is_strict { " -offline=fail" } else { "" });
+    let repeat = format!("{INSTALL} {scope}{}", if is_strict { "" } else { " -offline=warn" });
     for (name, value) in
         [(PROGRAM, &*platform::git_path(&program).to_string_lossy()), (INSTALLED_BY, &repeat)]
     {

@@ -28,8 +28,9 @@ const REMEDY: &str = "Remove these secrets. If others could have seen one, repla
     To allow a secret on purpose, add the comment conclave:allow to its line.";
 const PUSH_REMEDY: &str = "A further commit does not remove the secrets from the history: \
     use 'git commit --amend' or 'git rebase -i'.";
+const WITHOUT_SCAN: &str = "To go on without the scan, repeat the git command with --no-verify.";
 const HIDDEN_BY_PRE_COMMIT: &str = "pre-commit would hide this warning if the scan passed, so it fails. \
-    For a hook that only warns, remove this entry of its configuration, and run: conclave scan -install-hook";
+    For a hook that only warns, remove this entry of its configuration, and run: conclave scan -install-hook -offline=warn";
 const HIDDEN_BY_LEFTHOOK: &str = "lefthook's output setting could hide this warning if the scan passed, so it fails. \
     For a hook that only warns, remove that setting: 'lefthook dump' shows it";
 /// Maximum number of a list's items that a message names.
@@ -58,7 +59,7 @@ pub struct Scan {
     /// Read only the secrets of the projects that this repository's project files name, if it has any [default: in the hook]
     #[arg(long, conflicts_with = "only")]
     projects: bool,
-    /// If the cluster cannot be asked: fail, or warn and look for credentials alone [default: fail; in the hook: warn]
+    /// If the cluster cannot be asked: fail, or warn and look for credentials alone [default: fail]
     #[arg(long, value_name = "ACTION")]
     offline: Option<Offline>,
     /// Install and test git hooks that scan before each commit and push, also with husky, lefthook or pre-commit
@@ -107,7 +108,7 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
             })?;
             known.require(&args.only)?;
         }
-        return hook::install(&args.only, args.offline == Some(Offline::Fail));
+        return hook::install(&args.only, args.offline != Some(Offline::Warn));
     }
 
     // Resolve the sources before any secret is read, because the command line may be wrong.
@@ -196,7 +197,10 @@ async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) 
     let is_push = args.pre_push.is_some();
     let is_hook = args.staged || is_push;
     Ok(match read_failure {
-        Some(failure) if args.offline != Some(Offline::Warn) => report.with_code(failure.code()),
+        Some(failure) if args.offline != Some(Offline::Warn) => {
+            let report = report.with_code(failure.code());
+            if is_hook { report.with_hint(WITHOUT_SCAN) } else { report }
+        }
         _ if has_no_file || !gaps.unreadable.is_empty() => report.with_code(CODE_LOCAL),
         Some(failure) if is_run_by_pre_commit() => {
             report.with_code(failure.code()).with_hint(HIDDEN_BY_PRE_COMMIT)
