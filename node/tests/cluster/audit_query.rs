@@ -27,9 +27,13 @@ fn succeeds(cluster: &Cluster, node: usize, line: &str) -> (String, String) {
     (out, error)
 }
 
+/// The exit code must say whether the search lacks a node.
 #[track_caller]
 fn query(cluster: &Cluster, node: usize, words: &str) -> Value {
-    serde_json::from_str(&succeeds(cluster, node, &format!("audit query -format=json {words}")).0).unwrap()
+    let output = conclave(cluster, node, &format!("audit query -format=json {words}"));
+    let found: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(if found["lacking"] == json!([]) { 0 } else { 2 }), "{found}");
+    found
 }
 
 /// These members of each row.
@@ -159,7 +163,8 @@ async fn a_query_finds_the_reads_at_all_nodes_and_names_the_nodes_that_it_lacks(
     lacks(&cluster, "the node d");
     cluster.kill(away).await;
     lacks(&cluster, "the node ");
-    assert!(succeeds(&cluster, asked, "audit query secret/prod/key").1.contains("incomplete for"));
+    let said = conclave(&cluster, asked, "audit query secret/prod/key").stderr;
+    assert!(String::from_utf8_lossy(&said).contains("incomplete for"));
 }
 
 #[tokio::test]

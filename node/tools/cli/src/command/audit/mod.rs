@@ -50,7 +50,7 @@ pub enum Audit {
     /// piped in. If two people have had the name, it finds both: give one of the JSON's entity_ids instead.
     /// It also takes the hash that a row shows in place of an accessor.
     ///
-    /// The exit code is 2 if an incomplete search found nothing, or if the name in -by is unknown.
+    /// The exit code is 2 if the search is incomplete, or if the name in -by is unknown.
     Query(Query),
     /// List the recent alerts about unusual requests
     Alerts,

@@ -195,13 +195,12 @@ fn of_cluster(data: &Value, since: Option<Timestamp>) -> Result<Report, Failure>
     }
 
     warnings.into_iter().for_each(|warning| report.warn(warning));
-    Ok(report.with_code(exit_code(found, is_incomplete)))
+    Ok(report.with_code(exit_code(is_incomplete)))
 }
 
-/// Returns a failing exit code if an incomplete search found nothing, because a script would take the empty
-/// result for "nobody".
-fn exit_code(found: &AuditRows, is_incomplete: bool) -> u8 {
-    if is_incomplete && found.requests().is_empty() && found.summary().is_empty() { CODE_REFUSED } else { 0 }
+/// Returns a failing exit code for an incomplete search, because a script would take its result for all requests.
+fn exit_code(is_incomplete: bool) -> u8 {
+    if is_incomplete { CODE_REFUSED } else { 0 }
 }
 
 /// Reports the result of a search in files on this machine. `has_name` says whether `-by` was given.
@@ -245,7 +244,7 @@ fn of_files(data: &Value, has_name: bool) -> Result<Report, Failure> {
         report
             .warn("requests of child tokens are left out, since a pipe cannot be read twice: name the files");
     }
-    Ok(report.with_code(exit_code(&found, is_incomplete)))
+    Ok(report.with_code(exit_code(is_incomplete)))
 }
 
 /// Formats the summary as a table. Returns `None` if it has no rows.
