@@ -54,13 +54,15 @@ def from_aws() -> None:
     there.delete_secret(SecretId="deleted")
     api("POST", "secret/data/taken", {"data": {"value": "ours"}})
 
-    equal(imported("aws", "-dry-run", **account)["would_write"], ["secret/shop/db", "secret/~/prod/key"], "a dry run")
+    equal(imported("aws", "-dry-run", **account)["would_write"], ["secret/~/prod/key"], "a dry run, without the secret that has a Deny")
+    equal(imported("aws", "-dry-run", "-force", **account)["would_write"], ["secret/shop/db", "secret/~/prod/key"], "a dry run")
     equal(api("LIST", "secret/metadata")["keys"], ["taken"], "the secrets after a dry run")
-    report = imported("aws", **account)
+    report = imported("aws", "-force", **account)
     equal((report["taken"], [line.split(":")[0] for line in report["left"]]), ({"secrets": 2}, ["secret/a/../b", "secret/shop/db", "secret/taken"]), "the report")
     for name in "shop/db", "/prod/key":
         equal(as_aws_shows(here, name), as_aws_shows(there, name), name)
     equal(api("GET", "secret/data/shop/db")["data"], {"password": "second"}, "what Vault's API reads")
+    there.delete_resource_policy(SecretId="shop/db")
     equal(imported("aws", **account)["taken"], {"secrets as they were": 2}, "a repeated import")
 
     here.put_resource_policy(SecretId="shop/db", ResourcePolicy=json.dumps(DENY))

@@ -78,6 +78,8 @@ pub struct SecretsManager {
     region: String,
     tls: Tls,
     chain: Chain,
+    /// Whether a secret is imported although its resource policy denies access.
+    drops_denials: bool,
 }
 
 impl SecretsManager {
@@ -110,7 +112,7 @@ impl SecretsManager {
                  and AWS_ENDPOINT_URL_SECRETS_MANAGER",
             ));
         }
-        Ok(Self { url, region, tls, chain })
+        Ok(Self { url, region, tls, chain, drops_denials: target.is_forced() })
     }
 
     async fn call(&self, action: &str, body: &Value) -> Result<Value, ImportError> {
@@ -151,6 +153,12 @@ impl SecretsManager {
         }
         match self.call("GetResourcePolicy", &json!({ "SecretId": entry.arn })).await {
             Ok(answer) if lenient::<ResourcePolicy>(&answer).text.is_empty() => {}
+            Ok(answer) if !self.drops_denials && denies(&lenient::<ResourcePolicy>(&answer).text) => {
+                return Err(ImportError::item(
+                    "its resource policy denies access, which this cluster would not: write that restriction here as a \
+                     policy, and import this secret with -force",
+                ));
+            }
             Ok(_) => left.push(
                 "its resource policy: write it here with PutResourcePolicy, above all if it denies"
                     .to_owned(),
@@ -162,6 +170,13 @@ impl SecretsManager {
         }
         Ok(left)
     }
+}
+
+/// Whether a policy has a statement that denies. AWS takes one statement, or a list of them.
+fn denies(policy: &str) -> bool {
+    let policy: Value = serde_json::from_str(policy).unwrap_or_default();
+    let statements = &policy["Statement"];
+    statements.as_array().into_iter().flatten().chain([statements]).any(|one| one["Effect"] == "Deny")
 }
 
 impl Store for SecretsManager {
