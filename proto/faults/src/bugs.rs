@@ -11,15 +11,6 @@ pub enum Scope {
     Node,
 }
 
-impl Scope {
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Cluster => "all nodes",
-            Self::Node => "one node",
-        }
-    }
-}
-
 /// One row of the table.
 #[derive(Debug, Clone, Copy)]
 pub struct PlantedBug {

@@ -26,16 +26,6 @@ pub enum Leaves {
     All,
 }
 
-impl Leaves {
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Nothing => "nothing",
-            Self::Perhaps => "perhaps some",
-            Self::All => "all",
-        }
-    }
-}
-
 macro_rules! points {
     ($($point:ident $name:literal at $at:literal leaves $leaves:ident proves $proves:literal;)+) => {
         /// Every point that a server passes.

@@ -98,7 +98,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     ),
     Endpoint::new(
         "keys/{name}/trim",
-        "Permanently delete old versions of a key.",
+        "Move old versions of a key to the trash.",
         &[with_payload(Write, &manage::trim)],
     ),
     Endpoint::new("keys/{name}/import", "Import a wrapped key.", &[with_payload(Write, &import::import)]),

@@ -110,7 +110,8 @@ pub fn check_approved_access(
 
 /// Whether any policy denies the share of the key `old`, but not that of the key `new`.
 pub(super) fn denies_only_old_key(ctx: &Context<'_>, old: &Shared, new: &Shared) -> Result<bool, Error> {
-    let (old, new) = (old.pattern(), new.pattern());
+    let old = old.pattern();
+    let new = new.pattern();
     let found = find_policies(ctx, |own| own.key_denial(&old).is_some() && own.key_denial(&new).is_none())?;
     Ok(!found.is_empty())
 }

@@ -157,7 +157,8 @@ impl Store for Objects {
 
         // Without this check, the size of another object could make a complete backup look truncated.
         let is_listed = first_text(&body, "Key").is_some_and(|listed| listed == key);
-        let bytes = first_text(&body, "Size").filter(|_| is_listed).and_then(|size| size.parse().ok());
+        let bytes =
+            if is_listed { first_text(&body, "Size").and_then(|size| size.parse().ok()) } else { None };
         let bytes = bytes.ok_or_else(|| io::Error::other(format!("the store lists no size of {name}")))?;
         Ok(Some(self.download(UploadedObject { key, bytes, etag: String::new() })))
     }

@@ -44,7 +44,7 @@ pub enum Kv {
     Put(Put),
     /// Update some fields of a secret
     Patch(Patch),
-    /// Change a secret in $VISUAL or $EDITOR, with check-and-set; nothing is written to a disk
+    /// Change a secret in $VISUAL or $EDITOR, with check-and-set; the editor gets a file in memory
     Edit(edit::Edit),
     /// Delete the newest version of a secret, or the given ones; undelete restores them
     Delete(Delete),

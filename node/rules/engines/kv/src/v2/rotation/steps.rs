@@ -74,8 +74,8 @@ impl CurrentVersion {
     /// Refuses a next value with a key that cannot be an environment variable, because `conclave run` would leave the key
     /// out. A key that cannot be a variable already is not meant to be one.
     fn check_variables(&self, next: &Value) -> Result<(), String> {
-        let [present, next] = [&self.value, next].map(|value| WipedValue::parse(&value.json));
-        let (Ok(present), Ok(next)) = (present, next) else { return Ok(()) };
+        let Ok(present) = WipedValue::parse(&self.value.json) else { return Ok(()) };
+        let Ok(next) = WipedValue::parse(&next.json) else { return Ok(()) };
         for (key, value) in next.0.as_object().into_iter().flatten() {
             let was_unfit =
                 present.0.get(key).is_some_and(|earlier| variable::check_field(key, earlier).is_err());
