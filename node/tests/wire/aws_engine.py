@@ -228,6 +228,10 @@ def rotation(account: Account) -> None:
     second = account.iam.create_access_key(UserName="conclave")["AccessKey"]["AccessKeyId"]
     refusal("POST", ROTATE, {}, 400, "second access key")
     account.iam.delete_access_key(UserName="conclave", AccessKeyId=second)
+    send("POST", "sys/auth/same-key", {"type": "aws"})
+    send("POST", "auth/same-key/config/client", {"access_key": account.key[0], "secret_key": account.key[1], "iam_endpoint": account.url, "sts_endpoint": account.url})
+    refusal("POST", ROTATE, {}, 400, "A login mount acts with the same key")
+    send("DELETE", "sys/auth/same-key")
     with backup_restored():
         # AWS does not know a new key at once.
         unknown = [(403, error("InvalidClientTokenId"))] * 2

@@ -1,7 +1,9 @@
 """The guard refuses each harm by name at every API, accepts it with force, and lets harmless changes pass. It needs its own cluster."""
 
 import json
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import aws_clients
 from basics import check, equal
@@ -146,6 +148,58 @@ def a_dry_run_says_what_readers_get():
           "what readers get")
 
 
+def every_dry_run_returns_its_harms():
+    def tried(path, body, token=TOKEN):
+        found = send("POST", path, body | {"dry_run": True}, token)["data"]
+        return [harm["kind"] for harm in found.get("harms", [])], {one["path"]: one["keys"] for one in found.get("readings", [])}
+
+    equal(tried("sys/secrets/move/secret/shop/prod/app", {"to": "secret/shop/dev/moved"}),
+          (["lockout", "wider-audience"], {"secret/shop/dev/moved": ["A", "B"]}), "a move")
+    send("POST", "secret/data/shop/dev/single", {"data": {"A": "1"}})
+    equal(tried("sys/secrets/copy/secret/shop/dev/single", {"to": "secret/shop/prod/app", "overwrite": True}),
+          (["lost-keys"], {"secret/shop/prod/app": ["A"]}), "a copy that overwrites")
+    send("POST", "secret/data/shop/prod/gone", {"data": {"G": "1"}})
+    run("kv metadata delete -force secret/shop/prod/gone")
+    equal(tried("sys/trash/restore/secret/shop/prod/gone", {"to": "secret/gone"}), (["wider-audience"], {"secret/gone": ["G"]}), "a restore")
+    harms, readings = tried("sys/projects/shop/rename", {"environment": "dev", "to": "local"})
+    equal((harms, readings["secret/shop/local/single"]), ([], ["A"]), "a rename")
+
+    role = "auth/approle/role/project.shop.prod.web"
+    run(f"write -force -header=X-Conclave-Force=true {role} token_policies=default")
+    lacking = run(f"history {role}")["versions"][0]["version"]
+    run("project update -repair shop")
+    equal(tried(f"sys/history/rollback/{role}", {"version": lacking})[0], ["lockout"], "a rollback")
+    equal([read(path) for path in ("shop/dev/moved", "gone", "shop/local/single")], [404] * 3, "after the dry runs")
+    equal(read("shop/prod/app", log_in(WEB)), {"A": "2", "B": "2"}, "the service after the dry runs")
+
+
+def members_are_not_locked_out_by_a_reference():
+    run("project create blog")
+    run("kv put secret/mail key=one")
+    run("set -project=blog -env=staging -references 'MAIL=${secret/mail#key}'")
+    developer = member("blog", "developer")
+    run("set -project=blog -env=dev A=1")
+    refused("set -project=blog -env=dev -references 'MAIL=${secret/mail#key}'", "conclave project share blog/dev")
+    equal(read("blog/dev/app", developer), {"A": "1"}, "what the developer reads")
+    # No member reads production yet.
+    run("set -project=blog -env=prod -references 'MAIL=${secret/mail#key}'")
+
+
+def a_project_that_exists_is_not_restored():
+    run("project preview add blog/pr-1")
+    run("project preview remove blog/pr-1")
+    refused("trash restore sys/projects/blog", "is not deleted")
+    check(not any("pr-1" in name for name in run("policy list")), "a policy of the preview is back")
+
+
+def a_file_stays_in_its_kind_of_environment():
+    run("project create -environments=dev,eu pay")
+    with tempfile.TemporaryDirectory() as folder:
+        for name, environment, problem in (("eu.json", "dev", "it is for production"), ("example.json", "eu", "it is a template")):
+            Path(folder, name).write_text('{"A": "1"}')
+            check(problem in conclave("kv", "put", f"secret/pay/{environment}/app", f"@{folder}/{name}", code=1), f"{name} is taken for {environment}")
+
+
 def a_reference_is_not_stored_as_text_by_mistake():
     text = "${secret/smtp#host}"
     refused(f"kv put secret/typed 'URL={text}'", "looks like a reference")
@@ -162,11 +216,30 @@ def a_clients_encryption_is_not_dropped():
     for words in (["put", "secret/card", "number=2"], ["patch", "secret/card", "number=2"]):
         check("encrypted by its client" in bao(NODES[-1], "kv", *words, code=2), f"bao kv {words}")
     run("kv put -encrypt=cards secret/card number=3")
+    run("secrets enable -path=unversioned kv")
+    for number in (1, 2):
+        run(f"kv put -encrypt=cards unversioned/card number={number}")
+    check("encrypted by its client" in bao(NODES[-1], "kv", "put", "unversioned/card", "number=3", code=2), "a plain write in version 1")
 
 
 def a_rotation_writes_only_variables():
     run("kv put secret/shop/prod/session KEY=first")
     refused("write secret/rotation/shop/prod/session rotator=random field=A=B rotation_period=24h", "environment variable")
+
+
+def a_rotated_key_keeps_its_name():
+    run("set -project=shop -env=dev -secret=cookie KEY=first OTHER=1")
+    run("write secret/rotation/shop/dev/cookie rotator=random field=KEY rotation_period=24h")
+    refused("key rename -project=shop -env=dev -secret=cookie -yes KEY SESSION_KEY", "by its old name")
+    run("key rename -project=shop -env=dev -secret=cookie -yes OTHER ANOTHER")
+
+
+def a_mount_stays_where_its_certificates_look():
+    run("secrets enable pki")
+    run("write pki/root/generate/internal common_name=root key_type=ec")
+    run("secrets move pki authority")
+    run("write authority/config/urls crl_distribution_points=https://conclave.example.com/v1/authority/crl")
+    refused("secrets move authority pki", "verifiers could no longer check them")
 
 
 def of_two_simultaneous_changes_one_is_refused():
@@ -205,8 +278,14 @@ a_service_keeps_its_login()
 production_values_get_no_more_readers()
 a_resource_policy_neither_denies_a_service_nor_opens_production()
 a_dry_run_says_what_readers_get()
+every_dry_run_returns_its_harms()
+members_are_not_locked_out_by_a_reference()
+a_project_that_exists_is_not_restored()
+a_file_stays_in_its_kind_of_environment()
 a_reference_is_not_stored_as_text_by_mistake()
 a_clients_encryption_is_not_dropped()
 a_rotation_writes_only_variables()
+a_rotated_key_keeps_its_name()
+a_mount_stays_where_its_certificates_look()
 of_two_simultaneous_changes_one_is_refused()
 a_mount_with_tokens_stays()

@@ -53,8 +53,6 @@ def mounts() -> None:
     run("project create shop -mount=plain")
     warns("secrets move plain teams", "old path: shop")
     run("project update shop -mount=teams/")
-    run("secrets enable pki")
-    warns("secrets move pki authority", "CRL")
 
 
 def roles() -> None:

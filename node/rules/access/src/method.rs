@@ -56,6 +56,11 @@ pub trait LoginMethod: Sync {
     /// Calls `visit` with each user, role or group of a mount.
     fn each_subject(&self, ctx: &Context<'_>, mount: &Mount, visit: VisitSubject<'_>) -> Result<(), Error>;
 
+    /// Whether the mount calls another system with the credential that has this ID there.
+    fn acts_with(&self, _ctx: &Context<'_>, _mount: &Mount, _credential_id: &str) -> Result<bool, Error> {
+        Ok(false)
+    }
+
     /// Whether clients call `path` without a token.
     fn is_login(&self, path: &str) -> bool {
         endpoint::find(self.endpoints(), path).is_some_and(|endpoint| endpoint.open)

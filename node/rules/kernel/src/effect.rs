@@ -7,6 +7,7 @@
 //! Requests ([`crate::plan::PlanOutcome`]) and due work ([`crate::due::Step`]) ask for effects in the same way. A decision may be
 //! repeated after a conflict, but its effects are not: the results stay with the request.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use zeroize::Zeroizing;
@@ -76,12 +77,19 @@ pub struct EffectResults {
     pub password: Option<PasswordDone>,
     pub rsa_key: Option<Arc<RsaKey>>,
     pub change: Option<Arc<ChangeResult>>,
+    /// The harms of these effects that the request has accepted, for the warnings of its reply.
+    pub accepted_harms: BTreeSet<String>,
 }
 
 impl EffectResults {
     pub fn none() -> &'static Self {
-        static NONE: EffectResults =
-            EffectResults { responses: ExternalResponses::NONE, password: None, rsa_key: None, change: None };
+        static NONE: EffectResults = EffectResults {
+            responses: ExternalResponses::NONE,
+            password: None,
+            rsa_key: None,
+            change: None,
+            accepted_harms: BTreeSet::new(),
+        };
         &NONE
     }
 

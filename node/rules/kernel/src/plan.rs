@@ -77,13 +77,15 @@ pub struct Plan<T = Undeclared> {
 }
 
 impl<T> Plan<T> {
-    /// Adds harms for the guard. A dry run changes nothing, so it only shows them as warnings.
-    pub fn report_harms(&mut self, harms: Vec<Harm>, is_dry_run: bool) {
+    /// For a dry run, takes the transaction out of the plan, so that nothing is committed. The server's guard still judges
+    /// it, and adds the harms to the reply instead of refusing.
+    #[must_use]
+    pub fn with_dry_run(mut self, is_dry_run: bool) -> Self {
         if is_dry_run {
-            self.reply.warnings.extend(harms.into_iter().map(|harm| harm.text));
-        } else {
-            self.reply.harms.extend(harms);
+            self.reply.trial = Some(Box::new(std::mem::take(&mut self.txn)));
+            self.reply.has_more_steps = false;
         }
+        self
     }
 
     /// See [`Reply::erase_type`].
@@ -244,6 +246,8 @@ pub struct Reply<T = Undeclared> {
     pub warnings: Vec<String>,
     /// The harms of the plan that this reply belongs to. The server refuses the plan unless the request accepts them.
     pub harms: Vec<Harm>,
+    /// In a dry run, the transaction that a real run would commit. See [`Plan::with_dry_run`].
+    pub trial: Option<Box<Txn>>,
     /// The loss that the request has asked for.
     pub consent: Consent,
     /// The lease that the envelope reports.
@@ -290,6 +294,7 @@ impl<T> Reply<T> {
             wrap_info: None,
             warnings: Vec::new(),
             harms: Vec::new(),
+            trial: None,
             consent: Consent::None,
             lease: ReplyLease::default(),
             access_ttl_ms: None,
@@ -321,6 +326,7 @@ impl<T> Reply<T> {
             wrap_info: self.wrap_info,
             warnings: self.warnings,
             harms: self.harms,
+            trial: self.trial,
             consent: self.consent,
             lease: self.lease,
             access_ttl_ms: self.access_ttl_ms,

@@ -3,26 +3,21 @@
 //! `conclave set` and the console's grid send the same changes.
 
 use conclave_access::policy::Caller;
-use conclave_access::review::preview::Preview;
 use conclave_api::kv::ProposedValues;
-use conclave_api::teams::{
-    ChangeHarm, ChangeOutcome, ChangeRequest, ChangeResult, ChangeRow, PlannedReading,
-};
+use conclave_api::teams::{ChangeOutcome, ChangeRequest, ChangeResult};
 use conclave_kernel::backend::read_rights;
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{Context, Error, Message, Plan, Reply};
 use conclave_kv::Location;
 use conclave_kv::proposal::{Drafter, Proposal};
-use conclave_kv::reading::{Readable, Reading};
 use conclave_kv::reference_syntax::Reference;
 use conclave_kv::references::Rights;
 use conclave_proto::log::Txn;
 use conclave_schema::payload::Payload;
-use conclave_system::undo::on_view;
 
 use crate::actor::Actor;
 use crate::project::lockout::Effects;
-use crate::project::verdict::{PlannedChange, Verdict};
+use crate::project::verdict::{PlannedChange, Verdict, dry_run};
 use crate::project::{Environment, Project, audience, promotion, unshared};
 use crate::request::{self, Asked, Grounds};
 
@@ -92,13 +87,13 @@ pub fn handle(
     };
 
     // The harms of a proposal arise when it is approved. Until then, its rows describe them for the approvers.
-    let mut harms = Vec::new();
+    let mut harms = proposal.harms();
     if outcome != ChangeOutcome::Proposed {
-        harms = audience::promotion_harms(ctx, changes.iter().map(|row| &row.edit))?;
+        harms.extend(audience::promotion_harms(ctx, changes.iter().map(|row| &row.edit))?);
     }
 
-    // The server's guard judges a write. A dry run has none, so its trial is judged here in the same way.
-    let mut readings = Vec::new();
+    // The server's guard judges a write. A dry run is judged here in the same way, because its rows have some cautions already.
+    let mut secrets = Vec::new();
     if let Some(trial) = &trial {
         let change =
             PlannedChange { table, path: &project.path(), consent: proposal.consent(), wants_cautions: true };
@@ -106,20 +101,18 @@ pub fn handle(
         harms.extend(found);
         let is_in_rows = |caution: &String| changes.iter().any(|row| row.warnings.contains(caution));
         effects.warnings.extend(cautions.into_iter().filter(|caution| !is_in_rows(caution)));
-        readings = planned_readings(ctx, rights, &changes, trial)?;
+        secrets.extend(changes.iter().map(|row| row.edit.path.clone()));
     }
     let previewed = if asked.dry_run { std::mem::take(&mut harms) } else { Vec::new() };
+    let previewed = dry_run::describe(ctx, rights, &trial.unwrap_or_default(), previewed, &secrets)?;
 
     let result = ChangeResult {
         outcome: outcome.into(),
         needs_approval,
         changes,
         updated: effects.updated,
-        lockouts: previewed.iter().map(|harm| harm.text.clone()).collect(),
-        harms: (previewed.into_iter())
-            .map(|harm| ChangeHarm { kind: harm.kind.name().to_owned(), text: harm.text })
-            .collect(),
-        readings,
+        lockouts: previewed.harms.iter().map(|harm| harm.text.clone()).collect(),
+        effects: previewed,
         request: opened,
     };
     let mut reply = Reply { warnings, harms, consent: proposal.consent(), ..Reply::of(&result) };
@@ -129,31 +122,6 @@ pub fn handle(
         read_rights::report(&mut reply, &[proposal.sources(), writes].concat());
     }
     Ok(Plan { txn, reply })
-}
-
-/// Describes what the readers of each changed secret would get after `trial`.
-fn planned_readings(
-    ctx: &mut Context<'_>,
-    rights: &Rights<'_>,
-    rows: &[ChangeRow],
-    trial: &Txn,
-) -> Result<Vec<PlannedReading>, Error> {
-    let preview = Preview::new(ctx.view, &trial.writes, None);
-    let ctx = &on_view(ctx, &preview);
-    let describe = |row: &ChangeRow| {
-        let (readable, read) = match Reading::as_caller(ctx, rights, &row.edit.path)? {
-            Reading::Readable(read) => (true, read),
-            Reading::Missing | Reading::Broken => (false, Readable::default()),
-        };
-        Ok(PlannedReading {
-            path: row.edit.path.clone(),
-            readable,
-            keys: read.keys.into_iter().flatten().collect(),
-            expanded: read.expanded.into_iter().collect(),
-            empty: read.empty.into_iter().collect(),
-        })
-    };
-    rows.iter().map(describe).collect()
 }
 
 /// Builds the proposal for a request. With `from`, its values are promoted from that environment.

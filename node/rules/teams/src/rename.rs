@@ -73,14 +73,11 @@ pub fn rename(
     let mut plan = draft.finish(Reply::of(&shown));
     if old != new {
         let differences = compare_access(ctx, actor, &plan.txn, mount, [&old, &new])?;
-        plan.report_harms(harms_of_differences(actor, &differences)?, asked.dry_run);
+        plan.reply.harms.extend(harms_of_differences(actor, &differences)?);
     }
 
-    if asked.dry_run {
-        return Ok(plan.reply.into());
-    }
     plan.reply.has_more_steps = !plan.txn.is_empty();
-    Ok(plan)
+    Ok(plan.with_dry_run(asked.dry_run))
 }
 
 /// Renames an environment in the project's record. Returns its old folder and its new folder.

@@ -216,6 +216,7 @@ fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         lease,
         harms: _,
         strict_harms: _,
+        trial: _,
         known_fields: _,
         granted: _,
         access_ttl_ms: _,

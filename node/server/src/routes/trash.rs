@@ -9,11 +9,10 @@ use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_kv::trash::{self as secrets, Selection};
 use conclave_kv::{Location, search};
-use conclave_proto::log::Txn;
 use conclave_schema::payload::Payload;
 use conclave_system::mount::{protection, trash as mounts};
 use conclave_system::undo::{self, Batch};
-use conclave_teams::project::audience;
+use conclave_teams::project::{Project, audience};
 
 use crate::pipeline::plan::Permitted;
 use crate::routes::objects::find_undo;
@@ -43,11 +42,8 @@ pub fn purge(
 ) -> Result<Plan<TrashBatch>, Error> {
     let selection = payload.parse()?;
     let mut plan = plan_purge(ctx, request, &selection)?;
-    if selection.batch.dry_run.get()? {
-        plan.txn = Txn::default();
-    }
     plan.reply.warnings.extend(kept_state_warning(ctx)?);
-    Ok(plan)
+    Ok(plan.with_dry_run(selection.batch.dry_run.get()?))
 }
 
 fn plan_purge(
@@ -113,8 +109,7 @@ pub fn restore(
     payload: Payload<'_, TrashRestoreRequest>,
 ) -> Result<Plan<TrashBatch>, Error> {
     let mut plan = plan_restore(ctx, request, payload)?;
-    let is_dry_run = payload.parse()?.selection.batch.dry_run.get()?;
-    plan.report_harms(audience::request_harms(ctx, request.captured, request.fields)?, is_dry_run);
+    plan.reply.harms.extend(audience::request_harms(ctx, request.captured, request.fields)?);
     request.pass_gate(ctx, plan)
 }
 
@@ -134,6 +129,7 @@ fn plan_restore(
     if found.is_empty() && means_objects(ctx, request, selection)? {
         let (undo, below) = find_undo(ctx, request, path)?;
         let batch = undo.restore(ctx, below, &restore)?;
+        refuse_live_project(ctx, path)?;
         if to.is_some() {
             return Err(Error::invalid(
                 "-to is for secrets and mounts: an object comes back at its own path",
@@ -166,6 +162,17 @@ fn plan_restore(
         return Ok(Plan { txn: behind.txn, reply: Reply { has_more_steps: true, ..Reply::of(&data) } });
     }
     Ok(Plan { txn: mounts::plan_restore(ctx, table, &newest.record, to)?, reply: Reply::of(&data) })
+}
+
+/// Refuses to restore at the path of a project that exists. The trash has the policies and roles of its removed previews and
+/// environments there, which must not come back without them.
+fn refuse_live_project(ctx: &Context<'_>, path: &str) -> Result<(), Error> {
+    let Some(name) = path.trim_end_matches('/').strip_prefix("sys/projects/") else { return Ok(()) };
+    let Some(found) = Project::find(ctx, name)? else { return Ok(()) };
+    Err(Error::invalid(format!(
+        "the project {name} is not deleted. To bring back its deleted secrets: conclave trash restore -recursive {}{}",
+        found.value.mount, found.value.name
+    )))
 }
 
 /// Returns the mounts in the trash that a request means. If the path is mounted again, `recursive` means that

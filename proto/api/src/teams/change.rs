@@ -64,17 +64,24 @@ pub struct ChangeResult {
     /// The other secrets and the shares that are updated to follow a renamed key.
     #[api(omit_empty)]
     pub updated: Vec<String>,
-    /// In a dry run, the harms of the change. If there is any, a write needs `force`.
-    #[api(omit_empty)]
-    pub harms: Vec<ChangeHarm>,
+    #[api(flatten)]
+    pub effects: DryRunEffects,
     /// The texts of `harms`.
     #[api(omit_empty)]
     pub lockouts: Vec<String>,
+    /// The request for approval. Null unless the change was proposed, or written in an emergency.
+    pub request: Option<ApprovalDetails>,
+}
+
+/// What the dry run of any change of secrets, objects or projects adds to its response.
+#[derive(Default, Response)]
+pub struct DryRunEffects {
+    /// In a dry run, the harms of the change. If there is any, a write needs `force`.
+    #[api(omit_empty)]
+    pub harms: Vec<ChangeHarm>,
     /// In a dry run by a caller who may read the secrets, what their readers would get.
     #[api(omit_empty)]
     pub readings: Vec<PlannedReading>,
-    /// The request for approval. Null unless the change was proposed, or written in an emergency.
-    pub request: Option<ApprovalDetails>,
 }
 
 #[derive(Response)]

@@ -14,8 +14,8 @@ pub use self::approval::{
     ApprovalState, DecisionRequest, RecordedRead, RequestedShare,
 };
 pub use self::change::{
-    ChangeHarm, ChangeOutcome, ChangeRequest, ChangeResult, ChangeRow, EditRequest, PlannedReading,
-    WARNING_LEFT_ALONE,
+    ChangeHarm, ChangeOutcome, ChangeRequest, ChangeResult, ChangeRow, DryRunEffects, EditRequest,
+    PlannedReading, WARNING_LEFT_ALONE,
 };
 pub use self::invitation::{
     AcceptedInvitation, InvitationCode, InvitationFilter, InvitationLink, InvitationState, InvitationSummary,

@@ -153,13 +153,13 @@ pub fn caller_of_role(
     mounts: &MountTable,
     mount: &Mount,
     role: String,
-    acl: Acl,
+    acl: Arc<Acl>,
 ) -> Result<Caller, Error> {
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let principal =
         Principal { mount: mount.path().to_owned(), ..Principal::new(PrincipalKind::Role, role, Vec::new()) };
     let profile = principal.profile(ctx, mounts, &settings)?;
-    Ok(Caller::new(Arc::new(acl), profile, settings, ctx.now_ms))
+    Ok(Caller::new(acl, profile, settings, ctx.now_ms))
 }
 
 type Visit<'v> = &'v mut dyn FnMut(Principal) -> Result<(), Error>;

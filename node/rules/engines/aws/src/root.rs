@@ -421,9 +421,9 @@ fn configure(
     let mut reply = Reply::no_content();
     let is_other_key = root.key.id != earlier_key_id;
     if (is_other_key || root.settings.iam_endpoint != earlier_endpoint) && root.rotation.take().is_some() {
-        let warning = "a key rotation was not finished, and is given up: in IAM, delete the unused access keys of \
-            the earlier user";
-        reply.warnings.push(warning.to_owned());
+        let text = "This gives up an unfinished rotation, so access keys of the earlier user stay valid. Wait until it is \
+            finished, or delete those keys in IAM";
+        reply.harms.push(Harm::new(HarmKind::LiftedSafeguard, text));
     }
     if is_other_key && secret::has_any(ctx.view, ctx.barrier, mount.uuid(), Some(USERS))? {
         match account::of_key(&earlier_key_id).zip(account::of_key(&root.key.id)) {

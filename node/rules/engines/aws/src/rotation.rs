@@ -232,6 +232,7 @@ pub fn rotate(
         let mut change = build_change(&found.value, uuid, Memo { began_ms: 0, request: AwsRequest::Room });
         change.harms.extend(shared_key_harm(ctx, mount, &found.value.key)?);
         change.harms.extend(records::hold_harm(ctx, mount)?);
+        change.ended_credential = Some(found.value.key.id.clone());
         return Ok(PlanOutcome::change(Txn::default(), change));
     };
 

@@ -304,6 +304,15 @@ fn a_key_that_others_rely_on_is_replaced_only_on_purpose() {
 }
 
 #[test]
+fn an_unfinished_rotation_is_given_up_only_on_purpose() {
+    let mut world = World::new();
+    let other_key = r#"POST aws/config/root {"access_key": "OTHER", "secret_key": "s"}"#;
+    assert_eq!(world.harness.plan(other_key).unwrap().reply.harms.len(), 0);
+    world.send_and_crash(ROTATE, 1, true);
+    assert_eq!(world.harness.plan(other_key).unwrap().reply.harms.len(), 1);
+}
+
+#[test]
 fn another_servers_user_is_deleted_with_the_key_that_was_rotated_here_and_its_session_is_left_alone() {
     let mut world = World::new();
     assert_eq!(world.send(ROTATE).status, 200);

@@ -195,8 +195,7 @@ impl Reach {
     /// former name, that `txn` removes. Then adds the referrers of all these. `before` and `after` are the mount tables
     /// before and after `txn`.
     pub fn of(ctx: &mut Context<'_>, [before, after]: [&MountTable; 2], txn: &Txn) -> Result<Self, Error> {
-        let is_secret = |key: &[u8]| Kind::KvMeta.matches(key) || Kind::KvV1.matches(key);
-        let writes = Vec::from_iter(txn.writes.iter().filter(|write| is_secret(&write.key)));
+        let writes = Vec::from_iter(txn.writes.iter().filter(|write| is_secret_key(&write.key)));
         let lost_folders = lost_folders(before, after);
         let mut reach = Self::default();
         if writes.is_empty() && lost_folders.is_empty() {
@@ -214,14 +213,12 @@ impl Reach {
         let preview = Preview::new(ctx.view, &txn.writes, None);
         let ctx = &Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
         let mut reached = BTreeSet::from_iter(reach.secrets.keys().cloned());
-        for write in &writes {
-            if let Some(path) = secret_path_at(ctx, after, &write.key)? {
-                let meta = find(ctx, after, &path)?.and_then(|secret| secret.meta);
-                if meta.is_some_and(|meta| meta.has_references(meta.current())) {
-                    reach.written_referrers.insert(path.clone());
-                }
-                reached.insert(path);
+        for path in written_secrets(ctx, after, txn)? {
+            let meta = find(ctx, after, &path)?.and_then(|secret| secret.meta);
+            if meta.is_some_and(|meta| meta.has_references(meta.current())) {
+                reach.written_referrers.insert(path.clone());
             }
+            reached.insert(path);
         }
 
         reach.written.clone_from(&reached);
@@ -230,6 +227,20 @@ impl Reach {
         }
         Ok(reach)
     }
+}
+
+/// Whether the record at `key` is the one by which a secret exists.
+pub fn is_secret_key(key: &[u8]) -> bool {
+    Kind::KvMeta.matches(key) || Kind::KvV1.matches(key)
+}
+
+/// Returns the secrets that `txn` writes and does not remove. `ctx` and `table` must show the state after `txn`.
+pub fn written_secrets(ctx: &Context<'_>, table: &MountTable, txn: &Txn) -> Result<BTreeSet<String>, Error> {
+    let mut secrets = BTreeSet::new();
+    for write in txn.writes.iter().filter(|write| is_secret_key(&write.key)) {
+        secrets.extend(secret_path_at(ctx, table, &write.key)?);
+    }
+    Ok(secrets)
 }
 
 /// Returns the mounts and the former names of folders that references can use in `before`, but not in

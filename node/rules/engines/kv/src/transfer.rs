@@ -120,14 +120,12 @@ pub fn handle(
     let mut warnings = Vec::from_iter(transfer.warning());
     warnings.extend(survey.iter().flat_map(|survey| survey.warnings.clone()));
     let mut response = TransferResponse { to: transfer.target.shown(), survey, batch: None };
-    if is_dry_run {
-        warnings.extend(harms.into_iter().map(|harm| harm.text));
-        return Ok(Reply { warnings, ..Reply::of(&response) }.into());
-    }
 
     let Batch { txn, written, next } = transfer.next_batch(ctx, from.as_deref())?;
-    response.batch = Some(TransferBatch { written, next: next.map(hex::encode) });
-    Ok(Plan { txn, reply: Reply { warnings, harms, ..Reply::of(&response) } })
+    if !is_dry_run {
+        response.batch = Some(TransferBatch { written, next: next.map(hex::encode) });
+    }
+    Ok(Plan { txn, reply: Reply { warnings, harms, ..Reply::of(&response) } }.with_dry_run(is_dry_run))
 }
 
 impl<'a> Transfer<'a> {

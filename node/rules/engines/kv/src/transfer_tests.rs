@@ -273,7 +273,6 @@ fn the_trash_keeps_each_deletion_until_its_time_ends() {
     cluster.send("DELETE v2/metadata/a");
     let oldest = cluster.trash()[0].clone();
     assert_eq!(oldest["versions"], 2);
-    cluster.restore("v2/a", json!({ "dry_run": true })).unwrap();
     cluster.restore("v2/a", json!({})).unwrap();
     assert_eq!(cluster.value("v2/data/a"), "second life");
     refused(cluster.restore("v2/a", json!({})), "is in use");

@@ -250,7 +250,7 @@ impl<'a> Selection<'a> {
         }
 
         let batch = TrashBatch { secrets: restored, in_use: Some(in_use), ..TrashBatch::default() };
-        Ok(self.finish_batch(txn, batch, next))
+        Ok(Self::finish_batch(txn, batch, next))
     }
 
     /// Chooses among the entries of one path. The restore of a folder undoes only deletions.
@@ -285,10 +285,11 @@ impl<'a> Selection<'a> {
 
         let mut txn = mount.guarded_txn(ctx);
         txn.require(trashed::entry_key(ctx, mount, path, &entry.value.id), entry.revision);
-        let is_swapped = v1::overwrite(ctx, &mut txn, (mount, path), fields, requester)?;
+        let is_swapped = v1::overwrite(ctx, &mut txn, (mount, path), fields, requester)?.is_some()
+            && mount.trash_retention_s > 0;
 
         let batch = TrashBatch { secrets: 1, in_use: Some(0), ..TrashBatch::default() };
-        let mut plan = self.finish_batch(txn, batch, None);
+        let mut plan = Self::finish_batch(txn, batch, None);
         if is_swapped {
             plan.reply.warnings.push(WRITE_UNDONE.to_owned());
         }
@@ -321,7 +322,7 @@ impl<'a> Selection<'a> {
         }
 
         let mut plan =
-            self.finish_batch(txn, TrashBatch { secrets: purged as u64, ..TrashBatch::default() }, next);
+            Self::finish_batch(txn, TrashBatch { secrets: purged as u64, ..TrashBatch::default() }, next);
         if !scheduled.is_empty() {
             plan.reply.warnings.push(format!(
                 "Secrets that a cloud's API has scheduled for deletion stay until each is purged by its path: {}",
@@ -390,10 +391,9 @@ impl<'a> Selection<'a> {
         Err(Error::invalid(format!("the trash has nothing at {shown}: see 'conclave trash list'{hint}")))
     }
 
-    /// Returns the plan for one batch. A dry run gets the same response, but commits nothing.
-    fn finish_batch(&self, txn: Txn, mut batch: TrashBatch, next: Option<Vec<u8>>) -> Plan<TrashBatch> {
+    fn finish_batch(txn: Txn, mut batch: TrashBatch, next: Option<Vec<u8>>) -> Plan<TrashBatch> {
         batch.next = next.map(hex::encode);
-        let txn = if self.is_dry_run || txn.writes.is_empty() { Txn::default() } else { txn };
+        let txn = if txn.writes.is_empty() { Txn::default() } else { txn };
         Plan { txn, reply: Reply::of(&batch) }
     }
 

@@ -58,7 +58,7 @@ use conclave_kernel::hold::Hold;
 use conclave_kernel::lease::foreign::{Adopted, ForeignLease};
 use conclave_kernel::lease::secret::SecretLease;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Context, Error, Mount, MountTable, View, stored};
+use conclave_kernel::{Context, Error, Harm, HarmKind, Mount, MountTable, View, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::lenient;
 use serde_json::{Map, Value};
@@ -152,6 +152,24 @@ impl Engine for Pki {
 
     fn findings(&self, ctx: &Context<'_>, table: &MountTable, mount: &Mount) -> Result<Vec<Finding>, Error> {
         outlook::findings(ctx, table, mount)
+    }
+
+    fn harm_of_move(&self, ctx: &Context<'_>, mount: &Mount) -> Result<Option<Harm>, Error> {
+        let authority = Authority::load(ctx, mount.uuid())?;
+        let own_path = format!("/v1/{}", mount.path());
+        for issuer in &authority.issuers {
+            let urls = authority.effective_urls(issuer);
+            let lists = settings::filled_urls(urls, &authority.cluster, &issuer.id).unwrap_or_default();
+            if settings::has_url_with(&lists, &own_path) {
+                let text = format!(
+                    "The certificates of {0} name it in the URLs of their CRL, OCSP responder or issuer, so verifiers could no \
+                     longer check them. Enable a new mount instead, and keep {0} until they have expired",
+                    mount.path()
+                );
+                return Ok(Some(Harm::new(HarmKind::LiftedSafeguard, text)));
+            }
+        }
+        Ok(None)
     }
 
     fn issuer_deadlines(

@@ -76,6 +76,17 @@ pub fn url_extensions(lists: &UrlLists) -> impl Iterator<Item = Extension> + use
     .flatten()
 }
 
+pub fn has_url_with(lists: &UrlLists, part: &str) -> bool {
+    let UrlLists {
+        issuing_certificates,
+        crl_distribution_points,
+        delta_crl_distribution_points,
+        ocsp_servers,
+    } = lists;
+    let all = [issuing_certificates, crl_distribution_points, delta_crl_distribution_points, ocsp_servers];
+    all.into_iter().flatten().any(|url| url.contains(part))
+}
+
 fn is_url(text: &str) -> bool {
     text.len() <= URL_BYTES_MAX
         && text.bytes().all(|byte| byte.is_ascii_graphic() && !b"{}".contains(&byte))

@@ -174,6 +174,11 @@ pub trait Engine: Sync {
         Ok(Vec::new())
     }
 
+    /// Returns the harm of moving `mount` away from its path, apart from the end of its leases.
+    fn harm_of_move(&self, _ctx: &Context<'_>, _mount: &Mount) -> Result<Option<Harm>, Error> {
+        Ok(None)
+    }
+
     /// Returns the harms of bringing `mount` back from the trash, beside the mounts of `table`.
     fn harms_of_return(
         &self,

@@ -111,6 +111,8 @@ pub struct ExternalChange {
     pub lists_users: bool,
     /// The harms of this change. They belong here and not in the final reply, because a refusal must come first.
     pub harms: Vec<Harm>,
+    /// The ID of a credential that the request will delete. Login methods are asked whether they act with it.
+    pub ended_credential: Option<String>,
 }
 
 /// A user whose lease has ended.
@@ -204,6 +206,7 @@ impl ExternalChange {
             shares_transactions: false,
             lists_users: false,
             harms: Vec::new(),
+            ended_credential: None,
         }
     }
 

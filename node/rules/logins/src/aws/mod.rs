@@ -104,6 +104,10 @@ impl LoginMethod for Aws {
         ENDPOINTS
     }
 
+    fn acts_with(&self, ctx: &Context<'_>, mount: &Mount, credential_id: &str) -> Result<bool, Error> {
+        Ok(client::load(ctx, mount)?.is_some_and(|found| found.value.access_key == credential_id))
+    }
+
     fn record_types(&self) -> &'static [RecordType] {
         RECORD_TYPES
     }

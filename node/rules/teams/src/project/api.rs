@@ -228,8 +228,7 @@ pub fn write(
         let mounts = MountTable::load(ctx.view, ctx.barrier)?;
         read(ctx, &Actor { mounts: &mounts, ..*actor }, name)
     })?;
-    let plan = draft.finish(reply);
-    Ok(if request.dry_run { plan.reply.into() } else { plan })
+    Ok(draft.finish(reply).with_dry_run(request.dry_run))
 }
 
 /// Refuses a former name, so that a request that creates or deletes a project by that name does not reach the

@@ -7,7 +7,6 @@ use conclave_kernel::backend::Replay;
 use conclave_kernel::view::View;
 use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome};
 use conclave_kv::import::keep_unversioned;
-use conclave_proto::log::Txn;
 use conclave_proto::wire::WARNING_IMPORT;
 use conclave_schema::Request;
 use conclave_system::gate::Gate;
@@ -50,10 +49,7 @@ impl Permitted<'_> {
         let passed = gate(ctx.view, self.caller, self.mounts, self.captured).pass(ctx, &mut plan.txn)?;
         self.decision.has_passed_gate.set(true);
         plan.reply.warnings.extend(passed.warnings);
-        if GatedRequest::parse(self.fields)?.dry_run {
-            plan.txn = Txn::default();
-        }
-        Ok(plan)
+        Ok(plan.with_dry_run(GatedRequest::parse(self.fields)?.dry_run))
     }
 }
 

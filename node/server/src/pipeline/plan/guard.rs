@@ -1,18 +1,21 @@
 //! The guard: the one place that refuses a harmful change, for every route and all APIs.
 //!
 //! A handler reports the harms that only it can know, in its reply or in its change of another system. The guard
-//! adds the harms that any change can do, and refuses unless the request accepts them.
+//! adds the harms that any change can do, and refuses unless the request accepts them. A dry run gets them in its reply.
 
 use conclave_access::review::{Review, lock_out};
 use conclave_access::token::Identified;
+use conclave_kernel::effect::Effect;
 use conclave_kernel::{Context, Error, Harm, HarmKind, MountTable, Plan, PlanOutcome, Reply};
+use conclave_kv::references::Rights;
 use conclave_proto::log::Txn;
 use conclave_proto::wire::{REFUSAL_OF_HARMS, REFUSE_LOCK_OUT, WARNING_LOCK_OUT};
 use conclave_schema::Request;
-use conclave_teams::project::verdict::PlannedChange;
+use conclave_teams::project::verdict::{PlannedChange, Verdict, dry_run};
 use serde_json::{Map, Value};
 
 use super::Decision;
+use super::mount_harms::{harm_to_login_mounts, harms_to_mounts};
 use crate::failure::Failure;
 use crate::pipeline::route::Special;
 use crate::registry::METHODS;
@@ -50,17 +53,68 @@ impl Decision<'_> {
     ) -> Result<(), Failure> {
         let mut harms = outcome.take_harms();
         harms.extend(self.field_harms(ctx, caller, table, body, outcome)?);
-        let PlanOutcome::Ready(plan) = outcome else { return admit(harms, self.is_forced(body)?).map(drop) };
 
-        if !plan.txn.is_empty() {
-            // No value that the guard reads reaches the caller, so none may count as read with temporary access.
-            let ctx = &mut Context { view: self.view, rng: &mut *ctx.rng, ..*ctx };
-            harms.extend(self.harms_to_readers(ctx, caller, table, plan)?);
-            if !self.route.is_engine() && self.takes_last_administrator(ctx, caller, table, &mut plan.txn)? {
-                harms.extend(self.harm_of_lock_out(ctx, plan)?);
+        // No value that the guard reads reaches the caller, so none may count as read with temporary access.
+        let ctx = &mut Context { view: self.view, rng: &mut *ctx.rng, ..*ctx };
+        let plan = match outcome {
+            PlanOutcome::Ready(plan) => plan,
+            PlanOutcome::Blocked(_, Effect::Change(change)) => {
+                harms.extend(harm_to_login_mounts(ctx, table, change)?);
+                return self.admit_for_later(harms, body);
+            }
+            PlanOutcome::Blocked(..) | PlanOutcome::Denied(..) => return self.admit_for_later(harms, body),
+        };
+
+        let Plan { txn, reply } = plan;
+        if let Some(mut trial) = reply.trial.take() {
+            harms.extend(self.harms_of(ctx, caller, table, &mut trial, reply)?);
+            let rights = Rights { caller: self.caller(ctx, caller, table)?, table };
+            return Ok(dry_run::report(ctx, &rights, &trial, harms, reply)?);
+        }
+
+        harms.extend(self.harms_of(ctx, caller, table, txn, reply)?);
+        self.admit_into(reply, harms, body)
+    }
+
+    /// Returns the harms that any transaction can do, and adds its lesser problems to the reply's warnings.
+    fn harms_of(
+        &self,
+        ctx: &mut Context<'_>,
+        caller: &Identified,
+        table: &MountTable,
+        txn: &mut Txn,
+        reply: &mut Reply,
+    ) -> Result<Vec<Harm>, Error> {
+        if txn.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let change = PlannedChange {
+            table,
+            path: &self.call.path,
+            consent: reply.consent,
+            wants_cautions: self.call.headers.all_warnings,
+        };
+        let Verdict { mut harms, cautions, .. } =
+            change.judge(ctx, txn, |ctx| self.caller(ctx, caller, table))?;
+        reply.warnings.extend(cautions);
+
+        if !self.route.is_engine() {
+            harms.extend(harms_to_mounts(ctx, self.route.pattern, table, txn)?);
+            if self.takes_last_administrator(ctx, caller, table, txn)? {
+                harms.extend(self.harm_of_lock_out(ctx, txn, reply)?);
             }
         }
-        self.admit_into(&mut plan.reply, harms, body)
+        Ok(harms)
+    }
+
+    /// Like [`Self::admit_into`], for a request that is decided again before it has a reply.
+    fn admit_for_later(&self, harms: Vec<Harm>, body: &Map<String, Value>) -> Result<(), Failure> {
+        if !harms.is_empty() {
+            let accepted = admit(harms, self.is_forced(body)?)?;
+            self.call.results.lock().accepted_harms.extend(accepted);
+        }
+        Ok(())
     }
 
     /// Refuses a change with `harms` unless the request accepts them, and else adds them to the reply's warnings.
@@ -70,8 +124,12 @@ impl Decision<'_> {
         harms: Vec<Harm>,
         body: &Map<String, Value>,
     ) -> Result<(), Failure> {
+        let mut accepted = self.call.results.lock().accepted_harms.clone();
         if !harms.is_empty() {
-            reply.warnings.extend(admit(harms, self.is_forced(body)?)?);
+            accepted.extend(admit(harms, self.is_forced(body)?)?);
+        }
+        if !accepted.is_empty() {
+            reply.warnings.extend(accepted);
             // A client that forces a change knows Conclave, and so expects a body where Vault sends none.
             reply.show_warnings();
         }
@@ -81,25 +139,6 @@ impl Decision<'_> {
     fn is_forced(&self, body: &Map<String, Value>) -> Result<bool, Error> {
         let has_field = !self.route.is_below_mount() && self.route.body.fields().has("force");
         Ok(self.call.headers.is_forced || (has_field && ForceField::parse(body)?.force))
-    }
-
-    /// Returns the harms to services and references, and warns of their lesser problems.
-    fn harms_to_readers(
-        &self,
-        ctx: &mut Context<'_>,
-        caller: &Identified,
-        table: &MountTable,
-        plan: &mut Plan,
-    ) -> Result<Vec<Harm>, Error> {
-        let change = PlannedChange {
-            table,
-            path: &self.call.path,
-            consent: plan.reply.consent,
-            wants_cautions: self.call.headers.all_warnings,
-        };
-        let verdict = change.judge(ctx, &mut plan.txn, |ctx| self.caller(ctx, caller, table))?;
-        plan.reply.warnings.extend(verdict.cautions);
-        Ok(verdict.harms)
     }
 
     fn takes_last_administrator(
@@ -122,10 +161,15 @@ impl Decision<'_> {
 
     /// Returns the harm of taking away the last administrator. A revocation only warns of that, unless its client has asked
     /// for a refusal.
-    fn harm_of_lock_out(&self, ctx: &Context<'_>, plan: &mut Plan) -> Result<Option<Harm>, Error> {
-        let is_revocation = self.route.is(Special::Offboards) || !lock_out::changes_rights(ctx, &plan.txn)?;
+    fn harm_of_lock_out(
+        &self,
+        ctx: &Context<'_>,
+        txn: &Txn,
+        reply: &mut Reply,
+    ) -> Result<Option<Harm>, Error> {
+        let is_revocation = self.route.is(Special::Offboards) || !lock_out::changes_rights(ctx, txn)?;
         if is_revocation && self.call.headers.refuse != Some(REFUSE_LOCK_OUT) {
-            plan.reply.warnings.push(WARNING_LOCK_OUT.to_owned());
+            reply.warnings.push(WARNING_LOCK_OUT.to_owned());
             return Ok(None);
         }
         Ok(Some(Harm::new(HarmKind::LastAdministrator, WARNING_LOCK_OUT)))

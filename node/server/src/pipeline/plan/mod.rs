@@ -8,11 +8,11 @@ pub(crate) mod gate;
 mod guard;
 mod logins;
 mod lookups;
+mod mount_harms;
 mod moved;
 mod objects;
 mod probes;
 mod references;
-mod returning_mounts;
 mod secrets;
 mod side_effects;
 mod statements;
@@ -571,7 +571,6 @@ impl Decision<'_> {
         };
 
         self.track_objects(ctx, caller, table, &mut outcome)?;
-        self.add_harms_of_returning_mounts(ctx, table, &mut outcome)?;
         self.track_grants(ctx, caller, table, &mut outcome)?;
         self.follow_names(ctx, caller, table, &mut outcome)?;
         self.guard(ctx, caller, table, body, &mut outcome)?;

@@ -17,8 +17,6 @@ use crate::registry::ENGINES;
 
 const UPGRADED: &str = "The API paths of the secrets now have data/ or metadata/ after the mount. Update policies and \
     API clients now: a rule for a secret's old path no longer matches, and neither does a deny";
-const PKI_MOVED: &str = "CRL, OCSP and issuer URLs with the old path no longer work. Correct them in \
-    config/cluster and config/urls, and replace the certificates that have them.";
 const ROOT_ROTATED: &str =
     "No backup has the new credential yet. Save one now: conclave operator snapshot save FILE";
 
@@ -48,9 +46,6 @@ impl Decision<'_> {
             let request = RemountRequest::parse(body)?;
             let from = with_slash(request.from.trim_end_matches('/'));
             let to = with_slash(request.to.trim_end_matches('/'));
-            if table.find(&from).is_some_and(|mount| mount.engine_type() == "pki") {
-                plan.reply.warnings.push(PKI_MOVED.to_owned());
-            }
             advice::moved(ctx, &actor(caller, table), &from, &to).map(Vec::from_iter)
         } else if plan.reply.warnings.iter().any(|warning| warning == UPGRADE_WARNING) {
             Ok(vec![UPGRADED.to_owned()])

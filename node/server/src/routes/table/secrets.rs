@@ -135,18 +135,17 @@ fn transfer(
 ) -> Result<Plan<TransferResponse>, Error> {
     let caller = (request.rights(ctx)?, request.author());
     let mut plan = transfer::handle(ctx, caller, request.mounts, request.captured, payload, moves)?;
-    let mut harms = audience::request_harms(ctx, request.captured, payload.json())?;
+    let harms = &mut plan.reply.harms;
+    harms.extend(audience::request_harms(ctx, request.captured, payload.json())?);
 
     // The guard sees only one batch, so the first request is judged for the whole move.
     let TransferRequest { folder_only, batch, .. } = payload.parse()?;
-    let is_dry_run = batch.dry_run.get()?;
-    if moves && (batch.recursive || is_dry_run) && fields::cursor(payload.json())?.is_none() {
+    if moves && batch.recursive && fields::cursor(payload.json())?.is_none() {
         let rights = Rights { caller: caller.0, table: request.mounts };
         let selection = Selection::new(batch.recursive, folder_only);
         harms.extend(verdict::harms_of_removal(ctx, &rights, request.captured, selection)?);
         harms.extend(rename::harm_of_move(ctx, &request.actor(), request.captured)?);
     }
-    plan.report_harms(harms, is_dry_run);
     Ok(plan)
 }
 

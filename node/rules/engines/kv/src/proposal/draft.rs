@@ -10,7 +10,7 @@ use conclave_kernel::backend::read_rights::TargetRead;
 use conclave_kernel::fields::unless_null;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::mount::is_at_or_below;
-use conclave_kernel::{Context, Error, ErrorCode, MountTable, Operation, stored};
+use conclave_kernel::{Context, Error, ErrorCode, Harm, HarmKind, MountTable, Operation, stored};
 use conclave_proto::key_name::{self, quoted};
 use conclave_schema::{Deferred, Invalid, Request};
 use prost::Message as _;
@@ -28,15 +28,15 @@ use crate::v2::expansion::{self, Origin};
 use crate::v2::reference_target::present_path;
 use crate::v2::value::Value;
 use crate::v2::write_back::{self, WriteBack};
-use crate::v2::{Meta, envelope, rotation, value_authors, whole};
+use crate::v2::{Meta, envelope, rotation, value_authors};
 use crate::wiped::WipedValue;
 
 const SECRETS_MAX: usize = 100;
 /// Maximum size of all new keys and values together, because a proposal is stored in one record.
 const BYTES_MAX: usize = 512 * 1024;
 const DEFAULT_SECRET: &str = "app";
-const ROTATED: &str =
-    "This secret is rotated. If the rotation writes the renamed key, give it the new name too";
+const ROTATED: &str = "The rotation of this secret writes the key by its old name, so the renamed key would keep a value that \
+    stops working. Give the rotation the new name too";
 
 /// One item of `changes`, without its action. An invalid field is mostly reported only after the rights are checked.
 #[derive(Request)]
@@ -211,8 +211,8 @@ impl Drafter<'_> {
             Action::Put => edit.set(reader, &old, &old, change)?,
             Action::Rename => {
                 edit.rename(&old, &effective()?, change)?;
-                if whole::is_rotated(ctx, mount, &path)? {
-                    edit.warnings.push(ROTATED.to_owned());
+                if rotation::may_write_key(ctx, mount, &path, &edit.removed.concat())? {
+                    edit.harms.push(Harm::new(HarmKind::WrongValue, ROTATED));
                 }
             }
             Action::Promote => self.promote(ctx, &mut edit, &effective()?, change)?,

@@ -21,7 +21,7 @@ use conclave_api::kv::{EditAction as Action, PromotedReference, ProposedEdit, Pr
 use conclave_kernel::backend::read_rights::{self, TargetRead};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::plan::Requester;
-use conclave_kernel::{Consent, Context, Error, ErrorCode, Mount, MountTable, Operation, Reply};
+use conclave_kernel::{Consent, Context, Error, ErrorCode, Harm, Mount, MountTable, Operation, Reply};
 use conclave_proto::key_name;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -103,6 +103,8 @@ struct Edit {
     promoted_references: BTreeSet<[String; 3]>,
     #[serde(skip)]
     warnings: Vec<String>,
+    #[serde(skip)]
+    harms: Vec<Harm>,
     /// Encoded [`v2::details::VersionDetails`], which say in which form the clouds' clients get the value. If set,
     /// `fields` is the whole value.
     form: Option<Vec<u8>>,
@@ -167,6 +169,11 @@ impl Proposal {
     /// forgotten once the proposal is decided.
     pub fn targets(&self) -> impl Iterator<Item = &BTreeMap<String, BTreeSet<String>>> {
         self.edits.iter().map(|edit| &edit.target_keys)
+    }
+
+    /// Returns the harms that were found when the proposal was drafted. They are not stored, so its author must accept them.
+    pub fn harms(&self) -> Vec<Harm> {
+        self.edits.iter().flat_map(|edit| edit.harms.clone()).collect()
     }
 
     /// Returns warnings for the author, where the result may not be what they expect.

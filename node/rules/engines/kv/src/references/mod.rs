@@ -165,6 +165,11 @@ pub fn are_keys_known(ctx: &Context<'_>, rights: &Rights<'_>, typed: &str) -> Re
     }))
 }
 
+/// Whether the caller may read the values of a secret.
+pub fn are_values_known(ctx: &Context<'_>, rights: &Rights<'_>, typed: &str) -> Result<bool, Error> {
+    Ok(find(ctx, rights.table, typed)?.is_some_and(|found| rights::may_read(rights.caller, &found, "data")))
+}
+
 /// Whether a statement denies the caller the secret's value, whatever the unknown facts of the request are.
 pub fn is_certainly_denied(ctx: &Context<'_>, rights: &Rights<'_>, typed: &str) -> Result<bool, Error> {
     let Some((mount, path)) = rights.table.resolve(typed) else { return Ok(false) };

@@ -25,6 +25,7 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::records::{self, Address};
+use crate::v2::envelope;
 use crate::whole::WholeSecret;
 use crate::wiped::WipedValue;
 use crate::{last_read, trashed};
@@ -119,11 +120,15 @@ fn write(
     }
 
     let mut txn = mount.guarded_txn(ctx);
-    overwrite(ctx, &mut txn, (mount, &path), fields, request.requester)?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+    let replaced = overwrite(ctx, &mut txn, (mount, &path), fields, request.requester)?;
+    let mut reply = Reply::no_content();
+    if replaced.is_some_and(|old| envelope::is_envelope(old.json_text())) && !envelope::is_in(fields) {
+        reply.harms.push(envelope::decryption_harm(mount, &path));
+    }
+    Ok(Plan { txn, reply })
 }
 
-/// Writes a secret, and moves the value that this replaces to the trash. Returns whether there was such a value.
+/// Writes a secret, and moves the value that this replaces to the trash. Returns that value, if there is one.
 /// Writing the present value again replaces nothing, so that a repeated write can still be undone.
 pub(crate) fn overwrite(
     ctx: &mut Context<'_>,
@@ -131,19 +136,19 @@ pub(crate) fn overwrite(
     (mount, path): (&Mount, &SecretPath),
     fields: &Map<String, Value>,
     requester: Requester<'_>,
-) -> Result<bool, Error> {
+) -> Result<Option<Secret>, Error> {
     let address = address(ctx, mount, path);
     let payload = Secret::encode(fields);
     records::put(ctx, txn, &address, &payload).map_err(crate::reword_too_large)?;
-    if mount.trash_retention_s == 0 {
-        return Ok(false);
-    }
 
     let present = records::read(ctx, &address.key)?;
     txn.require(address.key, present.as_ref().map_or(0, |present| present.revision));
-    let Some(present) = present.filter(|present| present.payload != payload) else { return Ok(false) };
-    replaced::keep(ctx, txn, (mount, path), requester, Secret::decode(present.payload)?.json_text())?;
-    Ok(true)
+    let Some(present) = present.filter(|present| present.payload != payload) else { return Ok(None) };
+    let present = Secret::decode(present.payload)?;
+    if mount.trash_retention_s > 0 {
+        replaced::keep(ctx, txn, (mount, path), requester, present.json_text())?;
+    }
+    Ok(Some(present))
 }
 
 fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {

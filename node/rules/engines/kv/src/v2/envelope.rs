@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use conclave_kernel::{Harm, HarmKind};
+use conclave_kernel::shell::quoted;
+use conclave_kernel::{Harm, HarmKind, Mount};
+use conclave_proto::path::SecretPath;
 use serde::de::IgnoredAny;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// The fields by which clients recognise an envelope.
 const MARKS: [&str; 2] = ["conclave_encrypted", "ciphertext"];
@@ -20,7 +22,21 @@ pub(crate) fn is_envelope(json: &[u8]) -> bool {
 }
 
 pub(crate) fn has_marks(fields: &Value) -> bool {
-    MARKS.iter().all(|mark| fields.get(*mark).is_some())
+    fields.as_object().is_some_and(is_in)
+}
+
+pub(crate) fn is_in(fields: &Map<String, Value>) -> bool {
+    MARKS.iter().all(|mark| fields.contains_key(*mark))
+}
+
+/// Returns the harm of replacing an envelope by plain values.
+pub(crate) fn decryption_harm(mount: &Mount, path: &SecretPath) -> Harm {
+    let text = format!(
+        "{} is encrypted by its client, and the new version is not. To keep the encryption, write it with 'conclave kv put \
+         -encrypt=KEY'",
+        quoted(&[mount.path(), path.as_str()].concat())
+    );
+    Harm::new(HarmKind::LiftedSafeguard, text)
 }
 
 fn sets_other_fields(fields: &Value) -> bool {

@@ -61,13 +61,7 @@ impl Replaced<'_> {
         {
             return Ok(None);
         }
-
-        let text = format!(
-            "{} is encrypted by its client, and the new version is not. To keep the encryption, write it with 'conclave kv put \
-             -encrypt=KEY'",
-            self.shown()
-        );
-        Ok(Some(Harm::new(HarmKind::LiftedSafeguard, text)))
+        Ok(Some(envelope::decryption_harm(self.mount, self.path)))
     }
 
     fn shown(&self) -> String {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use conclave_api::teams::ServiceMethod;
+use conclave_api::teams::{Role, ServiceMethod};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::read_rights::TargetRead;
 use conclave_kernel::crypto::Kind;
@@ -18,7 +18,8 @@ use conclave_system::undo::on_view;
 use super::notes::Notes;
 use super::{Verdict, writes};
 use crate::project::lockout::{has_services, names};
-use crate::project::record::Project;
+use crate::project::member;
+use crate::project::record::{Environment, Project};
 use crate::project::startup::{Obstacle, main_path, own_services};
 use crate::project::unshared::{Home, Readers};
 
@@ -277,16 +278,9 @@ impl<'a> Comparison<'a> {
             self.compare_statements(ctx, home, secret.path, [&before, after])?;
         }
 
-        // No service could read a broken secret, so its repair locks none out.
-        let has_services = has_services(&home.project, &home.environment);
-        self.compare_shares(
-            ctx,
-            home,
-            secret.path,
-            [&before.targets, &after.targets],
-            has_services && !was_broken,
-        )?;
-        if has_services {
+        // Nobody could read a broken secret, so its repair locks nobody out.
+        self.compare_shares(ctx, home, secret.path, [&before.targets, &after.targets], !was_broken)?;
+        if has_services(&home.project, &home.environment) {
             self.compare_values(ctx, home, secret.path, [&before, after], !was_broken)?;
         }
         Ok(())
@@ -398,6 +392,8 @@ impl<'a> Comparison<'a> {
         let ctx = &on_view(ctx, self.preview);
         let table = self.after.table;
         let lacking = Readers::load(ctx, table, project, environment)?.lacking(secret, after);
+        let may_lock_out =
+            may_lock_out && !lacking.is_subset(&known) && has_readers(ctx, project, environment)?;
         for one in lacking.iter().filter(|one| is_written || !known.contains(*one)) {
             let locks_out = may_lock_out && !known.contains(one);
             let notes = if locks_out { &mut self.lockouts } else { &mut self.cautions };
@@ -461,6 +457,15 @@ impl<'a> Comparison<'a> {
 /// on it.
 fn is_served(home: &Home) -> bool {
     !own_services(&home.project, &home.environment).is_empty()
+}
+
+/// Whether a service or a member reads the environment by the rights that its project grants.
+fn has_readers(ctx: &Context<'_>, project: &Project, environment: &Environment) -> Result<bool, Error> {
+    if has_services(project, environment) {
+        return Ok(true);
+    }
+    let roster = member::roster(ctx, project)?;
+    Ok(roster.by_id.values().any(|(role, _)| !environment.production || *role == Role::Maintainer))
 }
 
 /// Lists the first keys for a message, and counts the others.

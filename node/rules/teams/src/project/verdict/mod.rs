@@ -5,6 +5,7 @@
 //! harms, so that an earlier problem holds up no other change.
 
 mod comparison;
+pub mod dry_run;
 mod logins;
 mod notes;
 mod statements;
@@ -94,12 +95,13 @@ impl PlannedChange<'_> {
             return Ok(true);
         }
 
-        let is_secret = |key: &[u8]| Kind::KvMeta.matches(key) || Kind::KvV1.matches(key);
-        let mut secrets = txn.writes.iter().filter(|write| is_secret(&write.key));
+        let mut secrets = txn.writes.iter().filter(|write| reading::is_secret_key(&write.key));
         let Some(first) = secrets.next() else { return Ok(false) };
         let resolved = self.table.resolve_path(self.path);
-        let is_alone = secrets.next().is_none() && resolved.kv_mount().is_some();
-        let Some((mount, path)) = resolved.secret().filter(|_| is_alone) else { return Ok(true) };
+        if secrets.next().is_some() || resolved.kv_mount().is_none() {
+            return Ok(true);
+        }
+        let Some((mount, path)) = resolved.secret() else { return Ok(true) };
 
         let secret = [mount.path(), path].concat();
         if let Some(Home { project, environment }) = Home::find(ctx, self.table, &secret)?

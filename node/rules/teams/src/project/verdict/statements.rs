@@ -1,5 +1,7 @@
 //! Notes the harms of a secret's resource policy: it can deny the secret to a service, or allow it to everybody.
 
+use std::sync::Arc;
+
 use conclave_access::policy::iam::{Attachment, Document, Finding};
 use conclave_access::review::principal::caller_of_role;
 use conclave_kernel::{Context, Error, MountTable};
@@ -33,12 +35,14 @@ impl Comparison<'_> {
         }
 
         let needed = Vec::from_iter(after.targets.iter().map(|target| target.path.as_str()).chain([secret]));
-        for service in project.services.iter().filter(|service| service.environment == environment.name) {
-            if is_denied(&on_view(ctx, self.preview), self.after.table, home, service, &needed)?
-                && !is_denied(ctx, self.before.table, home, service, &needed)?
-            {
-                self.note_service(project, service, "is denied a secret that it needs by a resource policy");
-            }
+        let denied = denied_services(&on_view(ctx, self.preview), self.after.table, home, &needed)?;
+        if denied.is_empty() {
+            return Ok(());
+        }
+
+        let denied_before = denied_services(ctx, self.before.table, home, &needed)?;
+        for service in denied.into_iter().filter(|service| !denied_before.contains(service)) {
+            self.note_service(project, service, "is denied a secret that it needs by a resource policy");
         }
         Ok(())
     }
@@ -49,21 +53,24 @@ fn is_public(policy: &str) -> bool {
         .is_ok_and(|document| document.findings(None).iter().any(|found| matches!(found, Finding::Public(_))))
 }
 
-/// Whether a statement denies one of `secrets` to the service, wherever its requests come from.
-fn is_denied(
+/// Returns the environment's services to which a statement denies one of `secrets`, wherever their requests come from.
+fn denied_services<'h>(
     ctx: &Context<'_>,
     table: &MountTable,
-    Home { project, environment }: &Home,
-    service: &Service,
+    Home { project, environment }: &'h Home,
     secrets: &[&str],
-) -> Result<bool, Error> {
-    let Some(mount) = service.mount(table) else { return Ok(false) };
-    let acl = Readers::load(ctx, table, project, environment)?.into_acl();
-    let caller = caller_of_role(ctx, table, mount, project.service_role(service), acl)?;
-    for secret in secrets {
-        if references::is_certainly_denied(ctx, &Rights { caller: &caller, table }, secret)? {
-            return Ok(true);
+) -> Result<Vec<&'h Service>, Error> {
+    let acl = Arc::new(Readers::load(ctx, table, project, environment)?.into_acl());
+    let mut denied = Vec::new();
+    for service in project.services.iter().filter(|service| service.environment == environment.name) {
+        let Some(mount) = service.mount(table) else { continue };
+        let caller = caller_of_role(ctx, table, mount, project.service_role(service), Arc::clone(&acl))?;
+        for secret in secrets {
+            if references::is_certainly_denied(ctx, &Rights { caller: &caller, table }, secret)? {
+                denied.push(service);
+                break;
+            }
         }
     }
-    Ok(false)
+    Ok(denied)
 }

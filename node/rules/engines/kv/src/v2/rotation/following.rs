@@ -194,6 +194,10 @@ impl Source {
         Ok(Reference::object("static role", path, ctx.view.stamp(&key)?.is_some()))
     }
 
+    pub fn writes_key(&self, key: &str) -> bool {
+        self.username_field == key || self.password_field == key
+    }
+
     fn mount<'t>(&self, table: &'t MountTable) -> Result<&'t Mount, Error> {
         table.iter().find(|mount| mount.uuid() == self.mount_uuid).ok_or_else(|| {
             Error::invalid(

@@ -422,6 +422,25 @@ fn check_configurable(mount: &Mount, path: &str) -> Result<(), Error> {
     mount.check_no_approval(Some(path), "a rotation is configured")
 }
 
+/// Whether the secret's rotation may write `key`. A function chooses its keys by itself.
+pub(crate) fn may_write_key(
+    ctx: &Context<'_>,
+    mount: &Mount,
+    path: &SecretPath,
+    key: &str,
+) -> Result<bool, Error> {
+    let Some(Stored { value: rotation, .. }) = load(ctx, mount.uuid(), &record_name(path))? else {
+        return Ok(false);
+    };
+    Ok(match &rotation.follows {
+        Some(source) => source.writes_key(key),
+        None => {
+            rotation.settings.is_function()
+                || rotation.settings.field.split(',').any(|field| field.trim() == key)
+        }
+    })
+}
+
 pub(crate) fn check_proposable(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<(), Error> {
     load_own(ctx, mount, path).map(drop)
 }
