@@ -76,9 +76,9 @@ RARELY_NEEDED = (
 )
 
 CONFIGURATION_INTRODUCTION = """\
-`conclave server --config FILE` (or `CONCLAVE_CONFIG`) reads a TOML file, such as [this sample](../operating/operating.md#a-sample-configuration-with-tls).
+`conclave server --config FILE` (or `CONCLAVE_CONFIG`) reads a TOML file, such as [this sample](../operating/operating.md#run-it-with-systemd).
 Each setting is also a flag and a variable. A flag wins over a variable, and a variable over the file. An unknown key is an error.
-It also reads [Vault's HCL and JSON](../start/coming-from-vault.md#vaults-configuration-files); that page has the blocks, and the flags of `--dev`.
+It also reads [Vault's HCL and JSON](../start/coming-from-vault.md#vaults-configuration-files), with [these blocks](vault-differences.md).
 `--check` [judges the settings without starting the node](../operating/doctor.md#check-a-configuration)."""
 
 
