@@ -8,7 +8,7 @@ from pathlib import Path
 import aws_clients
 from basics import check, equal
 from cloud_clients import azure, azure_refuses, google, google_refuses
-from team_calls import log_in, member, read, refused, run, send, write
+from team_calls import FORCE, log_in, member, read, refused, run, send, write
 from wire import NODES, TOKEN, bao, conclave, request
 
 
@@ -165,9 +165,10 @@ def every_dry_run_returns_its_harms():
     equal((harms, readings["secret/shop/local/single"]), ([], ["A"]), "a rename")
 
     role = "auth/approle/role/project.shop.prod.web"
-    run(f"write -force -header=X-Conclave-Force=true {role} token_policies=default")
-    lacking = run(f"history {role}")["versions"][0]["version"]
-    run("project update -repair shop")
+    policies = send("GET", role)["data"]["token_policies"]
+    send("POST", role, {"token_policies": "default"}, headers=FORCE)
+    lacking = max(one["version"] for one in run(f"history list {role}")["versions"])
+    send("POST", role, {"token_policies": policies})
     equal(tried(f"sys/history/rollback/{role}", {"version": lacking})[0], ["lockout"], "a rollback")
     equal([read(path) for path in ("shop/dev/moved", "gone", "shop/local/single")], [404] * 3, "after the dry runs")
     equal(read("shop/prod/app", log_in(WEB)), {"A": "2", "B": "2"}, "the service after the dry runs")
@@ -186,7 +187,7 @@ def members_are_not_locked_out_by_a_reference():
 
 
 def a_project_that_exists_is_not_restored():
-    run("project preview add blog/pr-1")
+    run("project preview create blog/pr-1")
     run("project preview remove blog/pr-1")
     refused("trash restore sys/projects/blog", "is not deleted")
     check(not any("pr-1" in name for name in run("policy list")), "a policy of the preview is back")

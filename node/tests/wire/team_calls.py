@@ -8,10 +8,11 @@ from basics import check
 from wire import NODES, TOKEN, conclave, request
 
 NODE = NODES[-1]["api_addr"]
+FORCE = {"X-Conclave-Force": "true"}
 
 
-def send(method: str, path: str, body: object = None, token: str = TOKEN) -> Any:
-    answer = request(NODE, method, f"/v1/{path}", body, token=token)
+def send(method: str, path: str, body: object = None, token: str = TOKEN, headers: dict[str, str] | None = None) -> Any:
+    answer = request(NODE, method, f"/v1/{path}", body, token=token, headers=headers)
     check(answer.status in (200, 204), f"{method} {path}: {answer.status} {answer.body!r}")
     return answer.json or {}
 
@@ -27,6 +28,11 @@ def refused(line: str, reason: str, token: str = TOKEN) -> None:
 
 def write(secret: str, token: str = TOKEN, **keys: str) -> None:
     send("POST", f"secret/data/{secret}", {"data": keys, "options": {"references": True}}, token)
+
+
+def write_unshared(secret: str, token: str = TOKEN, **keys: str) -> None:
+    """Writes references that the environment's members may not follow."""
+    send("POST", f"secret/data/{secret}", {"data": keys, "options": {"references": True}}, token, FORCE)
 
 
 def read(secret: str, token: str = TOKEN) -> Any:

@@ -13,7 +13,7 @@ from typing import Any
 from agent_runs import Run
 from basics import check, equal, eventually, free_port
 from plain_clouds import aws, azure, google
-from team_calls import NODE, member, read, refused, run, send, write
+from team_calls import NODE, member, read, refused, run, send, write, write_unshared
 from wire import NODES, conclave, request
 
 # All names of one folder, the present name last.
@@ -181,7 +181,7 @@ def timed_access_records_shared_keys() -> None:
     check(explain("secret/till/prod/app", developer)["allowed"], "the access is explained")
     equal(reads(), [], "the reads before any needed the access")
 
-    write("till/dev/note", x="${secret/common/prod/app#SMTP}")
+    write_unshared("till/dev/note", x="${secret/common/prod/app#SMTP}")
     answer = send("GET", "secret/data/till/dev/note", token=developer)
     check(answer["data"]["data"] == {"x": "mail"} and answer["access_ttl_ms"] > 0, "a read through a shared key has no end")
     check(request(NODE, "GET", "/secretsmanager/get?SecretId=till/dev/note", token=developer).json["access_ttl_ms"] > 0, "the end for AWS's agent")

@@ -158,9 +158,9 @@ def a_project_is_warned_and_audited() -> None:
     value = "K=${secret/relay#k}"
     for command in ("kv put secret/mail/staging/app", "kv put -force secret/mail/staging/app", "kv patch secret/mail/staging/app", "project propose -dry-run mail/dev"):
         says("write it with -references", *command.split(), value)
-    says("project share mail/staging 'secret/relay#k'", "kv", "put", "-references", "secret/mail/staging/app", value)
+    says("project share mail/staging 'secret/relay#k'", "kv", "put", "-force", "-references", "secret/mail/staging/app", value)
     says(share, "project", "promote", "mail/staging", "prod", "-dry-run")
-    says(share, "project", "promote", "mail/staging", "prod")
+    says(share, "project", "promote", "-force", "mail/staging", "prod")
     conclave(*shlex.split(share)[1:])
     check(share not in str(vault("GET", "sys/doctor")), "doctor names a target that is shared")
     says(share.replace("relay", "relay2"), "kv", "put", "-references", "secret/relay", "k=${secret/relay2#k}")

@@ -44,8 +44,8 @@ class Webhook(BaseHTTPRequestHandler):
         pass
 
 
-def call(path: str, body: Any = None, token: str = TOKEN, method: str = "") -> Any:
-    answer = request(NODES[-1]["api_addr"], method or ("GET" if body is None else "POST"), f"/v1/{path}", body, token)
+def call(path: str, body: Any = None, token: str = TOKEN, method: str = "", headers: dict[str, str] | None = None) -> Any:
+    answer = request(NODES[-1]["api_addr"], method or ("GET" if body is None else "POST"), f"/v1/{path}", body, token, headers)
     check(answer.status < 300, f"{path}: {answer.status} {answer.body!r}")
     return answer.json and (answer.json["auth"] or answer.json["data"])
 
@@ -94,7 +94,7 @@ def all_tokens_and_ways_to_read(lea: str, dan: str) -> None:
     check("till-dan" in readers(), "access who lacks the requester")
 
     equal(json.loads(aws("GetSecretValue", key, SecretId="till/prod/by-aws")["SecretString"]), {"key": VALUE}, "by AWS's API")
-    call("secret/data/till/dev/link", {"data": {"key": "${secret/till/prod/linked#key}"}, "options": {"references": True}})
+    call("secret/data/till/dev/link", {"data": {"key": "${secret/till/prod/linked#key}"}, "options": {"references": True}}, headers={"X-Conclave-Force": "true"})
     equal(call("secret/data/till/dev/link", token=dan)["data"], {"key": VALUE}, "by a reference")
     call("sys/projects/till/changes", {"environment": "dev", "from": "prod", "changes": [{"secret": "copied", "action": "promote"}], "force": True}, dan)
     for path in ("secret/subkeys/till/prod/unread", "secret/metadata/till/prod/unread", "sys/secrets/report"):

@@ -234,8 +234,7 @@ pub enum Command {
     /// The exit code is also 2 if the cluster could not be asked. It is 1 for a wrong path or revision, an
     /// unreadable file or a shallow clone. The token needs the permissions of the policy default.
     ///
-    /// To remove the hooks, delete their lines from BEGIN conclave to END conclave, and run: git config
-    /// --remove-section conclave
+    /// To remove the hooks, delete their lines from BEGIN to END, and run: git config --remove-section conclave
     Scan(Scan),
     /// Print each change of the secrets below a path, as it happens
     Watch(Watch),

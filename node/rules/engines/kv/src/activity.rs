@@ -9,10 +9,11 @@ use conclave_api::kv::ChangedFields;
 use conclave_kernel::{Context, Error, Mount, Operation};
 use serde_json::{Map, Value};
 
+use crate::envelope;
 use crate::reference_syntax::{self, ALL_KEYS};
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
-use crate::v2::{Meta, envelope, value_authors};
+use crate::v2::{Meta, value_authors};
 use crate::wiped::WipedValue;
 use crate::{path_to_change, trashed};
 

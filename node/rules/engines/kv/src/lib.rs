@@ -8,6 +8,7 @@ pub mod azure;
 pub mod cloud;
 pub mod dialects;
 pub mod diff;
+mod envelope;
 mod expiry;
 pub mod folder;
 pub mod gcp;

@@ -13,12 +13,12 @@ use conclave_proto::log::Txn;
 use conclave_proto::variable::{self, Unfit};
 use serde_json::Value as Json;
 
+use crate::envelope;
 use crate::records::Address;
 use crate::reference_syntax::{self, ALL_KEYS};
 use crate::references::{Referrers, Rights, find};
 use crate::store::{Location, Secret};
 use crate::transfer::Selection;
-use crate::v2::envelope;
 use crate::v2::expansion::{self, BYTES_PER_STEP, Origin};
 use crate::v2::reference_target::present_path;
 pub use crate::v2::referrers::has_referrers;

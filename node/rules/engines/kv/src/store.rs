@@ -265,7 +265,7 @@ impl<'a> Secret<'a> {
     /// secret to its path below the mount.
     pub(crate) fn is_client_encrypted(&self, ctx: &Context<'_>) -> Result<bool, Error> {
         let Some(newest) = self.stored_versions().pop() else { return Ok(false) };
-        Ok(v2::envelope::is_envelope(&self.read(ctx, newest)?))
+        Ok(crate::envelope::is_envelope(&self.read(ctx, newest)?))
     }
 
     /// Reads the secret's metadata and all its stored versions.

@@ -99,7 +99,7 @@ impl<'a> Readers<'a> {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Unshared {
     secret: String,
-    target: String,
+    pub target: String,
     key: String,
     /// The environment that contains `secret`, as `PROJECT/ENV`.
     folder: String,

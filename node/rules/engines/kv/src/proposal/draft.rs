@@ -20,6 +20,7 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use super::{Action, BYTES_PER_STEP, Base, Edit, Proposal, key_labels};
 use crate::approval;
+use crate::envelope;
 use crate::reference_syntax::{self, ALL_KEYS, Reference, format_target};
 use crate::references::Rights;
 use crate::rights::{self, Place};
@@ -28,7 +29,7 @@ use crate::v2::expansion::{self, Origin};
 use crate::v2::reference_target::present_path;
 use crate::v2::value::Value;
 use crate::v2::write_back::{self, WriteBack};
-use crate::v2::{Meta, envelope, rotation, value_authors};
+use crate::v2::{Meta, rotation, value_authors};
 use crate::wiped::WipedValue;
 
 const SECRETS_MAX: usize = 100;

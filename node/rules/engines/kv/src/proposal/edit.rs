@@ -9,12 +9,13 @@ use serde_json::Value as Json;
 use zeroize::Zeroizing;
 
 use super::{Action, BYTES_PER_STEP, Base, Edit, draft};
+use crate::envelope;
 use crate::references::{self, Rights};
 use crate::rights::Place;
 use crate::v2::details::VersionDetails;
 use crate::v2::reference_target::present_path;
 use crate::v2::value::Value;
-use crate::v2::{Meta, Slot, data, envelope};
+use crate::v2::{Meta, Slot, data};
 use crate::{path_to_change, reference_syntax, unguarded};
 
 impl Edit {

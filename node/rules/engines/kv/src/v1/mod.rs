@@ -24,8 +24,8 @@ use conclave_schema::{AnyFields, Object, Payload};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
+use crate::envelope;
 use crate::records::{self, Address};
-use crate::v2::envelope;
 use crate::whole::WholeSecret;
 use crate::wiped::WipedValue;
 use crate::{last_read, trashed};

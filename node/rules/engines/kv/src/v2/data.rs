@@ -14,7 +14,8 @@ use super::expansion::{self, Origin, Targets};
 use super::meta::{Meta, Version, VersionJson};
 use super::replacing::{Replaced, Writing};
 use super::value::Value;
-use super::{Author, Slot, envelope, value_authors};
+use super::{Author, Slot, value_authors};
+use crate::envelope;
 use crate::{records, reference_syntax, text_reply};
 
 /// Estimated size of a read's response without the secret, in bytes. Custom metadata can make it larger.

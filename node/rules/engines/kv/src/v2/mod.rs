@@ -16,7 +16,6 @@ pub(crate) mod destroyed;
 pub(crate) mod details;
 pub(crate) mod divergence;
 mod endpoints;
-pub(crate) mod envelope;
 pub(crate) mod event;
 pub(crate) mod expansion;
 pub(crate) mod import;

@@ -10,7 +10,8 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use prost::Enumeration;
 
-use super::{Meta, envelope, value_authors, whole};
+use super::{Meta, value_authors, whole};
+use crate::envelope;
 
 /// How the newest version of a secret was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Enumeration)]

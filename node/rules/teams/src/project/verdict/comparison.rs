@@ -392,10 +392,10 @@ impl<'a> Comparison<'a> {
         let ctx = &on_view(ctx, self.preview);
         let table = self.after.table;
         let lacking = Readers::load(ctx, table, project, environment)?.lacking(secret, after);
-        let may_lock_out =
-            may_lock_out && !lacking.is_subset(&known) && has_readers(ctx, project, environment)?;
         for one in lacking.iter().filter(|one| is_written || !known.contains(*one)) {
-            let locks_out = may_lock_out && !known.contains(one);
+            let locks_out = may_lock_out
+                && !known.contains(one)
+                && stops_a_reader(ctx, table, (project, environment), &one.target)?;
             let notes = if locks_out { &mut self.lockouts } else { &mut self.cautions };
             if !notes.is_full() && one.is_known(ctx, self.after)? {
                 notes.add(Some(one.warning(ctx, table)?));
@@ -459,13 +459,22 @@ fn is_served(home: &Home) -> bool {
     !own_services(&home.project, &home.environment).is_empty()
 }
 
-/// Whether a service or a member reads the environment by the rights that its project grants.
-fn has_readers(ctx: &Context<'_>, project: &Project, environment: &Environment) -> Result<bool, Error> {
+/// Whether the environment has a service or a member who cannot follow a reference to `target` without a share.
+fn stops_a_reader(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    (project, environment): (&Project, &Environment),
+    target: &str,
+) -> Result<bool, Error> {
     if has_services(project, environment) {
         return Ok(true);
     }
+
+    let reads = |role: Role, one: &Environment| !one.production || role == Role::Maintainer;
+    let own_target = Home::find(ctx, table, target)?.filter(|home| home.project.id == project.id);
+    let follows = |role: Role| own_target.as_ref().is_some_and(|home| reads(role, &home.environment));
     let roster = member::roster(ctx, project)?;
-    Ok(roster.by_id.values().any(|(role, _)| !environment.production || *role == Role::Maintainer))
+    Ok(roster.by_id.values().any(|&(role, _)| reads(role, environment) && !follows(role)))
 }
 
 /// Lists the first keys for a message, and counts the others.

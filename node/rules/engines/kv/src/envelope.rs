@@ -45,13 +45,13 @@ fn sets_other_fields(fields: &Value) -> bool {
 }
 
 /// Returns the harm of a write that has other fields beside an envelope.
-pub(super) fn write_harm(fields: &Value) -> Option<Harm> {
+pub(crate) fn write_harm(fields: &Value) -> Option<Harm> {
     (has_marks(fields) && sets_other_fields(fields))
         .then(|| Harm::new(HarmKind::LiftedSafeguard, STRAY_FIELDS))
 }
 
 /// Returns the harm of a patch that sets other fields beside an envelope.
-pub(super) fn patch_harm(patch: &Value, merged: &[u8]) -> Option<Harm> {
+pub(crate) fn patch_harm(patch: &Value, merged: &[u8]) -> Option<Harm> {
     (sets_other_fields(patch) && is_envelope(merged))
         .then(|| Harm::new(HarmKind::LiftedSafeguard, STRAY_FIELDS))
 }
