@@ -32,7 +32,8 @@ fn succeeds(cluster: &Cluster, node: usize, line: &str) -> (String, String) {
 fn query(cluster: &Cluster, node: usize, words: &str) -> Value {
     let output = conclave(cluster, node, &format!("audit query -format=json {words}"));
     let found: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(output.status.code(), Some(if found["lacking"] == json!([]) { 0 } else { 2 }), "{found}");
+    let is_complete = found["lacking"].as_array().is_none_or(Vec::is_empty);
+    assert_eq!(output.status.code(), Some(if is_complete { 0 } else { 2 }), "{found}");
     found
 }
 

@@ -231,8 +231,8 @@ def a_rotation_writes_only_variables():
 def a_rotated_key_keeps_its_name():
     run("set -project=shop -env=dev -secret=cookie KEY=first OTHER=1")
     run("write secret/rotation/shop/dev/cookie rotator=random field=KEY rotation_period=24h")
-    refused("key rename -project=shop -env=dev -secret=cookie -yes KEY SESSION_KEY", "by its old name")
-    run("key rename -project=shop -env=dev -secret=cookie -yes OTHER ANOTHER")
+    refused("key rename -project=shop -env=dev -secret=cookie KEY SESSION_KEY", "by its old name")
+    run("key rename -project=shop -env=dev -secret=cookie OTHER ANOTHER")
 
 
 def a_mount_stays_where_its_certificates_look():
