@@ -17,8 +17,8 @@ const MAC = "ENC[AES256_GCM,data:YQ==,iv:YQ==,tag:YQ==,type:str]";
 export const cell = (page: Page, key: string, environment: string) =>
   page.locator("tr", { has: button(page, `More for ${key}`) }).locator(`[data-label="${environment}"]`);
 export const closed = (page: Page) => page.getByRole("dialog").waitFor({ state: "hidden" });
-const set = (environment: string, keys: object) =>
-  api("POST", "sys/projects/basket/changes", { environment, changes: [{ set: keys, references: true }] });
+const set = (environment: string, keys: object, force = false) =>
+  api("POST", "sys/projects/basket/changes", { environment, changes: [{ set: keys, references: true }], force });
 
 async function files(): Promise<void> {
   for (const { file, stored: expected, kept, disputed } of CASES) {
@@ -62,7 +62,7 @@ async function importing(page: Page): Promise<void> {
 async function promoting(page: Page): Promise<void> {
   const { data } = await api("POST", "sys/projects/basket/services/prod/web", {});
   const service = (await api("POST", "auth/approle/login", { role_id: data.role_id, secret_id: data.secret_id })).auth.client_token;
-  await set("staging", { SMTP: "${secret/relay/staging/app#SMTP}", FLAG: "on" });
+  await set("staging", { SMTP: "${secret/relay/staging/app#SMTP}", FLAG: "on" }, true);
   await press(page, "Promote to prod");
   await see(page, "Refers to secret/relay/prod/app#SMTP instead of secret/relay/staging/app#SMTP");
   await see(page, "Accept the harm");
