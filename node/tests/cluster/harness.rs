@@ -486,6 +486,9 @@ fn trusting(ca_cert: &Path) -> Client {
     Client::builder()
         .tls_certs_only([reqwest::Certificate::from_pem(&pem).expect("a certificate")])
         .timeout(Duration::from_secs(20))
+        // A test that waits for a process blocks its only thread, and so answers no ping. The node then closes the
+        // connection after 50 seconds, and the client would notice that only by losing its next request.
+        .pool_idle_timeout(Duration::from_secs(30))
         .redirect(reqwest::redirect::Policy::none())
         .build()
         .expect("a client")
