@@ -229,9 +229,10 @@ def a_rotation_writes_only_variables():
 
 
 def a_rotated_key_keeps_its_name():
-    run("set -project=shop -env=dev -secret=cookie KEY=first OTHER=1")
+    run("set -project=shop -env=dev -secret=cookie KEY=first KEY_PREVIOUS=first OTHER=1")
     run("write secret/rotation/shop/dev/cookie rotator=random field=KEY rotation_period=24h")
-    refused("key rename -project=shop -env=dev -secret=cookie KEY SESSION_KEY", "by its old name")
+    for key in "KEY", "KEY_PREVIOUS":
+        refused(f"key rename -project=shop -env=dev -secret=cookie {key} SESSION_KEY", "by its old name")
     run("key rename -project=shop -env=dev -secret=cookie OTHER ANOTHER")
 
 

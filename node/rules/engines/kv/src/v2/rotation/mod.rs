@@ -432,12 +432,13 @@ pub(crate) fn may_write_key(
     let Some(Stored { value: rotation, .. }) = load(ctx, mount.uuid(), &record_name(path))? else {
         return Ok(false);
     };
-    Ok(match &rotation.follows {
+    let Rotation { settings, follows, .. } = &rotation;
+    Ok(match follows {
         Some(source) => source.writes_key(key),
-        None => {
-            rotation.settings.is_function()
-                || rotation.settings.field.split(',').any(|field| field.trim() == key)
+        None if settings.is_random => {
+            settings.random_fields().any(|(field, previous)| field == key || previous == key)
         }
+        None => settings.is_function() || settings.field == key,
     })
 }
 

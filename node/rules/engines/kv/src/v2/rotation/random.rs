@@ -23,7 +23,7 @@ const VALUE_BYTES: usize = 32;
 
 impl Settings {
     /// Returns each rotated field, together with the name of the field that holds its previous value.
-    fn random_fields(&self) -> impl Iterator<Item = (&str, String)> {
+    pub(super) fn random_fields(&self) -> impl Iterator<Item = (&str, String)> {
         let names = self.field.split(',').map(str::trim).filter(|name| !name.is_empty());
         names.map(|name| {
             let suffix = if name.contains(char::is_lowercase) { "_previous" } else { "_PREVIOUS" };
