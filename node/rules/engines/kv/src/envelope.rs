@@ -17,6 +17,10 @@ const STRAY_FIELDS: &str = "This secret is encrypted by its client. The added fi
     encryption, and clients that decrypt ignore them. Write all fields with 'conclave kv put -encrypt=KEY'";
 
 pub(crate) fn is_envelope(json: &[u8]) -> bool {
+    // Every overwrite of a KV v1 secret asks this, so the usual value is not parsed.
+    if !str::from_utf8(json).is_ok_and(|text| text.contains(MARKS[0])) {
+        return false;
+    }
     let names: BTreeMap<String, IgnoredAny> = serde_json::from_slice(json).unwrap_or_default();
     MARKS.iter().all(|mark| names.contains_key(*mark))
 }
