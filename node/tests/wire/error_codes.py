@@ -31,6 +31,7 @@ def prepare() -> None:
     request(NODES[0]["api_addr"], "DELETE", "/v1/codes/data/deleted", headers={"X-Conclave-Force": "true"})
     ask("POST", "codes/metadata/strict", {"cas_required": True})
     ask("POST", "sys/mounts/codes-pki", {"type": "pki"})
+    ask("POST", "sys/mounts/codes-transit", {"type": "transit"})
     ask("POST", "sys/auth/codes", {"type": "jwt"})
     ask("POST", "auth/codes/config", {"jwt_validation_pubkeys": [public_key()]})
     ask("POST", "auth/codes/role/a", {"role_type": "jwt", "user_claim": "sub", "bound_audiences": "vault"})
@@ -76,6 +77,8 @@ def main() -> None:
         ("unknown_item", "POST", "sys/leases/lookup", {"lease_id": "codes/a/b"}, TOKEN),
         ("unknown_item", "POST", "auth/token/lookup-accessor", {"accessor": "unknown"}, TOKEN),
         ("unknown_item", "GET", "sys/access/of/nobody", None, TOKEN),
+        ("unknown_item", "POST", "codes-transit/keys/none/rotate", {}, TOKEN),
+        ("unknown_item", "GET", "sys/mounts/none/tune", None, TOKEN),
         ("unknown_item", "POST", "codes/data/deleted", {"data": {}, "options": {"cas": 1, "from_version": 1}}, TOKEN),
         ("unresolved", "GET", "codes-pki/issuer/none", None, TOKEN),
     ]

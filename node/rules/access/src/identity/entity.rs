@@ -82,7 +82,7 @@ pub fn write(
 
     let before = match (id, given_name) {
         (Some(id), _) => {
-            Some(store::entity(ctx, id)?.ok_or_else(|| Error::invalid("entity not found from id"))?)
+            Some(store::entity(ctx, id)?.ok_or_else(|| Error::unknown_item("entity not found from id"))?)
         }
         (None, Some(name)) => store::entity_by_name(ctx, name)?,
         (None, None) => None,

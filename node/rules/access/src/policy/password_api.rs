@@ -88,7 +88,7 @@ pub fn new_password(ctx: &mut Context<'_>, policy_name: &str) -> Result<Reply<Ge
 pub fn generate(ctx: &mut Context<'_>, policy_name: &str) -> Result<Zeroizing<String>, Error> {
     let stored = load(ctx.view, ctx.barrier, name::checked(policy_name)?)?;
     let stored =
-        stored.ok_or_else(|| Error::invalid(format!("there is no password policy {policy_name:?}")))?;
+        stored.ok_or_else(|| Error::unknown_item(format!("there is no password policy {policy_name:?}")))?;
     parse(&stored.value.text)?.generate(ctx.rng)
 }
 

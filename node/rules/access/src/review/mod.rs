@@ -48,9 +48,9 @@ impl<'a> Review<'a> {
     fn login_mount(&self, typed: &str) -> Result<&'a Mount, conclave_kernel::Error> {
         let path = typed.trim_matches('/');
         let path = format!("auth/{}", path.trim_prefix("auth/"));
-        self.mounts
-            .find(&path)
-            .ok_or_else(|| conclave_kernel::Error::invalid(format!("no login method is mounted at {path:?}")))
+        self.mounts.find(&path).ok_or_else(|| {
+            conclave_kernel::Error::unknown_item(format!("no login method is mounted at {path:?}"))
+        })
     }
 
     fn has_users(&self, mount_accessor: &str) -> bool {

@@ -109,7 +109,7 @@ fn entity_ids(ctx: &Context<'_>, name_or_id: &str) -> Result<BTreeSet<String>, E
     let name = name_or_id.to_lowercase();
     let deleted = former::select(ctx, &|entity| entity.name.to_lowercase() == name)?;
     if deleted.is_empty() {
-        return Err(Error::invalid(format!("there is no entity with the name or ID {name_or_id:?}")));
+        return Err(Error::unknown_item(format!("there is no entity with the name or ID {name_or_id:?}")));
     }
     Ok(deleted.iter().flat_map(Entity::ids).cloned().collect())
 }

@@ -100,8 +100,8 @@ fn intend(
 ) -> Result<PlanOutcome<Credentials>, Error> {
     let name = request.param("name");
     let uuid = mount.uuid();
-    let found =
-        role::load(ctx, mount, name)?.ok_or_else(|| Error::invalid(format!("Role {name:?} not found")))?;
+    let found = role::load(ctx, mount, name)?
+        .ok_or_else(|| Error::unknown_item(format!("Role {name:?} not found")))?;
     let mut role = found.value;
     let root = root::load_required(ctx, mount)?;
 

@@ -117,7 +117,10 @@ fn find<'m>(ctx: &Context<'_>, caller: &Caller, location: &Location<'m>) -> Resu
     let found = Secret::find(ctx, location.mount, path.clone())?;
     rights::require_read(caller, Place::new(location.mount, &path, found.as_ref()))?;
     found.ok_or_else(|| {
-        Error::invalid(format!("there is no secret at {}: for folders, use -recursive", location.shown()))
+        Error::unknown_item(format!(
+            "there is no secret at {}: for folders, use -recursive",
+            location.shown()
+        ))
     })
 }
 

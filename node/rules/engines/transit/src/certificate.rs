@@ -65,7 +65,7 @@ fn load_signing_key(
 ) -> Result<(Arc<LoadedKey>, u32), Error> {
     let loaded = key::load(ctx, mount, name)?;
     let loaded =
-        loaded.ok_or_else(|| Error::invalid(format!("key with provided name '{name}' not found")))?;
+        loaded.ok_or_else(|| Error::unknown_item(format!("key with provided name '{name}' not found")))?;
 
     loaded.key.check_usable()?;
     if !loaded.key.key_type.signs() {
@@ -151,7 +151,7 @@ pub fn set_chain(
 
     // The chain must be this version's own certificate, followed by CA certificates.
     let key_type = key.key_type;
-    let version = key.versions.get_mut(&number).ok_or_else(|| Error::invalid("no such key version"))?;
+    let version = key.versions.get_mut(&number).ok_or_else(|| Error::unknown_item("no such key version"))?;
     let public = version.material.public_der(key_type)?;
     for (index, der) in chain.iter().enumerate() {
         let is_leaf = index == 0;

@@ -234,7 +234,7 @@ fn upsert(
     body: &Map<String, Value>,
 ) -> Result<(LoadedKey, Txn), Error> {
     if config::load(ctx, mount)?.disable_upsert {
-        return Err(Error::invalid("encryption key not found"));
+        return Err(Error::unknown_item("encryption key not found"));
     }
     key::check_name(name)?;
 

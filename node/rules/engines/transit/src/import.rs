@@ -349,7 +349,7 @@ pub fn derive_key(
     let key_type = symmetric_key_type(&given.derived_key_type)?;
 
     let base = key::load(ctx, mount, &given.base_key_name)?;
-    let base = base.ok_or_else(|| Error::invalid("specified base key not found"))?;
+    let base = base.ok_or_else(|| Error::unknown_item("specified base key not found"))?;
     base.key.check_usable()?;
     if base.key.key_type.family() != Family::Ec {
         let name = base.key.key_type.name();

@@ -267,7 +267,7 @@ impl Key {
 
     /// Returns the version `number`, or an error if it never existed or was trimmed.
     pub fn version(&self, number: u32) -> Result<&Version, Error> {
-        self.versions.get(&number).ok_or_else(|| Error::invalid("no such key version"))
+        self.versions.get(&number).ok_or_else(|| Error::unknown_item("no such key version"))
     }
 }
 
@@ -339,7 +339,7 @@ pub fn load(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<Arc<L
 /// # Errors
 /// [`Error::Invalid`]: the key does not exist, or was soft-deleted.
 pub fn load_usable(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Arc<LoadedKey>, Error> {
-    let loaded = load(ctx, mount, name)?.ok_or_else(|| Error::invalid("encryption key not found"))?;
+    let loaded = load(ctx, mount, name)?.ok_or_else(|| Error::unknown_item("encryption key not found"))?;
     loaded.key.check_usable()?;
     Ok(loaded)
 }

@@ -323,7 +323,7 @@ pub fn configure(
     let name = request.param("name");
     let found = key::load(ctx, mount, name)?;
     let found =
-        found.ok_or_else(|| Error::invalid(format!("no existing key named {name} could be found")))?;
+        found.ok_or_else(|| Error::unknown_item(format!("no existing key named {name} could be found")))?;
     let mut key = found.key.clone();
     let (given, settings) = payload.parse()?;
     let harms = irreversible_settings(&key, &settings);
@@ -402,7 +402,7 @@ pub fn rotate(
     request: &Request<'_>,
 ) -> Result<Plan<KeyResponse>, Error> {
     let name = request.param("name");
-    let found = key::load(ctx, mount, name)?.ok_or_else(|| Error::invalid("key not found"))?;
+    let found = key::load(ctx, mount, name)?.ok_or_else(|| Error::unknown_item("key not found"))?;
     let mut key = found.key.clone();
     key.rotate(ctx)?;
 
@@ -504,7 +504,7 @@ fn set_soft_deleted(
 pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = request.param("name");
     let found = key::load(ctx, mount, name)?;
-    let found = found.ok_or_else(|| Error::invalid("could not delete key; not found"))?;
+    let found = found.ok_or_else(|| Error::unknown_item("could not delete key; not found"))?;
     if !found.key.deletion_allowed {
         return Err(Error::invalid(format!(
             "deletion is not allowed for this key: set deletion_allowed at keys/{name}/config first"

@@ -255,8 +255,9 @@ fn apply_role(
     role_name: &str,
     entry: &mut TokenEntry,
 ) -> Result<BTreeSet<String>, Error> {
-    let found = role::load(ctx.view, ctx.barrier, role_name)?
-        .ok_or_else(|| Error::invalid(format!("there is no token role {role_name:?} in auth/token/roles")))?;
+    let found = role::load(ctx.view, ctx.barrier, role_name)?.ok_or_else(|| {
+        Error::unknown_item(format!("there is no token role {role_name:?} in auth/token/roles"))
+    })?;
     txn.require(role::key(ctx.barrier, &found.value.name), found.revision);
     let role = found.value;
     if role.allowed_policies.is_empty() {

@@ -228,7 +228,7 @@ pub fn tune(
     let mut table = table.clone();
     let found = if path == TOKEN_PATH { Some(&mut table.token) } else { table.mounts.get_mut(&path) };
     let Some(mount) = found else {
-        return Err(Error::invalid(format!("tune of path \"{path}\" failed: no mount entry found")));
+        return Err(Error::unknown_item(format!("tune of path \"{path}\" failed: no mount entry found")));
     };
 
     let before = mount.record.clone();
@@ -305,7 +305,7 @@ pub fn remount(
 
     let mut table = table.clone();
     let Some(mut mount) = table.mounts.get(&from).cloned() else {
-        return Err(Error::invalid(format!("no matching mount at \"{from}\"")));
+        return Err(Error::unknown_item(format!("no matching mount at \"{from}\"")));
     };
     if let Some(conflict) = table.conflict(&to) {
         return Err(Error::invalid(format!("path already in use at \"{}\"", conflict.path())));

@@ -55,7 +55,7 @@ pub fn list_auth(table: &MountTable, visible: impl Fn(&Mount) -> bool) -> Mounts
 /// `GET sys/mounts/PATH`.
 pub fn read(table: &MountTable, path: &str) -> Result<Reply<MountInfo>, Error> {
     let Some(mount) = table.find_shown(path) else {
-        return Err(Error::invalid(format!("No secret engine mount at {}", with_slash(path))));
+        return Err(Error::unknown_item(format!("No secret engine mount at {}", with_slash(path))));
     };
     Ok(Reply::of(&describe(mount)))
 }
@@ -63,7 +63,7 @@ pub fn read(table: &MountTable, path: &str) -> Result<Reply<MountInfo>, Error> {
 /// `GET sys/auth/PATH`.
 pub fn read_auth(table: &MountTable, path: &str) -> Result<Reply<MountInfo>, Error> {
     let Some(mount) = table.find_shown(&format!("{AUTH_PREFIX}{path}")) else {
-        return Err(Error::invalid(format!("No auth engine at {}", with_slash(path))));
+        return Err(Error::unknown_item(format!("No auth engine at {}", with_slash(path))));
     };
     Ok(Reply::of(&describe(mount)))
 }
@@ -71,7 +71,7 @@ pub fn read_auth(table: &MountTable, path: &str) -> Result<Reply<MountInfo>, Err
 /// `GET sys/mounts/PATH/tune`.
 pub fn read_tune(table: &MountTable, path: &str) -> Result<Reply<TuneResponse>, Error> {
     let Some(mount) = table.find_shown(path) else {
-        return Err(Error::invalid(format!("cannot fetch sysview for path \"{}\"", with_slash(path))));
+        return Err(Error::unknown_item(format!("cannot fetch sysview for path \"{}\"", with_slash(path))));
     };
     Ok(Reply::of(&TuneResponse {
         settings: MountSettings {

@@ -90,6 +90,6 @@ fn find_readable(ctx: &Context<'_>, actor: &Actor<'_>, name: &str) -> Result<Pro
         return Err(Error::refused("permission denied"));
     }
     project.ok_or_else(|| {
-        Error::invalid(format!("there is no project {name}: 'conclave project list' shows yours"))
+        Error::unknown_item(format!("there is no project {name}: 'conclave project list' shows yours"))
     })
 }

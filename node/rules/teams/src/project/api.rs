@@ -273,7 +273,7 @@ fn mount_of(
     let path = &project.mount;
     match actor.mounts.find(path) {
         None if !may_enable => {
-            Err(Error::invalid(format!("there is no mount {path}: name the one that has the secrets")))
+            Err(Error::unknown_item(format!("there is no mount {path}: name the one that has the secrets")))
         }
         Some(found) if found.is_kv() && !found.is_versioned() => Err(Error::invalid(format!(
             "{path} keeps no versions, which a project needs: name another mount, or see 'conclave kv enable-versioning'"

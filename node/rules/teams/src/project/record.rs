@@ -144,7 +144,7 @@ impl Project {
     /// Loads a project, and makes `txn` require that it stays unchanged.
     pub fn require(ctx: &Context<'_>, txn: &mut Txn, name: &str) -> Result<Self, Error> {
         let found = Self::find(ctx, checked_name("project", name)?)?.ok_or_else(|| {
-            Error::invalid(format!("there is no project {name}: 'conclave project list' shows yours"))
+            Error::unknown_item(format!("there is no project {name}: 'conclave project list' shows yours"))
         })?;
         txn.require(Self::key(ctx.barrier, found.value.fixed_name()), found.revision);
         Ok(found.value)
@@ -174,7 +174,7 @@ impl Project {
     pub fn environment(&self, name: &str) -> Result<&Environment, Error> {
         self.environments.iter().find(|found| found.has_name(name)).ok_or_else(|| {
             let names: Vec<_> = self.environments.iter().map(|found| found.name.as_str()).collect();
-            Error::invalid(format!("{} has no such environment: it has {}", self.name, names.join(", ")))
+            Error::unknown_item(format!("{} has no such environment: it has {}", self.name, names.join(", ")))
         })
     }
 

@@ -140,7 +140,7 @@ pub fn plan(
 fn check_standing(standing: &Standing, name: &str, dry_run: bool, revoke_created: bool) -> Result<(), Error> {
     match standing {
         Standing::Unknown if dry_run || !revoke_created => {
-            Err(Error::invalid(format!("there is no user, alias or entity named {name:?}")))
+            Err(Error::unknown_item(format!("there is no user, alias or entity named {name:?}")))
         }
         Standing::Offboarded if !revoke_created => {
             Err(Error::invalid(format!("{name:?} was offboarded before, and nothing is left to revoke")))

@@ -322,7 +322,7 @@ pub fn rotate(
 ) -> Result<Plan, Error> {
     let loaded = Loaded::load(ctx)?;
     let mut table = loaded.table.clone();
-    let missing = || Error::invalid("no named key found at this path");
+    let missing = || Error::unknown_item("no named key found at this path");
     let key = table.keys.get_mut(asked.captured).ok_or_else(missing)?;
     let given = payload.parse()?;
     let verification_ttl_s = given.verification_ttl.unwrap_or(key.verification_ttl_s);

@@ -122,9 +122,9 @@ pub fn delete(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Plan, Error
 pub fn token(ctx: &mut Context<'_>, asked: &OidcCall<'_>) -> Result<Reply<IdentityToken>, Error> {
     let loaded = Loaded::load(ctx)?;
     let role = loaded.table.roles.get(asked.captured);
-    let role = role.ok_or_else(|| Error::invalid(format!("role {:?} not found", asked.captured)))?;
+    let role = role.ok_or_else(|| Error::unknown_item(format!("role {:?} not found", asked.captured)))?;
     let key = loaded.table.keys.get(&role.key);
-    let key = key.ok_or_else(|| Error::invalid(format!("key {:?} not found", role.key)))?;
+    let key = key.ok_or_else(|| Error::unknown_item(format!("key {:?} not found", role.key)))?;
     if !key.allows(&role.client_id) {
         return Err(Error::invalid(format!(
             "the key {:?} does not list the client ID of the role {:?} as an allowed client ID: add it, or \

@@ -510,5 +510,5 @@ pub fn reload(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
 
 /// Returns the error for a name that no connection has.
 pub fn unknown(name: &str) -> Error {
-    Error::invalid(format!("there is no database {name:?}: configure it at config/{name}"))
+    Error::unknown_item(format!("there is no database {name:?}: configure it at config/{name}"))
 }

@@ -439,7 +439,7 @@ pub fn put(
 /// # Errors
 /// [`Error::Invalid`], [`Error::Refused`]: there is no such role, or its database does not allow it any more.
 pub fn current_credentials(ctx: &Context<'_>, mount: &Mount, role: &str) -> Result<StaticCredentials, Error> {
-    let unknown = || Error::invalid(format!("there is no static role {role}"));
+    let unknown = || Error::unknown_item(format!("there is no static role {role}"));
     let found = load(ctx, mount.uuid(), role)?.ok_or_else(unknown)?;
     if found.value.current.is_none() {
         return Err(unknown());

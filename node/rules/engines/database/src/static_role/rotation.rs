@@ -230,7 +230,7 @@ pub fn rotate(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
     }
 
     let found = static_role::load(ctx, mount.uuid(), name)?;
-    let found = found.ok_or_else(|| Error::invalid("no static role found for role name"))?;
+    let found = found.ok_or_else(|| Error::unknown_item("no static role found for role name"))?;
     if found.value.rotation.next.is_none() && !found.value.rotation.is_settled(ctx.now_ms) {
         let seconds = CHANGE_MS_MAX / 1_000;
         return Err(Error::invalid(format!(
@@ -253,7 +253,7 @@ pub fn plan(
     next: NextRotation,
 ) -> Result<Txn, Error> {
     let found = static_role::load(ctx, mount.uuid(), name)?;
-    let mut found = found.ok_or_else(|| Error::invalid(format!("there is no static role {name}")))?;
+    let mut found = found.ok_or_else(|| Error::unknown_item(format!("there is no static role {name}")))?;
     let role = &mut found.value;
 
     if let Some(schedule) = schedule {
@@ -663,7 +663,7 @@ pub fn report(
 pub fn confirm(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Plan, Error> {
     let name = request.param("name");
     let found = static_role::load(ctx, mount.uuid(), name)?;
-    let mut found = found.ok_or_else(|| Error::invalid("no static role found for role name"))?;
+    let mut found = found.ok_or_else(|| Error::unknown_item("no static role found for role name"))?;
     let Some(previous) = &mut found.value.rotation.previous else { return Ok(Reply::no_content().into()) };
     previous.ends_ms = ctx.now_ms.min(previous.ends_ms);
     found.value.rotation.requested_ms = ctx.now_ms;

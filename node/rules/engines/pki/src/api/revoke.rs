@@ -79,7 +79,7 @@ fn revoke_certificate(
             let serial = Serial::parse(given)
                 .ok_or_else(|| Error::invalid("serial_number must be hex, with colons or hyphens"))?;
             inventory::find(ctx, mount.uuid(), &serial)?.ok_or_else(|| {
-                Error::invalid(format!("certificate with serial {} not found. If its role has no_store, send the certificate itself", serial.text()))
+                Error::unknown_item(format!("certificate with serial {} not found. If its role has no_store, send the certificate itself", serial.text()))
             })?
         }
         _ => {

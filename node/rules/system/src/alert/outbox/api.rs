@@ -183,8 +183,9 @@ pub(super) fn plan_removal<'n>(
 /// The request that sends a test message.
 pub fn test_request(ctx: &mut Context<'_>, name: &str) -> Result<ExternalRequest, Error> {
     let receiver = Settings::load(ctx.view, ctx.barrier)?.receiver(name);
-    let receiver = receiver
-        .ok_or_else(|| Error::invalid("there is no such receiver: 'conclave receiver list' shows them"))?;
+    let receiver = receiver.ok_or_else(|| {
+        Error::unknown_item("there is no such receiver: 'conclave receiver list' shows them")
+    })?;
     let id = format!("test-{}", new_uuid(ctx));
     let text = format!("Conclave can reach the receiver {}. This is a test.", quoted(name));
     Message::new(id, "conclave/test", ctx.now_ms, &text, &json!({ "receiver": name })).request(ctx, &receiver)

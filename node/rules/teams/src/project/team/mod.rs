@@ -58,7 +58,7 @@ impl Team {
     pub(crate) fn named(ctx: &Context<'_>, name: &str) -> Result<Self, Error> {
         let found = identity::group_by_name(ctx, &group_name(name)?)?.and_then(|found| Self::of(found.value));
         found.ok_or_else(|| {
-            Error::invalid(format!("there is no team {name}: 'conclave team list' shows the teams"))
+            Error::unknown_item(format!("there is no team {name}: 'conclave team list' shows the teams"))
         })
     }
 
