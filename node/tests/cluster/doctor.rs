@@ -295,6 +295,7 @@ fn a_check_names_each_wrong_setting_and_makes_no_file() {
         ("log_levle = 'info'", "log_levle"),
         ("cluster_listen = '0.0.0.0:8200'", "cluster_listen: "),
         ("heartbeat_ms = 5000", "timeouts: "),
+        ("max_storage_format = 9", "remove that setting"),
         (&tls("good.pem", "old.key"), "does not belong to the certificate"),
         (&tls("old.pem", "old.key"), "expired at 2020"),
         (&tls("none.pem", "good.key"), "none.pem"),

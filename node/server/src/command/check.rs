@@ -19,6 +19,7 @@ use crate::audit::writable_folder;
 use crate::certificates::{FileCertificate, IdentityStore};
 use crate::config::listener::ListenerSettings;
 use crate::config::{ApiTls, CheckFormat, Config, ConfigError};
+use crate::node::upgrade;
 
 /// The result of the check. Messages from `fail` and `warn` begin with their setting. Messages from loading the
 /// configuration are kept as they are.
@@ -39,6 +40,7 @@ impl Verdict {
 
         let mut verdict = Self { warnings: config.warnings.clone(), ..Self::default() };
         let is_member = verdict.check_data_dir(&config.data_dir);
+        verdict.require("max_storage_format", upgrade::check_setting(&config));
         verdict.check_addresses(&config);
 
         // The host of `api_addr` is unknown here if it comes from the node's `retry_join` entry, because only

@@ -37,13 +37,13 @@ pub enum StartError {
     Orphaned(std::path::PathBuf),
     #[error(
         "this release cannot work beside members that use a storage format before {OLDEST_LIVE}: {0}. This node's data is \
-         unchanged. Stop all nodes, and start them with this release. To upgrade without downtime, go to release 0.6.0 \
-         first, one node at a time and without max_storage_format"
+         unchanged. Stop all nodes, and start them with this release. To upgrade without downtime, first restart one node \
+         after the other with release 0.6.0 and without max_storage_format"
     )]
     OutdatedMembers(String),
     #[error(
-        "max_storage_format is {max}, but this release needs at least format {OLDEST_LIVE}. This node's data is unchanged. \
-         Finish the last upgrade first: remove that setting, and restart each node with the release that it had"
+        "max_storage_format is {max}, but this release needs at least format {OLDEST_LIVE}: remove that setting at every node. \
+         This node's data is unchanged. Once it has format {OLDEST_LIVE}, only a backup leads back to a release before 0.6.0"
     )]
     FormatKept { max: u32 },
     #[error("the members that this node last knew cannot be read from its data directory: {0}")]

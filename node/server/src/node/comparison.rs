@@ -166,9 +166,13 @@ impl Node {
         let mut known = self.known_members();
         known.remove(&own.name);
 
+        // A release before 0.6.0 would take this call for that of a copy, and raise an alert.
+        let outdated = self.outdated_members();
+        let current = known.iter().filter(|(name, _)| !outdated.contains(name));
+
         // The addresses that this node trusts come first, so that their answers win over others with the
         // same name.
-        let mut addresses: Vec<_> = known.values().flat_map(|member| member.addresses.clone()).collect();
+        let mut addresses: Vec<_> = current.flat_map(|(_, member)| member.addresses.clone()).collect();
         let mut untrusted = self.comparisons.hearsay.lock().clone();
         untrusted.extend(self.comparisons.seen_at.lock().values().cloned());
         untrusted.extend(self.configured_addresses().await);
@@ -250,6 +254,14 @@ impl Node {
         let members = cluster.members();
         let has_left_out_others = members.len() == 1 && !cluster.recoveries.is_empty();
         has_left_out_others || members.iter().any(|member| is_missing(member.node_id))
+    }
+
+    /// Returns the names of the members that run a release before 0.6.0. They give no report, but may be serving.
+    pub fn outdated_members(&self) -> Vec<String> {
+        let Some(cluster) = self.running_cluster() else { return Vec::new() };
+        let roster = cluster.raft().roster();
+        let members = roster.incarnations.outdated().into_iter().filter_map(|node_id| roster.node(node_id));
+        members.map(|member| member.name).collect()
     }
 
     /// Returns the cluster whose Raft runs, also before the node takes part in it.

@@ -30,20 +30,29 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Refuses to start if the data directory would have to be converted while the cluster must stay at its format.
 /// Changes no file.
 pub async fn check(config: &Config) -> Result<(), StartError> {
-    // A file `FORMAT` that cannot be read is reported when the storage is opened.
-    let Ok(stored) = format::of(&config.data_dir) else { return Ok(()) };
-    if stored.is_some_and(|stored| stored >= OLDEST_LIVE) {
+    check_setting(config)?;
+    if !is_before_live_format(&config.data_dir) {
         return Ok(());
-    }
-
-    if let Some(max) = config.max_storage_format
-        && max < OLDEST_LIVE
-    {
-        return Err(StartError::FormatKept { max });
     }
 
     let outdated = outdated_members(&config.data_dir).await?;
     if outdated.is_empty() { Ok(()) } else { Err(StartError::OutdatedMembers(outdated.join(", "))) }
+}
+
+/// The part of [`check`] that asks no member.
+pub fn check_setting(config: &Config) -> Result<(), StartError> {
+    match config.max_storage_format {
+        Some(max) if max < OLDEST_LIVE && is_before_live_format(&config.data_dir) => {
+            Err(StartError::FormatKept { max })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether the data directory is new, or has a format before [`OLDEST_LIVE`].
+fn is_before_live_format(data_dir: &Path) -> bool {
+    // A file `FORMAT` that cannot be read is reported when the storage is opened.
+    format::of(data_dir).is_ok_and(|stored| stored.is_none_or(|stored| stored < OLDEST_LIVE))
 }
 
 /// Describes each running member that cannot use the format [`OLDEST_LIVE`].

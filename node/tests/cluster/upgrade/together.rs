@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use conclave_storage::format::OLDEST_LIVE;
+use serde_json::Value;
 
 use super::super::accidents::unseal;
 use super::super::doctor::Shell;
@@ -85,6 +86,34 @@ async fn all_nodes_are_stopped_and_upgraded_and_one_of_them_late() {
         assert!(format_of(&cluster, node) >= OLDEST_LIVE);
     }
     check_states(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an earlier program: make upgrade"]
+async fn a_node_that_was_upgraded_alone_waits_for_the_others() {
+    let mut cluster = start().await;
+    stop_all(&mut cluster).await;
+    cluster.nodes[2].program = CONCLAVE.into();
+    cluster.restart(2);
+    cluster.wait_for_health(2, &[503]).await;
+    for node in [0, 1] {
+        cluster.restart_in(node, OLD_FORMAT);
+    }
+    unseal(&cluster, 0).await;
+
+    // Release 0.6.0 can work beside this one, and so the node serves.
+    eventually("the node serves, or names the members to upgrade", async || {
+        let health = cluster.call(2, "GET", "sys/health?standbyok=true", Value::Null).await;
+        health.status == 200 || health.text.contains("for n1, n2 to be upgraded")
+    })
+    .await;
+    assert!(!cluster.log_of(0).contains("refused a copy"), "{}", cluster.log_of(0));
+
+    for node in [0, 1] {
+        cluster.stop(node).await;
+    }
+    start_upgraded(&mut cluster, &[0, 1]).await;
+    assert_eq!(cluster.get(2, "kept").await.as_deref(), Some("from before"));
 }
 
 /// Needs release 0.5.0 or later, which has previews.

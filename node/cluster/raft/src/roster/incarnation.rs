@@ -64,6 +64,8 @@ const OVERLAP_INTERVAL: Duration = Duration::from_millis(300);
 const RIVALS_MAX: usize = 32;
 /// How long a duplicate is reported.
 const REPORTED_FOR: Duration = Duration::from_secs(24 * 3_600);
+/// How long a member that was refused for its release counts as running. Its answer to each ping is refused again.
+const OUTDATED_FOR: Duration = Duration::from_secs(10);
 
 /// Why this node must not take part with its data.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -205,8 +207,8 @@ pub struct Incarnations {
     rivals: Mutex<Vec<Rival>>,
     /// The members whose last incarnation was refused as an older copy.
     older_copies: Mutex<BTreeSet<u64>>,
-    /// The members that were refused for their release. Each is logged once.
-    outdated: Mutex<BTreeSet<u64>>,
+    /// When each member was last refused for its release.
+    outdated: Mutex<BTreeMap<u64, Instant>>,
     /// The start of the newest proof by which a leader has confirmed this node's state.
     confirmed: Mutex<Option<Instant>>,
     /// Notified when the [`PeerBook`] has changes that are not on disk yet.
@@ -329,6 +331,13 @@ impl Incarnations {
         self.older_copies.lock().iter().copied().collect()
     }
 
+    /// Returns the members that are running, and that this node refuses for their release.
+    pub fn outdated(&self) -> Vec<u64> {
+        let outdated = self.outdated.lock();
+        let running = outdated.iter().filter(|(_, refused_at)| refused_at.elapsed() < OUTDATED_FOR);
+        running.map(|(node_id, _)| *node_id).collect()
+    }
+
     /// Remembers that `node_id` leads in `term`, so that an older copy of that node is recognised. A copy from
     /// before this term could lead in the same term again, and its new entries would be mistaken for those that
     /// this node has.
@@ -414,6 +423,7 @@ impl Incarnations {
         // An incarnation that only asks whether it may take part is answered, but not remembered.
         if new.takes_part {
             self.older_copies.lock().remove(&node_id);
+            self.outdated.lock().remove(&node_id);
             book.hear_start(node_id, new.progress.starts, new.start_id);
             self.unsaved.notify_one();
             let connection = origin.map(|origin| origin.connection).unwrap_or_default();
@@ -426,7 +436,7 @@ impl Incarnations {
     }
 
     fn refuse_outdated(&self, node_id: u64) -> Status {
-        if self.outdated.lock().insert(node_id) {
+        if self.outdated.lock().insert(node_id, Instant::now()).is_none() {
             tracing::warn!(node_id, "refused a member that runs a release before 0.6.0: upgrade it");
         }
         Status::unavailable("a node of a release before 0.6.0 cannot take part in this cluster: upgrade it")

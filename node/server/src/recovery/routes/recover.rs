@@ -34,6 +34,12 @@ pub async fn recover(
             "the cluster has a leader, or enough voters to elect one, so nothing was changed: see 'conclave members'",
         ));
     }
+    let outdated = node.outdated_members().join(", ");
+    if !outdated.is_empty() {
+        return Err(Failure::invalid(format!(
+            "members that run a release before 0.6.0 may still be serving, so nothing was changed: upgrade {outdated}"
+        )));
+    }
     let newest = survey.newest().and_then(|report| Some((&report.name, report.data.as_ref()?)));
     let (name, data) = newest.ok_or_else(|| Failure::invalid("no node that answers has usable data"))?;
 

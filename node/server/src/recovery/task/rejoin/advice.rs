@@ -6,6 +6,17 @@ use conclave_system::doctor::quoted;
 use crate::node::comparison::Advice;
 use crate::raft::comparison::recovery::{Survey, Verdict, has_withdrawn, serves};
 
+/// Advises to upgrade the members that run an earlier release. A recovery beside them would split the cluster.
+pub fn for_outdated(names: &[String]) -> Option<Advice> {
+    (!names.is_empty()).then(|| Advice {
+        waits_for: format!(
+            "for {} to be upgraded: a release before 0.6.0 cannot run beside this one",
+            names.join(", ")
+        ),
+        commands: Vec::new(),
+    })
+}
+
 pub fn for_verdict(survey: &Survey, verdict: &Verdict<'_>) -> Option<Advice> {
     match verdict {
         Verdict::NeedsOperator => Some(for_lost_majority(survey, &survey.unknown_voters())),

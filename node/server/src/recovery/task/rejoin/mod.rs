@@ -216,7 +216,9 @@ async fn act_on<'a>(node: &Node, survey: &'a Survey) -> Verdict<'a> {
     }
 
     node.comparisons.set_proposal(matches!(verdict, Verdict::Propose(_)));
-    *node.comparisons.advice.lock() = advice::for_verdict(survey, &verdict);
+    let advice =
+        advice::for_outdated(&node.outdated_members()).or_else(|| advice::for_verdict(survey, &verdict));
+    *node.comparisons.advice.lock() = advice;
     verdict
 }
 
