@@ -100,10 +100,12 @@ fn where_no_mount_of_logins_can_be_is_said() {
         ("auth/userpass", "auth/", "path already in use at \"auth/token/\""),
         ("auth/userpass", "auth/userpass/x", "path already in use at \"auth/userpass/\""),
         ("auth/userpass", "auth/approle", "path already in use at \"auth/approle/\""),
-        ("auth/none", "auth/x", "no matching mount at \"auth/none/\""),
-        ("auth/", "auth/x", "no matching mount at \"auth/\""),
         ("none", "auth/x", "cannot remount to destination auth/x/"),
     ] {
         assert_eq!(world.remount(from, to).err(), Some(Error::invalid(message)), "{from} {to}");
+    }
+    for from in ["auth/none/", "auth/"] {
+        let missing = Error::unknown_item(format!("no matching mount at \"{from}\""));
+        assert_eq!(world.remount(from, "auth/x").err(), Some(missing));
     }
 }
