@@ -3,6 +3,9 @@
 //!
 //! The text around the references decides where a user part is, because a password may contain any delimiter. A
 //! value that RFC 3986 allows in a user part stays as it is, also if it is percent-encoded already.
+//!
+//! A value is *doubtful* if it is taken for encoded, although no encoder would write it. `ab%41c` is more likely a
+//! generated password than a way to write `abAc`. Stored references must keep their result, so the guard refuses new ones.
 
 use std::borrow::Cow;
 
@@ -46,8 +49,9 @@ impl Part {
     }
 }
 
-/// Encodes the values among `parts` that stand in the user part of a URL.
-pub fn encode(parts: &mut [Part]) {
+/// Encodes the values among `parts` that stand in the user part of a URL. Returns whether any of them is doubtful.
+pub fn encode(parts: &mut [Part]) -> bool {
+    let mut is_doubtful = false;
     let mut open = None::<Authority>;
     for index in 0..parts.len() {
         let Part { text, is_value } = &parts[index];
@@ -55,13 +59,14 @@ pub fn encode(parts: &mut [Part]) {
             .as_mut()
             .is_some_and(|open| if *is_value { open.add_value(index, text) } else { open.add_literal(text) });
         if !goes_on && let Some(ended) = std::mem::replace(&mut open, Authority::at_end_of(text)) {
-            ended.encode(parts);
+            is_doubtful |= ended.encode(parts);
         }
     }
 
     if let Some(ended) = open {
-        ended.encode(parts);
+        is_doubtful |= ended.encode(parts);
     }
+    is_doubtful
 }
 
 /// What follows the `://` of a URL, up to its path.
@@ -134,11 +139,12 @@ impl Authority {
         true
     }
 
-    /// Encodes the values of the user part.
-    fn encode(&self, parts: &mut [Part]) {
+    /// Encodes the values of the user part. Returns whether any of them is doubtful.
+    fn encode(&self, parts: &mut [Part]) -> bool {
         let [in_name, in_password] =
             if self.is_strict { [&INVALID_SOMEWHERE; 2] } else { [&INVALID_IN_NAME, &INVALID_IN_PASSWORD] };
 
+        let mut is_doubtful = false;
         let mut password_from = self.in_name;
         for (position, &index) in self.values[..self.in_user_part].iter().enumerate() {
             let text = parts[index].text.as_str();
@@ -149,23 +155,36 @@ impl Authority {
                 && let Some((name, password)) = text.split_once(':')
             {
                 // Without a literal colon, the value holds both the name and the password.
-                push_encoded(&mut encoded, name, in_name);
+                is_doubtful |= push_encoded(&mut encoded, name, in_name);
                 encoded.push(':');
-                push_encoded(&mut encoded, password, in_password);
+                is_doubtful |= push_encoded(&mut encoded, password, in_password);
                 password_from = Some(position);
             } else if password_from.is_some_and(|from| position >= from) {
-                push_encoded(&mut encoded, text, in_password);
+                is_doubtful |= push_encoded(&mut encoded, text, in_password);
             } else {
-                push_encoded(&mut encoded, text, in_name);
+                is_doubtful |= push_encoded(&mut encoded, text, in_name);
             }
             parts[index].text = encoded;
         }
+        is_doubtful
     }
 }
 
 /// Appends a name or a password. If it may have been written for a URL, only its `invalid` characters are encoded.
-fn push_encoded(out: &mut String, text: &str, invalid: &'static AsciiSet) {
-    out.extend(utf8_percent_encode(text, if may_be_encoded(text) { invalid } else { &RESERVED }));
+/// Returns whether it is doubtful.
+fn push_encoded(out: &mut String, text: &str, invalid: &'static AsciiSet) -> bool {
+    if !may_be_encoded(text) {
+        out.extend(utf8_percent_encode(text, &RESERVED));
+        return false;
+    }
+
+    let start = out.len();
+    out.extend(utf8_percent_encode(text, invalid));
+    let is_half_encoded = text.contains('%') && out[start..] != *text;
+    let encodes_a_letter = |(at, _): (usize, &str)| {
+        percent_decode_str(&text[at..]).next().is_some_and(|byte| byte.is_ascii_alphanumeric())
+    };
+    is_half_encoded || text.match_indices('%').any(encodes_a_letter)
 }
 
 /// Whether `text` has no character that ends an authority, and each of its `%` begins the code of printable text.
@@ -185,12 +204,16 @@ fn may_be_encoded(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Expands a text in which each value stands between `<` and `>`.
-    fn expanded(text: &str) -> String {
+    /// Splits a text in which each value stands between `<` and `>`.
+    fn parts_of(text: &str) -> Vec<Part> {
         let part = |(index, text): (usize, &str)| {
             if index.is_multiple_of(2) { Part::literal(text) } else { Part::value(text) }
         };
-        let mut parts: Vec<_> = text.split(['<', '>']).enumerate().map(part).collect();
+        text.split(['<', '>']).enumerate().map(part).collect()
+    }
+
+    fn expanded(text: &str) -> String {
+        let mut parts = parts_of(text);
         encode(&mut parts);
         parts.iter().map(|part| part.text.as_str()).collect()
     }
@@ -236,6 +259,17 @@ mod tests {
             "http://<[::1]>:80 mail:<a/b>@example.com",
         ] {
             assert_eq!(expanded(text), text.replace(['<', '>'], ""));
+        }
+    }
+
+    #[test]
+    fn only_codes_that_no_encoder_writes_are_doubtful() {
+        let is_doubtful = |password: &str| encode(&mut parts_of(&format!("pg://app:<{password}>@db")));
+        for password in ["ab%41c", "%37", "a%40b^"] {
+            assert!(is_doubtful(password), "{password}");
+        }
+        for password in ["p%40ss%2f%C3%BC%7E", "ab%2541c", "ab%41c/", "100%", "a^b"] {
+            assert!(!is_doubtful(password), "{password}");
         }
     }
 

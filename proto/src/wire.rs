@@ -50,8 +50,6 @@ pub const HEADER_ACCESS_TTL: &str = "x-conclave-access-ttl-ms";
 /// A field next to `data` in a read of a secret that has former paths, or whose references lead to such a
 /// secret. It lists the [names](crate::path_names::PathNames) of each, for the rules of caches.
 pub const FIELD_RENAMED_PATHS: &str = "renamed_paths";
-/// Begins the warning of a deletion that has ended a secret's rotation.
-pub const WARNING_ROTATION_ENDED: &str = "The rotation has ended, and the trash does not keep it. ";
 /// The warning of a deletion that is final although the client has not asked for that.
 pub const WARNING_TRASH_OFF: &str = "The trash is off, so only a backup can bring this back. To keep later \
     deletions: conclave trash retention 7d";

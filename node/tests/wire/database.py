@@ -272,6 +272,27 @@ def followed(database):
     equal(len(used), 5, "passwords")
     versions = [past["version"] for past in bao_json(NODES[1], "read", "secret/rotation/app/shop")["data"]["rotations"]]
     equal(versions, list(range(2, 8)), "the status")
+
+    # Secrets that return from the trash together catch up with their role, and go on following it.
+    bao(NODES[0], "kv", "put", "-mount=secret", "app/twin", "password=none")
+    bao(NODES[0], "write", "secret/rotation/app/twin", *follow[2:])
+    conclave("kv", "metadata", "delete", "-recursive", "secret/app")
+
+    def rotate():
+        before = bao_json(NODES[0], "read", "-field=password", "database/static-creds/shop")
+        bao(NODES[0], "write", "-f", "database/rotate-role/shop")
+        eventually(lambda: bao_json(NODES[0], "read", "-field=password", "database/static-creds/shop") != before, "the role is rotated")
+
+    def have_the_password():
+        password = bao_json(NODES[0], "read", "-field=password", "database/static-creds/shop")
+        return all(bao_json(NODES[0], "kv", "get", "-field=password", f"secret/app/{name}") == password for name in ("shop", "twin"))
+
+    rotate()
+    conclave("trash", "restore", "-recursive", "secret/app")
+    eventually(have_the_password, "restored secrets do not catch up")
+    rotate()
+    eventually(have_the_password, "restored secrets do not follow their role")
+    bao(NODES[2], "delete", "secret/rotation/app/twin")
     bao(NODES[2], "delete", "secret/rotation/app/shop")
     bao(NODES[2], "delete", "database/static-roles/shop")
 

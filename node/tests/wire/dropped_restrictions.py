@@ -66,6 +66,14 @@ def misspelled_fields() -> None:
     equal(request(ADDRESS, "LIST", "/v1/auth/approle/role/app/secret-id").status, 404, "the secret IDs after the refusal")
     post("auth/token/create", {"policies": ["default"], "num_use": 1}, 400)
     post("secret/data/app", {"data": {"key": "value"}, "option": {"cas": 7}}, 400)
+    for path, body, meant in (
+        ("secret/data/app", {"data": {"key": "value"}, "options": {"cass": 7}}, b"options.cas"),
+        ("sys/mounts/typed", {"type": "kv", "options": {"verison": "2"}}, b"options.version"),
+        ("sys/auth/typed", {"type": "userpass", "config": {"max_lease_tll": "1h"}}, b"config.max_lease_ttl"),
+        ("sys/auth/userpass/tune", {"user_lockout_config": {"lockout_treshold": "3"}}, b"user_lockout_config.lockout_threshold"),
+    ):
+        check(meant in post(path, body, 400).body, f"the refusal of {body}")
+    post("sys/mounts/typed", {"type": "kv", "options": {"owner": "me"}, "config": {"plugin_name": "", "options": None}}, 204)
 
     # These are no typing mistakes: users' own data, Vault's own fields, and a field beside the one that it resembles.
     run("secrets enable -path=plain kv-v1")

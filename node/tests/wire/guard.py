@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import aws_clients
-from basics import check, equal
+from basics import check, equal, eventually
 from cloud_clients import azure, azure_refuses, google, google_refuses
 from team_calls import FORCE, log_in, member, read, refused, run, send, write
 from wire import NODES, TOKEN, bao, conclave, request
@@ -164,6 +164,9 @@ def every_dry_run_returns_its_harms():
     harms, readings = tried("sys/projects/shop/rename", {"environment": "dev", "to": "local"})
     equal((harms, readings["secret/shop/local/single"]), ([], ["A"]), "a rename")
 
+    removal = {"items": [{"data": {"path": "secret/shop/prod/app", "deleted": True}}], "overwrite": True}
+    equal(tried("sys/import/secrets", removal)[0], ["lockout"], "an import")
+
     role = "auth/approle/role/project.shop.prod.web"
     policies = send("GET", role)["data"]["token_policies"]
     send("POST", role, {"token_policies": "default"}, headers=FORCE)
@@ -236,11 +239,43 @@ def a_rotated_key_keeps_its_name():
     run("key rename -project=shop -env=dev -secret=cookie OTHER ANOTHER")
 
 
+def a_secret_returns_from_the_trash_with_its_rotation():
+    path = "shop/dev/cookie"
+    before = send("GET", f"secret/rotation/{path}")["data"]
+    for option in "", "-recursive":
+        run(f"kv metadata delete {option} secret/{path}")
+        equal(ask("GET", f"secret/rotation/{path}").status, 404, "the rotation of a deleted secret")
+        harmful("POST", f"sys/trash/restore/secret/{path}", {"to": "secret/shop/dev/other"}, "force_required", "at its own path")
+        harmful("POST", f"sys/trash/restore/secret/{path}", {}, "force_required", "who may configure rotations", LEA)
+        run(f"trash restore {option} secret/{path}")
+        equal(send("GET", f"secret/rotation/{path}")["data"], before, "the restored rotation")
+
+    send("POST", f"secret/rotate/{path}", {})
+    eventually(lambda: read(path)["KEY"] != "first", "the restored secret is rotated")
+
+
+def a_password_is_not_taken_for_encoded():
+    url = "pg://app:${#PW}@db"
+    harmful("POST", "secret/data/own", {"data": {"PW": "ab%41c", "URL": url}, "options": {"references": True}}, "force_required", "another one")
+    write("own", PW="p%40ss", URL=url)
+    harmful("PATCH", "secret/data/own", {"data": {"PW": "ab%41c"}}, "force_required", "another one", headers={"Content-Type": "application/merge-patch+json"})
+
+    run("kv put secret/login PW=first")
+    write("uses-login", URL="pg://app:${secret/login#PW}@db")
+    check("ab%41c" not in harmful("POST", "secret/data/login", {"data": {"PW": "ab%41c"}}, "force_required", "secret/uses-login"), "the value is shown")
+    run("kv put -force secret/login PW=ab%41c")
+    run("kv patch secret/login NAME=app")
+
+
 def a_mount_stays_where_its_certificates_look():
     run("secrets enable pki")
     run("write pki/root/generate/internal common_name=root key_type=ec")
     run("secrets move pki authority")
     run("write authority/config/urls crl_distribution_points=https://conclave.example.com/v1/authority/crl")
+    refused("secrets move authority pki", "verifiers could no longer check them")
+    run("write authority/roles/any allow_any_name=true key_type=ec")
+    run("write authority/issue/any common_name=web ttl=1h")
+    run("write authority/config/urls crl_distribution_points=https://crl.example.com/root")
     refused("secrets move authority pki", "verifiers could no longer check them")
 
 
@@ -288,6 +323,8 @@ a_reference_is_not_stored_as_text_by_mistake()
 a_clients_encryption_is_not_dropped()
 a_rotation_writes_only_variables()
 a_rotated_key_keeps_its_name()
+a_secret_returns_from_the_trash_with_its_rotation()
+a_password_is_not_taken_for_encoded()
 a_mount_stays_where_its_certificates_look()
 of_two_simultaneous_changes_one_is_refused()
 a_mount_with_tokens_stays()

@@ -136,10 +136,6 @@ def proposals() -> None:
 
 
 def deletions() -> None:
-    for target in ("secret/web/app", "-recursive secret/web"):
-        run("kv put secret/web/app KEY=first")
-        run("write secret/rotation/web/app rotator=random field=KEY rotation_period=24h")
-        warns(f"kv metadata delete {target}", "write secret/rotation/web/app again")
     run("write sys/trash/config retention=0")
     warns("delete kubernetes/roles/one", "trash is off")
     warns("delete secret/metadata/card", "trash is off")

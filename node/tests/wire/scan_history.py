@@ -48,7 +48,11 @@ def omissions(ann: Person) -> None:
         ("dump.gz", "echo a | gzip > dump.gz"),
         ("large", "echo version https://git-lfs.github.com/spec/v1 > large"),
     ):
-        ann.sh(f"{create}; git add {name}; git commit -qm c; conclave scan -format=json -history HEAD~1..", '"complete": false', f"not scanned: {name}")
+        ann.sh(f"{create}; git add {name}; git commit -qm c; conclave scan -format=json -history HEAD~1..", '"complete": false', f"not scanned: {name}", code=2)
+        ann.sh("conclave scan -incomplete=warn -history HEAD~1..", f"not scanned: {name}")
+    ann.sh("echo b | gzip > dump.gz; git add dump.gz; conclave scan -staged", "not scanned: dump.gz")
+    ann.sh("conclave scan -staged -incomplete=fail", "not scanned: dump.gz", code=2)
+    ann.sh("git commit -qm c")
     equal(files(ann, "-history module"), ["old"], "the submodule by itself")
 
 
@@ -58,7 +62,7 @@ def values_of_production(ann: Person) -> None:
     developer = Person(ann.home, ROOT | {"CONCLAVE_TOKEN": api("auth/token/create", policies=["ledger-names"])["auth"]["client_token"]})
     for name in (".env.production", ".env.production.example", ".env.test"):
         (ann.home / "code/empty" / name).write_text(f"KEY=changeme\nKEY=encrypted:{PROD}\nexport KEY='{PROD}'\nMODE=production\n")
-    developer.sh("conclave scan empty", "incomplete", "name their folders with -only")
+    developer.sh("conclave scan empty", "incomplete", "name their folders with -only", code=2)
     report = json.loads(developer.sh("conclave scan -format=json -only=secret/ledger empty", code=2))
     equal([(find["file"], find["line"], find["secret"]) for find in report["finds"]], [("empty/.env.production", 3, "secret/ledger/prod/app")], "finds by name")
     equal(report["denied_secrets"], 1, "secrets whose values were not looked for")

@@ -11,12 +11,13 @@ macro_rules! nested_request {
     ($request:ty) => {
         const _: () = {
             use conclave_schema::encode::{Encode, Members, View};
-            use conclave_schema::field::Type;
+            use conclave_schema::field::{Field, Type};
             use conclave_schema::input::Input;
             use conclave_schema::{Invalid, Object, lenient};
 
             impl Input<'_> for $request {
                 const TYPE: Type = Type::Object;
+                const MEMBERS: &'static [Field] = Self::FIELDS;
 
                 fn read(body: &Object, name: &str) -> Result<Option<Self>, Invalid> {
                     lenient::object(body, name)?.as_deref().map(Self::parse).transpose()

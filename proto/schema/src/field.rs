@@ -87,17 +87,23 @@ pub struct Field {
     pub is_required: bool,
     /// The only operation that reads this query parameter, or `None` if it is not limited to one.
     pub operation: Option<Operation>,
+    /// The known members of a field that is an object.
+    pub members: &'static [Field],
 }
 
 impl Field {
     pub const fn new(name: &'static str, kind: Type, help: &'static str) -> Self {
-        Self { name, kind, help, is_required: false, operation: None }
+        Self { name, kind, help, is_required: false, operation: None, members: &[] }
     }
 
     /// Marks the field as required. Use this only if no request succeeds without the field, not even an
     /// update, because generated clients will not send a request that lacks it.
     pub const fn required(self) -> Self {
         Self { is_required: true, ..self }
+    }
+
+    pub const fn with_members(self, members: &'static [Field]) -> Self {
+        Self { members, ..self }
     }
 
     pub const fn only_for(self, operation: Operation) -> Self {

@@ -9,13 +9,15 @@ use zeroize::Zeroizing;
 
 use crate::Object;
 use crate::encode::{Encode, View};
-use crate::field::Type;
+use crate::field::{Field, Type};
 use crate::lenient::{self, Invalid};
 
 /// A type that a field of a request can have. `Format` selects among the ways to read one type, such as a number
 /// and a duration.
 pub trait Input<'body, Format = Plain>: Sized {
     const TYPE: Type;
+    /// See [`Field::members`].
+    const MEMBERS: &'static [Field] = &[];
 
     /// Reads the field `name` from `body`. Returns `None` if the field counts as absent.
     fn read(body: &'body Object, name: &str) -> Result<Option<Self>, Invalid>;
@@ -67,6 +69,7 @@ inputs! {
 
 impl<'body, Format, T: Input<'body, Format>> Input<'body, Format> for Option<T> {
     const TYPE: Type = T::TYPE;
+    const MEMBERS: &'static [Field] = T::MEMBERS;
 
     fn read(body: &'body Object, name: &str) -> Result<Option<Self>, Invalid> {
         Ok(T::read(body, name)?.map(Some))
@@ -113,6 +116,7 @@ impl<T: Default> Default for Deferred<T> {
 
 impl<'body, Format, T: Input<'body, Format>> Input<'body, Format> for Deferred<T> {
     const TYPE: Type = T::TYPE;
+    const MEMBERS: &'static [Field] = T::MEMBERS;
 
     fn read(body: &'body Object, name: &str) -> Result<Option<Self>, Invalid> {
         Ok(T::read(body, name).transpose().map(Self::Parsed))

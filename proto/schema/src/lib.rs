@@ -39,6 +39,7 @@
 //! | `with = FUNCTION` | reads the field instead: `fn(&Object, name: &str) -> Result<FieldType, Invalid>` |
 //! | `required` | for the description. The handler checks, since clients match Vault's messages |
 //! | `secret`, `kind = Objects` | the described [`field::Type`], where it does not follow from Rust's |
+//! | `members = FIELDS` | the known members of a map, so that a misspelling of one is noticed |
 //! | `hidden` | read, but not described |
 //! | `only_for = List` | a query parameter of one operation |
 //!

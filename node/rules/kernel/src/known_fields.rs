@@ -1,9 +1,10 @@
 //! Finds the unknown fields of a request, and warns of them. A field is known if Conclave reads it, or if Vault or
 //! OpenBao know it, since their clients send such fields.
 
+use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
-use crate::backend::schema::{Fields, Groups};
+use crate::backend::schema::{Field, Fields, Groups};
 use crate::plan::Reply;
 use crate::query::Query;
 
@@ -40,6 +41,27 @@ pub fn limit_to<T>(reply: &mut Reply<T>, body: &Map<String, Value>, known: Vec<&
 /// Returns the sorted names of the fields of `body` that are not among `known`.
 pub fn unknown_in<'b>(body: &'b Map<String, Value>, known: &[&str]) -> Vec<&'b str> {
     unknown_names(body.keys().map(String::as_str), known)
+}
+
+/// Returns the misspelled members of the fields of `body` that are objects. Each is a pair of the given and the meant
+/// name, as `FIELD.MEMBER`.
+pub fn nested_misspellings<'f>(
+    body: &Map<String, Value>,
+    declared: impl Iterator<Item = &'f Field>,
+) -> Vec<(String, String)> {
+    let mut found = Vec::new();
+    for field in declared.filter(|field| !field.members.is_empty()) {
+        let Some(given) = body.get(field.name).and_then(lenient::object_of) else { continue };
+        let known = Vec::from_iter(field.members.iter().map(|member| member.name));
+        let own = misspellings(&unknown_in(&given, &known), &known).into_iter();
+        let own = own.filter(|(_, meant)| !given.contains_key(*meant));
+        let own = own.map(|(name, meant)| (name.to_owned(), meant.to_owned()));
+
+        let deeper = nested_misspellings(&given, field.members.iter());
+        let qualified = |name: String| format!("{}.{name}", field.name);
+        found.extend(own.chain(deeper).map(|(name, meant)| (qualified(name), qualified(meant))));
+    }
+    found
 }
 
 /// Returns each of the `unknown` names that looks like a misspelling, with the known name that was meant.

@@ -250,6 +250,8 @@ pub struct Reply<T = Undeclared> {
     pub trial: Option<Box<Txn>>,
     /// The loss that the request has asked for.
     pub consent: Consent,
+    /// Whether the plan writes a version with references, which the guard must expand even if nothing else needs the secret.
+    pub writes_references: bool,
     /// The lease that the envelope reports.
     pub lease: ReplyLease,
     /// Remaining time of the timed access that allowed this read, if the read depended on one.
@@ -296,6 +298,7 @@ impl<T> Reply<T> {
             harms: Vec::new(),
             trial: None,
             consent: Consent::None,
+            writes_references: false,
             lease: ReplyLease::default(),
             access_ttl_ms: None,
             renamed_paths: Vec::new(),
@@ -328,6 +331,7 @@ impl<T> Reply<T> {
             harms: self.harms,
             trial: self.trial,
             consent: self.consent,
+            writes_references: self.writes_references,
             lease: self.lease,
             access_ttl_ms: self.access_ttl_ms,
             renamed_paths: self.renamed_paths,

@@ -420,12 +420,8 @@ pub fn batch(
         }
     }
 
-    let reply = Reply::of(&BatchResponse { results });
-    if request.dry_run {
-        return Ok(reply.into());
-    }
     txn.append(written.into_txn());
-    Ok(Plan { txn, reply })
+    Ok(Plan { txn, reply: Reply::of(&BatchResponse { results }) }.with_dry_run(request.dry_run))
 }
 
 struct Batch<'a> {

@@ -95,8 +95,13 @@ pub fn handle(
     // The server's guard judges a write. A dry run is judged here in the same way, because its rows have some cautions already.
     let mut secrets = Vec::new();
     if let Some(trial) = &trial {
-        let change =
-            PlannedChange { table, path: &project.path(), consent: proposal.consent(), wants_cautions: true };
+        let change = PlannedChange {
+            table,
+            path: &project.path(),
+            consent: proposal.consent(),
+            wants_cautions: true,
+            writes_references: true,
+        };
         let Verdict { harms: found, cautions, .. } = change.compare(ctx, rights, trial)?;
         harms.extend(found);
         let is_in_rows = |caution: &String| changes.iter().any(|row| row.warnings.contains(caution));

@@ -217,6 +217,7 @@ fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         harms: _,
         strict_harms: _,
         trial: _,
+        writes_references: _,
         known_fields: _,
         granted: _,
         access_ttl_ms: _,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use conclave_storage::format::OLDEST_LIVE;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::super::accidents::unseal;
 use super::super::doctor::Shell;
@@ -108,6 +108,11 @@ async fn a_node_that_was_upgraded_alone_waits_for_the_others() {
     })
     .await;
     assert!(!cluster.log_of(0).contains("refused a copy"), "{}", cluster.log_of(0));
+
+    // A recovery beside members that serve would split the cluster.
+    let refusal = cluster.call(2, "POST", "sys/cluster/recover", json!({})).await;
+    let causes = ["the cluster has a leader", "may still be serving, so nothing was changed: upgrade n1, n2"];
+    assert!(causes.iter().any(|cause| refusal.text.contains(cause)), "{}", refusal.text);
 
     for node in [0, 1] {
         cluster.stop(node).await;

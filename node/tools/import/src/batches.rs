@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use conclave_api::teams::ChangeHarm;
 use conclave_client::{Error, ErrorCode, ErrorKind, Request};
 use conclave_schema::{Choice, OneOf, Response};
 use conclave_toolkit::failure::Failure;
@@ -80,21 +81,33 @@ impl ItemResult {
         Self { status: Status::Refused.into(), error: Some(cause), code: None }
     }
 
-    /// Whether the item was refused because the cluster has another one in its place. Other refusals in a dry
-    /// run may only mean that the cluster still lacks something.
-    fn is_clash(&self) -> bool {
-        self.code.as_deref() == Some(ErrorCode::InUse.name())
+    /// Returns the result of an item that a real run would be refused for.
+    fn harmful(harms: Vec<ChangeHarm>) -> Self {
+        let cause = Vec::from_iter(harms.into_iter().map(|harm| harm.text)).join(". ");
+        Self { code: Some(ErrorCode::ForceRequired.name().to_owned()), ..Self::refused(cause) }
+    }
+
+    /// Whether the item was refused because it is harmful, or the cluster has another one in its place. Other refusals in a
+    /// dry run may only mean that the cluster still lacks something.
+    fn is_refusal_certain(&self) -> bool {
+        [ErrorCode::InUse, ErrorCode::ForceRequired]
+            .iter()
+            .any(|code| self.code.as_deref() == Some(code.name()))
     }
 }
 
 #[derive(Response)]
 struct BatchResponse {
     results: Vec<Value>,
+    /// Only in a dry run.
+    harms: Vec<ChangeHarm>,
 }
 
-/// Parses the results in the response to a batch. Each keeps its position, even if it is malformed.
-fn item_results(response: &Value) -> Vec<ItemResult> {
-    lenient::<BatchResponse>(response).results.iter().map(lenient).collect()
+impl BatchResponse {
+    /// Parses the results. Each keeps its position, even if it is malformed.
+    fn item_results(&self) -> Vec<ItemResult> {
+        self.results.iter().map(lenient).collect()
+    }
 }
 
 type Results = Result<Vec<ItemResult>, Error>;
@@ -203,15 +216,17 @@ impl Batches {
         &self,
         importer: &mut Importer,
         sent: &[Sent],
-        mut body: Value,
+        body: Value,
         entries: Vec<Value>,
     ) -> Result<Vec<ItemResult>, Failure> {
         let journal_entries = Vec::from_iter(entries.iter().map(lenient::<Entry>));
         let known = known_fingerprints(journal(importer), &journal_entries).await?;
 
-        body["items"] = entries.into();
-        let answered = match importer.writer.send(Request::post(&self.route, as_dry_run(body))).await {
-            Ok(answer) => item_results(answer.data()),
+        let body = as_dry_run(body);
+        let answered = match send(&importer.writer, &self.route, &body, &entries).await {
+            Ok(answer) if answer.harms.is_empty() => answer.item_results(),
+            // A real run would divide the batch too, until only the harmful items are refused.
+            Ok(_) => deliver(importer.writer.clone(), self.route.clone(), body, entries).await?,
             Err(error) if error.kind().is_some_and(ErrorKind::is_refusal) || error.is_too_large() => {
                 Vec::new()
             }
@@ -226,7 +241,7 @@ impl Batches {
             results.push(match here.status.known() {
                 Some(Status::Same | Status::Unchanged | Status::Differs) => here,
                 Some(Status::Ended) if before.is_some() => here,
-                Some(Status::Refused) if here.is_clash() => here,
+                Some(Status::Refused) if here.is_refusal_certain() => here,
                 None if here.status.is_empty() && before == Some(&entry.fingerprint) => {
                     ItemResult::new(Status::Unchanged)
                 }
@@ -337,16 +352,15 @@ pub async fn deliver(writer: Writer, route: String, body: Value, entries: Vec<Va
     let mut parts = vec![&entries[..]];
     let mut results = Vec::new();
     while let Some(part) = parts.pop() {
-        let mut body = body.clone();
-        body["items"] = part.into();
-        match writer.send(Request::post(&route, body)).await {
-            Ok(answer) => results.extend(item_results(answer.data())),
+        match send(&writer, &route, &body, part).await {
+            Ok(answer) if answer.harms.is_empty() => results.extend(answer.item_results()),
+            Ok(answer) if part.len() == 1 => results.push(ItemResult::harmful(answer.harms)),
             Err(error) if !error.is_invalid() && !error.is_too_large() => return Err(error),
             Err(error) if part.len() == 1 => {
                 let cause = error.refusal().map_or_else(|| error.to_string(), reason);
                 results.push(ItemResult::refused(cause));
             }
-            Err(_) => {
+            Ok(_) | Err(_) => {
                 // The first half is popped first, so that the results stay in order.
                 let (first, second) = part.split_at(part.len() / 2);
                 parts.extend([second, first]);
@@ -354,4 +368,10 @@ pub async fn deliver(writer: Writer, route: String, body: Value, entries: Vec<Va
         }
     }
     Ok(results)
+}
+
+async fn send(writer: &Writer, route: &str, body: &Value, items: &[Value]) -> Result<BatchResponse, Error> {
+    let mut body = body.clone();
+    body["items"] = items.into();
+    Ok(lenient(writer.send(Request::post(route, body)).await?.data()))
 }

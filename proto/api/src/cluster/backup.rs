@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use conclave_schema::{Request, Response};
 
+use crate::teams::ChangeHarm;
+
 /// The status of a backup schedule. It has the members that Vault sends, and further ones for operators.
 #[derive(Response)]
 pub struct BackupScheduleStatus {
@@ -127,6 +129,9 @@ pub struct RestoredPart {
     /// Whether the mount itself is restored.
     #[api(rename = "mount")]
     pub is_mount: bool,
+    /// In a dry run, the harms of the restore. If there is any, it needs force.
+    #[api(omit_empty)]
+    pub harms: Vec<ChangeHarm>,
     /// The warnings to send in the response's envelope.
     #[api(skip)]
     pub warnings: Vec<String>,

@@ -3,9 +3,13 @@
 use std::collections::BTreeMap;
 
 use conclave_proto::duration;
+use conclave_schema::field::{Field, text};
 use conclave_schema::{Choice, Deferred, Invalid, Object, OneOf, Request, Value};
 
 use crate::token::TokenKindSetting;
+
+/// The options that an engine reads. Any other is only stored and shown.
+const ENGINE_OPTIONS: &[Field] = &[text("version", "The version of a `kv` mount.")];
 
 #[derive(Default, Request)]
 #[api(client, ignored = "path plugin_name plugin_version")]
@@ -18,6 +22,7 @@ pub struct MountRequest {
     /// Settings as `tune` takes them, such as `default_lease_ttl` and `max_lease_ttl`.
     pub config: MountConfigRequest,
     /// Options of the engine, such as `version` for `kv`.
+    #[api(members = ENGINE_OPTIONS)]
     pub options: BTreeMap<String, String>,
     /// Only stored and shown: there is no replication to other clusters.
     pub local: bool,
@@ -35,6 +40,7 @@ pub struct TuneRequest {
     /// What the mount is for.
     pub description: Option<String>,
     /// Options of the engine, such as `version` for `kv`.
+    #[api(members = ENGINE_OPTIONS)]
     pub options: BTreeMap<String, String>,
     #[api(flatten)]
     pub config: MountConfigRequest,

@@ -1,5 +1,6 @@
 //! Changes of the secrets of one environment.
 
+use conclave_proto::harm::Harm;
 use conclave_schema::{Choice, Deferred, Object, OneOf, Request, Response, Value};
 
 use super::ApprovalDetails;
@@ -89,6 +90,12 @@ pub struct ChangeHarm {
     /// Such as `lockout`, `lost-keys` or `wider-audience`.
     pub kind: String,
     pub text: String,
+}
+
+impl From<Harm> for ChangeHarm {
+    fn from(harm: Harm) -> Self {
+        Self { kind: harm.kind.name().to_owned(), text: harm.text }
+    }
 }
 
 /// What the readers of one secret would get after a change, without the values.

@@ -36,6 +36,7 @@ pub struct Options {
     /// A variant of `conclave_schema::field::Type`.
     pub kind: Option<TokenStream>,
     pub with: Option<Expr>,
+    pub members: Option<Expr>,
     pub default: Option<Expr>,
     pub bytes_max: Option<Expr>,
     pub only_for: Option<Ident>,
@@ -114,6 +115,7 @@ impl Options {
             "hidden" => self.kind = Some(quote!(Ignored)),
 
             // Defaults, limits and requirements.
+            "members" => self.members = Some(meta.value()?.parse()?),
             "with" => self.with = Some(meta.value()?.parse()?),
             "default" => self.default = Some(meta.value()?.parse()?),
             "bytes_max" => self.bytes_max = Some(meta.value()?.parse()?),

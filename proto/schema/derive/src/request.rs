@@ -94,16 +94,17 @@ fn without_lifetime(ty: &Type) -> TokenStream {
 fn description(field: &Field) -> TokenStream {
     let Field { name, help, options, .. } = field;
     let input = input(field);
-    let kind = match &options.kind {
-        Some(kind) => quote!(::conclave_schema::field::Type::#kind),
-        None => quote!(#input::TYPE),
+    let (kind, members) = match &options.kind {
+        Some(kind) => (quote!(::conclave_schema::field::Type::#kind), quote!(&[])),
+        None => (quote!(#input::TYPE), quote!(#input::MEMBERS)),
     };
+    let members = options.members.as_ref().map_or(members, |named| quote!(#named));
     let required = options.required.then(|| quote!(.required()));
     let only_for = options
         .only_for
         .as_ref()
         .map(|operation| quote!(.only_for(::conclave_schema::Operation::#operation)));
-    quote!(::conclave_schema::field::Field::new(#name, #kind, #help) #required #only_for)
+    quote!(::conclave_schema::field::Field::new(#name, #kind, #help).with_members(#members) #required #only_for)
 }
 
 /// Generates the path of the `Input` implementation that reads a field.

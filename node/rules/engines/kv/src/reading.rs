@@ -19,7 +19,7 @@ use crate::reference_syntax::{self, ALL_KEYS};
 use crate::references::{Referrers, Rights, find};
 use crate::store::{Location, Secret};
 use crate::transfer::Selection;
-use crate::v2::expansion::{self, BYTES_PER_STEP, Origin};
+use crate::v2::expansion::{self, BYTES_PER_STEP, Origin, Targets};
 use crate::v2::reference_target::present_path;
 pub use crate::v2::referrers::has_referrers;
 use crate::v2::replacing::Writing;
@@ -44,6 +44,8 @@ pub struct Readable {
     pub empty: BTreeSet<String>,
     /// The keys that have references.
     pub expanded: BTreeSet<String>,
+    /// The keys with a URL whose name or password is taken for percent-encoded, and probably is not.
+    pub doubtful_urls: BTreeSet<String>,
     /// Whether a program such as Terraform keeps the secret, and has only ever written it whole.
     pub is_always_written_whole: bool,
     /// The text of the secret's resource policy, which is empty if it has none.
@@ -82,10 +84,11 @@ impl Reading {
         }
 
         let origin = Origin { mount: secret.mount, path: &secret.path, is_current: true };
-        read.targets = match expansion::read(ctx, Some(rights), origin, &mut value) {
-            Err(Error::Invalid(_) | Error::Refused(_)) => return Ok(Self::Broken),
-            expanded => expanded?.0,
-        };
+        (Targets(read.targets), read.doubtful_urls) =
+            match expansion::read_with_doubts(ctx, Some(rights), origin, &mut value) {
+                Err(Error::Invalid(_) | Error::Refused(_)) => return Ok(Self::Broken),
+                expanded => expanded?,
+            };
 
         // Only the client knows the keys of a secret that it has encrypted.
         let fields = WipedValue::parse(&value.json)?;

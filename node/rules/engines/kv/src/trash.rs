@@ -189,6 +189,7 @@ impl<'a> Selection<'a> {
         let mut txn = target.mount.guarded_txn(ctx);
         let mut restored = 0_u64;
         let mut in_use = 0_u64;
+        let mut harms = Vec::new();
         let mut bytes = 0;
         for (done, (path, entries)) in selected.iter().enumerate() {
             if bytes >= BATCH_BYTES {
@@ -224,6 +225,16 @@ impl<'a> Selection<'a> {
                 None => {
                     let author = Author::from_requester(requester);
                     secret.copy_to(ctx, &mut txn, (target.mount, &new_path), &whole, &author)?;
+                    if let Some(rotation) = whole.rotation.take() {
+                        let place = (target.mount, &new_path);
+                        harms.extend(rotation.resume(
+                            ctx,
+                            &mut txn,
+                            self.caller,
+                            self.source.mount,
+                            place,
+                        )?);
+                    }
                     trashed::remove(ctx, &mut txn, self.source.mount, path, entry);
                     restored += 1;
                     bytes += whole.bytes;
@@ -250,7 +261,9 @@ impl<'a> Selection<'a> {
         }
 
         let batch = TrashBatch { secrets: restored, in_use: Some(in_use), ..TrashBatch::default() };
-        Ok(Self::finish_batch(txn, batch, next))
+        let mut plan = Self::finish_batch(txn, batch, next);
+        plan.reply.harms = harms;
+        Ok(plan)
     }
 
     /// Chooses among the entries of one path. The restore of a folder undoes only deletions.

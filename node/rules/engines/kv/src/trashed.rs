@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::records;
+use crate::v2::rotation::Suspended;
 use crate::whole::WholeSecret;
 
 /// The key segment between a secret's path and the ID of its entry.
@@ -38,6 +39,8 @@ pub(crate) struct Entry {
     pub(crate) deleted_by: String,
     /// The version numbers of the entry's `TrashedVersion` records.
     records: Vec<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rotation: Option<Suspended>,
 }
 
 /// Copies the secret that `load` returns into the trash, unless the trash is turned off or the request skips
@@ -91,7 +94,7 @@ pub(crate) fn put(
     }
 
     let key = entry_key(ctx, mount, path, &id);
-    let entry = Entry { id, deleted_ms: ctx.now_ms, deleted_by, records };
+    let entry = Entry { id, deleted_ms: ctx.now_ms, deleted_by, records, rotation: secret.rotation.clone() };
     stored::put(ctx, txn, &key, path.as_str(), &entry, purge_ms)
 }
 
@@ -160,7 +163,7 @@ impl Entry {
 
     /// Reads the entry's metadata and all its versions.
     pub(crate) fn load(&self, ctx: &Context<'_>, mount: &Mount) -> Result<WholeSecret, Error> {
-        let mut secret = WholeSecret::default();
+        let mut secret = WholeSecret { rotation: self.rotation.clone(), ..WholeSecret::default() };
         for number in &self.records {
             let found = records::read(ctx, &version_key(ctx, mount, &self.id, *number))?;
             let found =

@@ -73,6 +73,18 @@ pub fn find(
     Ok(stored::load(ctx.view, ctx.barrier, &key, ctx.now_ms)?.map(|found| found.value))
 }
 
+/// Whether a stored certificate that has not expired has `text` in one of its extensions.
+pub fn any_names(ctx: &Context<'_>, mount_uuid: &str, text: &str) -> Result<bool, Error> {
+    let has_text = |bytes: &[u8]| bytes.windows(text.len()).any(|window| window == text.as_bytes());
+    let mut is_found = false;
+    each(ctx, mount_uuid, |IssuedCertificate { certificate, .. }| {
+        is_found |= certificate.not_after_s >= records::now_s(ctx)
+            && certificate.extensions.iter().any(|extension| has_text(&extension.value));
+        Ok(())
+    })?;
+    Ok(is_found)
+}
+
 /// Calls `visit` with each stored certificate, in arbitrary order.
 pub fn each(
     ctx: &Context<'_>,

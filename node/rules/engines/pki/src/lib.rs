@@ -157,19 +157,22 @@ impl Engine for Pki {
     fn harm_of_move(&self, ctx: &Context<'_>, mount: &Mount) -> Result<Option<Harm>, Error> {
         let authority = Authority::load(ctx, mount.uuid())?;
         let own_path = format!("/v1/{}", mount.path());
-        for issuer in &authority.issuers {
+        let is_configured = authority.issuers.iter().any(|issuer| {
             let urls = authority.effective_urls(issuer);
             let lists = settings::filled_urls(urls, &authority.cluster, &issuer.id).unwrap_or_default();
-            if settings::has_url_with(&lists, &own_path) {
-                let text = format!(
-                    "The certificates of {0} name it in the URLs of their CRL, OCSP responder or issuer, so verifiers could no \
-                     longer check them. Enable a new mount instead, and keep {0} until they have expired",
-                    mount.path()
-                );
-                return Ok(Some(Harm::new(HarmKind::LiftedSafeguard, text)));
-            }
+            settings::has_url_with(&lists, &own_path)
+        });
+        // The URLs may have been changed since a certificate was issued.
+        if !is_configured && !inventory::any_names(ctx, mount.uuid(), &own_path)? {
+            return Ok(None);
         }
-        Ok(None)
+
+        let text = format!(
+            "The certificates of {0} name it in the URLs of their CRL, OCSP responder or issuer, so verifiers could no \
+             longer check them. Enable a new mount instead, and keep {0} until they have expired",
+            mount.path()
+        );
+        Ok(Some(Harm::new(HarmKind::LiftedSafeguard, text)))
     }
 
     fn issuer_deadlines(

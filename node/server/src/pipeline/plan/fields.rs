@@ -77,6 +77,10 @@ impl Decision<'_> {
             return Ok(harms);
         };
 
+        let nested = known_fields::nested_misspellings(body, declared.described());
+        let texts = nested.iter().map(|(name, meant)| misspelling_text(name, meant));
+        harms.extend(texts.map(|text| Harm::new(HarmKind::DroppedRestriction, text)));
+
         // Most writes of programs end here, without having read anything.
         let limited = reply.and_then(|reply| reply.known_fields.as_deref());
         if !headers.is_strict && limited.is_none() && body.keys().all(|name| declared.has(name)) {
@@ -143,10 +147,7 @@ impl Decision<'_> {
         // A body that also has the similar field does not mean that field a second time.
         let mut misspelled = known_fields::misspellings(&unknown, known);
         misspelled.retain(|(_, meant)| !body.contains_key(*meant));
-        let describe = |(name, meant)| {
-            format!("The field {name:?} is unknown, and sets nothing: did you mean {meant:?}?")
-        };
-        let mut texts = Vec::from_iter(misspelled.into_iter().map(describe));
+        let mut texts = Vec::from_iter(misspelled.iter().map(|(name, meant)| misspelling_text(name, meant)));
 
         let headers = &self.call.headers;
         let refuses_all = headers.is_strict || headers.refuse == Some(REFUSE_UNKNOWN_FIELDS);
@@ -205,6 +206,10 @@ impl Decision<'_> {
         };
         endpoint::find(endpoints, rest)
     }
+}
+
+fn misspelling_text(name: &str, meant: &str) -> String {
+    format!("The field {name:?} is unknown, and sets nothing: did you mean {meant:?}?")
 }
 
 /// Takes a reply's strict harms, together with the warnings that other clients get in their place.

@@ -94,6 +94,7 @@ impl Decision<'_> {
             path: &self.call.path,
             consent: reply.consent,
             wants_cautions: self.call.headers.all_warnings,
+            writes_references: reply.writes_references,
         };
         let Verdict { mut harms, cautions, .. } =
             change.judge(ctx, txn, |ctx| self.caller(ctx, caller, table))?;

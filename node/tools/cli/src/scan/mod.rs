@@ -28,6 +28,7 @@ const REMEDY: &str = "Remove these secrets. If others could have seen one, repla
     To allow a secret on purpose, add the comment conclave:allow to its line.";
 const PUSH_REMEDY: &str = "A further commit does not remove the secrets from the history: \
     use 'git commit --amend' or 'git rebase -i'.";
+const LEFT_OUT: &str = "What was left out may hold a secret. To pass without it, add -incomplete=warn.";
 const WITHOUT_SCAN: &str = "To go on without the scan, repeat the git command with --no-verify.";
 const HIDDEN_BY_PRE_COMMIT: &str = "pre-commit would hide this warning if the scan passed, so it fails. \
     For a hook that only warns, remove this entry of its configuration, and run: conclave scan -install-hook -offline=warn";
@@ -61,7 +62,10 @@ pub struct Scan {
     projects: bool,
     /// If the cluster cannot be asked: fail, or warn and look for credentials alone [default: fail]
     #[arg(long, value_name = "ACTION")]
-    offline: Option<Offline>,
+    offline: Option<Action>,
+    /// If archives, Git LFS files, submodules or secrets that you may read are left out: fail, or warn [default: fail; with -staged and -pre-push, warn]
+    #[arg(long, value_name = "ACTION", conflicts_with = "install_hook")]
+    incomplete: Option<Action>,
     /// Install and test git hooks that scan before each commit and push, also with husky, lefthook or pre-commit
     #[arg(long, group = "mode", conflicts_with = "paths")]
     install_hook: bool,
@@ -71,7 +75,7 @@ pub struct Scan {
 }
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
-enum Offline {
+enum Action {
     Fail,
     Warn,
 }
@@ -108,7 +112,7 @@ pub async fn run(args: Scan, session: &Session) -> Result<Report, Failure> {
             })?;
             known.require(&args.only)?;
         }
-        return hook::install(&args.only, args.offline != Some(Offline::Warn));
+        return hook::install(&args.only, args.offline != Some(Action::Warn));
     }
 
     // Resolve the sources before any secret is read, because the command line may be wrong.
@@ -196,12 +200,17 @@ async fn scan(args: &Scan, source: &Sources, mut gaps: Gaps, session: &Session) 
     // Nothing was found. The scan still fails if it was incomplete, unless the user allows that and will see the warning.
     let is_push = args.pre_push.is_some();
     let is_hook = args.staged || is_push;
+    // Committing an archive or a submodule is ordinary work, which a hook must not stop.
+    let must_be_complete = args.incomplete.map_or(!is_hook, |action| action == Action::Fail);
+    let has_left_out =
+        !gaps.repositories.is_empty() || !results.packed.is_empty() || !known.warnings.is_empty();
     Ok(match read_failure {
-        Some(failure) if args.offline != Some(Offline::Warn) => {
+        Some(failure) if args.offline != Some(Action::Warn) => {
             let report = report.with_code(failure.code());
             if is_hook { report.with_hint(WITHOUT_SCAN) } else { report }
         }
         _ if has_no_file || !gaps.unreadable.is_empty() => report.with_code(CODE_LOCAL),
+        _ if has_left_out && must_be_complete => report.with_code(CODE_REFUSED).with_hint(LEFT_OUT),
         Some(failure) if is_run_by_pre_commit() => {
             report.with_code(failure.code()).with_hint(HIDDEN_BY_PRE_COMMIT)
         }

@@ -334,6 +334,7 @@ pub(crate) fn next_version(
     }
 
     let version = meta.version(number).expect("it was pushed just now, and pruning keeps at least one");
-    let reply = text_reply(JsonText::of(&VersionJson { meta: &meta, version }), 200);
+    let mut reply = text_reply(JsonText::of(&VersionJson { meta: &meta, version }), 200);
+    reply.writes_references = value.has_references;
     Ok((Plan { txn, reply }, meta))
 }

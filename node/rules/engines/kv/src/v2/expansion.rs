@@ -81,8 +81,18 @@ pub(crate) fn read(
     origin: Origin<'_>,
     value: &mut Value,
 ) -> Result<Targets, Error> {
+    Ok(read_with_doubts(ctx, rights, origin, value)?.0)
+}
+
+/// Like [`read`], but also returns the keys with a URL that has got a doubtful value ([`user_info`]).
+pub(crate) fn read_with_doubts(
+    ctx: &Context<'_>,
+    rights: Option<&dyn ReadRights>,
+    origin: Origin<'_>,
+    value: &mut Value,
+) -> Result<(Targets, BTreeSet<String>), Error> {
     if !value.has_references {
-        return Ok(Targets::default());
+        return Ok(Default::default());
     }
 
     let rights = rights.ok_or(Error::Denied)?;
@@ -97,7 +107,7 @@ pub(crate) fn read(
 
     value.json = json.into_bytes();
     value.has_references = false;
-    Ok(targets)
+    Ok((targets, expansion.doubtful_keys))
 }
 
 /// What a read of a version would need.
@@ -365,6 +375,9 @@ struct Expansion<'a, 'c> {
     /// The target that has ended the expansion, because it has no readable version.
     missing: Option<TargetRead>,
     inherited: InheritedKeys,
+    /// Whether the member that is being written has a URL with a doubtful value.
+    is_doubtful: bool,
+    doubtful_keys: BTreeSet<String>,
     references_left: usize,
     bytes_left: usize,
 }
@@ -386,6 +399,8 @@ impl<'a, 'c> Expansion<'a, 'c> {
             targets: Vec::with_capacity(TARGETS_EXPECTED),
             missing: None,
             inherited: InheritedKeys::new(),
+            is_doubtful: false,
+            doubtful_keys: BTreeSet::new(),
             references_left: REFERENCES_MAX,
             bytes_left: RECORD_BYTES_MAX,
         }
@@ -502,6 +517,9 @@ impl<'a, 'c> Expansion<'a, 'c> {
                 ),
                 other => other,
             })?;
+            if std::mem::take(&mut self.is_doubtful) {
+                self.doubtful_keys.insert(name.clone());
+            }
         }
         out.push(b"}");
         Ok(())
@@ -531,7 +549,7 @@ impl<'a, 'c> Expansion<'a, 'c> {
 
         let total_bytes = |parts: &[Part]| parts.iter().map(|part| part.text.len()).sum::<usize>();
         let counted = total_bytes(&parts);
-        user_info::encode(&mut parts);
+        self.is_doubtful |= user_info::encode(&mut parts);
         self.count_bytes(total_bytes(&parts) - counted)?;
         Ok(parts)
     }

@@ -14,7 +14,6 @@ use conclave_kernel::{
     Context, Error, ErrorCode, Mount, MountTable, Operation, Plan, Reply, Request, fields,
 };
 use conclave_proto::log::Txn;
-use conclave_proto::wire::WARNING_ROTATION_ENDED;
 use conclave_schema::list::{KeysWithInfo, Scanned};
 use conclave_schema::{Payload, Request};
 use serde::ser::{SerializeMap, Serializer};
@@ -201,15 +200,7 @@ pub(super) fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
 
     let load = |ctx: &Context<'_>| whole::export(ctx, mount, path)?.ok_or(Error::NotFound);
     let deletion = Deletion::of(request.query, request.requester)?;
-    let is_restorable = deletion.purge_ms(ctx, mount.trash_retention_s).is_some();
-    let mut reply = trashed::keep_as(ctx, &mut txn, (mount, path), deletion, load)?;
-    if is_restorable && whole::is_rotated(ctx, mount, path)? {
-        reply.warnings.push(format!(
-            "{WARNING_ROTATION_ENDED}If you restore the secret, write {}rotation/{} again",
-            mount.path(),
-            path.as_str()
-        ));
-    }
+    let reply = trashed::keep_as(ctx, &mut txn, (mount, path), deletion, load)?;
     Ok(Plan { txn, reply })
 }
 

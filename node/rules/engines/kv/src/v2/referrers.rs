@@ -12,6 +12,7 @@ use std::ops::ControlFlow;
 
 use conclave_kernel::crypto::{Kind, after_prefix, child_key, plain_key};
 use conclave_kernel::scan::scan;
+use conclave_kernel::view::Folder;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -114,23 +115,30 @@ pub(super) fn reindex(
     Ok(())
 }
 
-/// Returns the mounts that have index entries. In a cluster without references, this takes one seek.
+/// Returns the mounts that have index entries. Every overwrite of a secret asks this, so the view caches their IDs until
+/// the index changes.
 pub(crate) fn mounts<'t>(ctx: &Context<'_>, table: &'t MountTable) -> Result<Vec<&'t Mount>, Error> {
     let kind = plain_key(Kind::KvReference);
-    let mut cursor = ctx.view.cursor_below(&kind);
-    let mut from = Some(kind.clone());
-    let mut mounts = Vec::new();
+    let uuids = ctx.view.folder(&kind, &mut || mount_uuids(ctx, &kind))?;
+    Ok(uuids.names.iter().filter_map(|uuid| table.iter().find(|mount| mount.uuid() == uuid)).collect())
+}
+
+fn mount_uuids(ctx: &Context<'_>, kind: &[u8]) -> Result<Folder, Error> {
+    let mut cursor = ctx.view.cursor_below(kind);
+    let mut from = Some(kind.to_vec());
+    let mut names = Vec::new();
 
     // Open one entry of each mount, and then seek past the mount's other entries.
     while let Some(start) = from
         && let Some((key, record)) = cursor.seek(&start)?
-        && let Some(mount_prefix) = child_key(&kind, &key)
+        && let Some(mount_prefix) = child_key(kind, &key)
     {
         let opened = ctx.barrier.open(&key, &record.sealed)?;
-        mounts.extend(table.iter().find(|mount| opened.path.split('/').next() == Some(mount.uuid())));
+        names.extend(opened.path.split('/').next().map(str::to_owned));
         from = after_prefix(mount_prefix);
     }
-    Ok(mounts)
+    names.sort_unstable();
+    Ok(Folder { names, expires: false })
 }
 
 /// Calls `visit` with each secret of `mount` that refers to the path `typed`, and with the target that it

@@ -18,7 +18,7 @@ use conclave_system::undo::on_view;
 use super::notes::Notes;
 use super::{Verdict, writes};
 use crate::project::lockout::{has_services, names};
-use crate::project::member;
+use crate::project::member::{self, Roster};
 use crate::project::record::{Environment, Project};
 use crate::project::startup::{Obstacle, main_path, own_services};
 use crate::project::unshared::{Home, Readers};
@@ -53,6 +53,7 @@ pub(super) struct Comparison<'a> {
     /// The secrets that need keys which are not shared, if `lockouts` does not name the reference.
     unshared: BTreeSet<String>,
     losses: Notes,
+    wrong_values: Notes,
     cautions: Notes,
 }
 
@@ -89,6 +90,7 @@ impl<'a> Comparison<'a> {
             broken: BTreeSet::new(),
             unshared: BTreeSet::new(),
             losses: Notes::default(),
+            wrong_values: Notes::default(),
             cautions: Notes::default(),
         }
     }
@@ -107,6 +109,8 @@ impl<'a> Comparison<'a> {
         let lockouts = broken.into_iter().chain(unshared).chain(self.lockouts.into_lines());
         let mut harms = Vec::from_iter(lockouts.map(|text| Harm::new(HarmKind::Lockout, text)));
         harms.extend(self.losses.into_lines().into_iter().map(|text| Harm::new(HarmKind::LostKeys, text)));
+        let wrong_values = self.wrong_values.into_lines().into_iter();
+        harms.extend(wrong_values.map(|text| Harm::new(HarmKind::WrongValue, text)));
         let exposures = self.exposures.into_lines().into_iter();
         harms.extend(exposures.map(|text| Harm::new(HarmKind::WiderAudience, text)));
         Ok(Verdict { harms, cautions: self.cautions.into_lines(), changes_only_values: !self.narrows })
@@ -203,8 +207,10 @@ impl<'a> Comparison<'a> {
             && !secret.is_written
             && !self.narrows
         {
-            let are_values_fine =
-                read.unfit.is_empty() && read.unfit_for_kubernetes.is_empty() && !read.expires;
+            let are_values_fine = read.unfit.is_empty()
+                && read.unfit_for_kubernetes.is_empty()
+                && read.doubtful_urls.is_empty()
+                && !read.expires;
             let may_change_needs = self.changes_rights || !self.written_referrers.is_empty();
             let may_lack_share = may_change_needs && !read.targets.is_empty();
             if are_values_fine && !may_lack_share && secret.path == secret.former_path {
@@ -268,6 +274,9 @@ impl<'a> Comparison<'a> {
 
         if !was_broken && (is_served || (was_readable && !after.expires_itself)) {
             self.compare_expiry(ctx, secret.path, [&before, after])?;
+        }
+        if !was_broken {
+            self.compare_urls(ctx, secret.path, [&before, after])?;
         }
         let Some(home) = &home else { return Ok(()) };
         if is_served || (secret.is_written && self.owner.is_some()) {
@@ -347,6 +356,26 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
+    /// Notes the URLs from which a driver would decode another password than the stored one.
+    fn compare_urls(
+        &mut self,
+        ctx: &mut Context<'_>,
+        secret: &str,
+        [before, after]: [&Readable; 2],
+    ) -> Result<(), Error> {
+        for key in after.doubtful_urls.difference(&before.doubtful_urls) {
+            let is_known = references::are_values_known(&on_view(ctx, self.preview), self.after, secret)?;
+            self.wrong_values.add(is_known.then(|| {
+                format!(
+                    "The URL in {} of {secret} gets a name or password in which % and two hex digits look like a code, so its \
+                     driver reads another one. Choose a value without %, or percent-encode it in a key that only URLs use",
+                    key_name::quoted(key)
+                )
+            }));
+        }
+        Ok(())
+    }
+
     /// Notes a secret that its readers lose at a later time, if they did not lose it before the change.
     fn compare_expiry(
         &mut self,
@@ -392,10 +421,11 @@ impl<'a> Comparison<'a> {
         let ctx = &on_view(ctx, self.preview);
         let table = self.after.table;
         let lacking = Readers::load(ctx, table, project, environment)?.lacking(secret, after);
+        let mut roster = None;
         for one in lacking.iter().filter(|one| is_written || !known.contains(*one)) {
             let locks_out = may_lock_out
                 && !known.contains(one)
-                && stops_a_reader(ctx, table, (project, environment), &one.target)?;
+                && stops_a_reader(ctx, table, (project, environment), &mut roster, &one.target)?;
             let notes = if locks_out { &mut self.lockouts } else { &mut self.cautions };
             if !notes.is_full() && one.is_known(ctx, self.after)? {
                 notes.add(Some(one.warning(ctx, table)?));
@@ -459,11 +489,13 @@ fn is_served(home: &Home) -> bool {
     !own_services(&home.project, &home.environment).is_empty()
 }
 
-/// Whether the environment has a service or a member who cannot follow a reference to `target` without a share.
+/// Whether the environment has a service or a member who cannot follow a reference to `target` without a share. Loads
+/// the project's `roster` when it is first needed.
 fn stops_a_reader(
     ctx: &Context<'_>,
     table: &MountTable,
     (project, environment): (&Project, &Environment),
+    roster: &mut Option<Roster>,
     target: &str,
 ) -> Result<bool, Error> {
     if has_services(project, environment) {
@@ -473,7 +505,10 @@ fn stops_a_reader(
     let reads = |role: Role, one: &Environment| !one.production || role == Role::Maintainer;
     let own_target = Home::find(ctx, table, target)?.filter(|home| home.project.id == project.id);
     let follows = |role: Role| own_target.as_ref().is_some_and(|home| reads(role, &home.environment));
-    let roster = member::roster(ctx, project)?;
+    let roster = match roster {
+        Some(loaded) => loaded,
+        None => roster.insert(member::roster(ctx, project)?),
+    };
     Ok(roster.by_id.values().any(|&(role, _)| reads(role, environment) && !follows(role)))
 }
 

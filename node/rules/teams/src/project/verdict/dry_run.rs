@@ -53,7 +53,6 @@ pub(crate) fn describe(
 ) -> Result<DryRunEffects, Error> {
     harms.sort();
     harms.dedup();
-    let show = |harm: Harm| ChangeHarm { kind: harm.kind.name().to_owned(), text: harm.text };
 
     let preview = Preview::new(ctx.view, &trial.writes, None);
     let ctx = &on_view(ctx, &preview);
@@ -71,5 +70,5 @@ pub(crate) fn describe(
             empty: read.empty.into_iter().collect(),
         });
     }
-    Ok(DryRunEffects { harms: harms.into_iter().map(show).collect(), readings })
+    Ok(DryRunEffects { harms: harms.into_iter().map(ChangeHarm::from).collect(), readings })
 }

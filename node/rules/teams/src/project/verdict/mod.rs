@@ -45,6 +45,8 @@ pub struct PlannedChange<'a> {
     pub consent: Consent,
     /// Whether the client wants cautions even about environments without services.
     pub wants_cautions: bool,
+    /// See [`Reply::writes_references`](conclave_kernel::Reply::writes_references).
+    pub writes_references: bool,
 }
 
 impl PlannedChange<'_> {
@@ -87,7 +89,8 @@ impl PlannedChange<'_> {
 
     /// Quickly rules out the usual write: one secret that no service reads, and to which nothing refers.
     fn may_reach_readers(&self, ctx: &Context<'_>, txn: &Txn) -> Result<bool, Error> {
-        if writes(txn, Kind::Mounts)
+        if self.writes_references
+            || writes(txn, Kind::Mounts)
             || writes(txn, Kind::Project)
             || references::adds_target(txn)
             || logins::named_project(self.path, txn).is_some()
@@ -163,8 +166,13 @@ pub fn harms_of_removal(
     selection: Selection,
 ) -> Result<Vec<Harm>, Error> {
     let txn = reading::trial_removal(ctx, rights.table, typed, selection)?;
-    let change =
-        PlannedChange { table: rights.table, path: "", consent: Consent::None, wants_cautions: false };
+    let change = PlannedChange {
+        table: rights.table,
+        path: "",
+        consent: Consent::None,
+        wants_cautions: false,
+        writes_references: false,
+    };
     Ok(change.compare(ctx, rights, &txn)?.harms)
 }
 

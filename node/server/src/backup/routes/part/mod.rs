@@ -389,9 +389,9 @@ impl Part<'_> {
             Ok((restored, harms))
         });
         let (mut restored, harms) = restored.await?;
-        restored.warnings.extend(plan::admit(harms, self.is_dry_run || self.call.headers.is_forced)?);
+        restored.warnings.extend(plan::admit(harms.clone(), self.is_dry_run || self.call.headers.is_forced)?);
         if self.is_dry_run {
-            return Ok(restored);
+            return Ok(RestoredPart { harms: harms.into_iter().map(Into::into).collect(), ..restored });
         }
 
         if let Some(path) = &new_mount {

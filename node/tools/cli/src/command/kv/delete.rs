@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use conclave_api::kv::SecretMetadata;
 use conclave_client::{Answer, Client, Error, Request};
-use conclave_proto::wire::{HEADER_FORCE, WARNING_ROTATION_ENDED, WARNING_TRASH_OFF};
+use conclave_proto::wire::{HEADER_FORCE, WARNING_TRASH_OFF};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::mount::{Kind, Location, Version};
@@ -199,8 +199,11 @@ impl Folder {
                     Ok(answer) => {
                         changed += u64::from(!change::changed_nothing(&answer));
                         is_in_trash |= change::undo_hint(&answer).is_some();
+                        // Other warnings, such as those of broken references, may be outdated when the whole folder is gone.
                         warnings.extend(
-                            change::warnings(&answer).filter(|text| is_of_loss(text)).map(str::to_owned),
+                            change::warnings(&answer)
+                                .filter(|text| *text == WARNING_TRASH_OFF)
+                                .map(str::to_owned),
                         );
                     }
                     Err(error) if error.is_missing() => {}
@@ -226,12 +229,6 @@ struct Outcome {
     /// Whether the trash has taken at least one secret.
     is_in_trash: bool,
     warnings: BTreeSet<String>,
-}
-
-/// Whether a warning says that something is lost. Other warnings, such as those of broken references, may be
-/// outdated when the whole folder is gone.
-fn is_of_loss(warning: &str) -> bool {
-    warning == WARNING_TRASH_OFF || warning.starts_with(WARNING_ROTATION_ENDED)
 }
 
 const NO_PATTERNS: &str = "* is part of a name here, not a pattern";

@@ -12,7 +12,7 @@ use conclave_credentials::followers;
 use conclave_credentials::schedule::Schedule;
 use conclave_kernel::backend::schema::Fields;
 use conclave_kernel::backend::{Engines, NextRotation, RecordType, StaticCredentials};
-use conclave_kernel::due::{self, Entry};
+use conclave_kernel::due::{self, Entry, Item};
 use conclave_kernel::reference::Reference;
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply, Stored, known_fields};
@@ -194,6 +194,16 @@ impl Source {
         Ok(Reference::object("static role", path, ctx.view.stamp(&key)?.is_some()))
     }
 
+    /// Returns the API path of the role's credentials, or `None` if its mount is gone.
+    pub fn credentials_path(&self, table: &MountTable) -> Option<String> {
+        self.mount(table).ok().map(|mount| format!("{}static-creds/{}", mount.path(), self.static_role))
+    }
+
+    /// Makes the rotation `follower` fall due whenever the role's credentials change.
+    pub fn add_follower(&self, ctx: &mut Context<'_>, txn: &mut Txn, follower: &Item) -> Result<(), Error> {
+        followers::add(ctx, txn, &self.mount_uuid, &self.static_role, follower)
+    }
+
     pub fn writes_key(&self, key: &str) -> bool {
         self.username_field == key || self.password_field == key
     }
@@ -272,9 +282,10 @@ impl Rotation {
         let database =
             database.ok_or_else(|| Error::invalid("mount must be the path of a database mount"))?;
 
-        followers::add(ctx, txn, database.uuid(), &static_role, &item(target.mount.uuid(), target.name))?;
         let mount_uuid = database.uuid().to_owned();
-        self.follows = Some(Source { mount_uuid, static_role, username_field, password_field, given_ms: 0 });
+        let source = Source { mount_uuid, static_role, username_field, password_field, given_ms: 0 };
+        source.add_follower(ctx, txn, &item(target.mount.uuid(), target.name))?;
+        self.follows = Some(source);
         self.take_token();
         self.follow(ctx, engines, txn, target)?;
         self.mark_up_to_date();

@@ -33,6 +33,7 @@ pub(crate) mod rotators;
 mod settings;
 mod status;
 mod steps;
+mod suspended;
 mod webhook;
 
 use std::ops::ControlFlow;
@@ -69,6 +70,7 @@ pub(crate) use self::following::{FollowRequest, source_path};
 use self::settings::{RotationRequest, Settings};
 pub(super) use self::status::read;
 pub(crate) use self::steps::{fall_due, on_response};
+pub(crate) use self::suspended::Suspended;
 use self::webhook::Step;
 use super::Slot;
 use crate::{V2, nothing_listed, prefix_to_list};

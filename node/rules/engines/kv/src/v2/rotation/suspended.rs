@@ -1,0 +1,89 @@
+//! Keeps the rotation of a secret in the trash, and resumes it when the secret is restored.
+
+use conclave_access::policy::{Caller, Right};
+use conclave_access::review::preview::{Preview, append_step};
+use conclave_kernel::{Context, Error, Harm, HarmKind, Mount, MountTable, Operation, Stored};
+use conclave_proto::log::Txn;
+use conclave_proto::path::SecretPath;
+use serde::{Deserialize, Serialize};
+
+use super::{AREA, Rotation, item, load, put, record_name};
+use crate::rights::Place;
+
+/// A rotation without its work in progress, which the secret's deletion ends.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Suspended {
+    /// The name of the rotation's record, because a rotation is tied to its secret's path.
+    name: String,
+    rotation: Rotation,
+}
+
+impl Suspended {
+    /// Returns `None` if the secret is not rotated.
+    pub fn load(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<Self>, Error> {
+        let name = record_name(path);
+        let Some(found) = load(ctx, mount.uuid(), &name)? else { return Ok(None) };
+        let Rotation { settings, follows, aws, planned_ms, retiring, history, completed, .. } = found.value;
+        let rotation = Rotation {
+            // The deletion revokes a webhook's earlier value. A random one stays in the secret until its time is over.
+            retiring: retiring.filter(|_| settings.is_random),
+            settings,
+            follows,
+            aws,
+            planned_ms,
+            begins_ms: planned_ms,
+            history,
+            completed,
+            ..Rotation::default()
+        };
+        Ok(Some(Self { name, rotation }))
+    }
+
+    /// Resumes the rotation of a secret that `txn` restores from the trash of `source`. Returns a harm instead if the secret
+    /// gets another path, or if the caller could not have configured the rotation.
+    pub fn resume(
+        self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        caller: &Caller,
+        source: &Mount,
+        (mount, path): (&Mount, &SecretPath),
+    ) -> Result<Option<Harm>, Error> {
+        let table = MountTable::load(ctx.view, ctx.barrier)?;
+        let credentials = self.rotation.follows.as_ref().map(|role| role.credentials_path(&table));
+        let remedy = if source.uuid() != mount.uuid() || record_name(path) != self.name {
+            "A rotation only comes back at its own path"
+        } else if credentials == Some(None) {
+            "Restore the database mount that it follows first"
+        } else if !may_configure(caller, Place::new(mount, path, None), credentials.flatten()) {
+            "Ask somebody who may configure rotations to restore it"
+        } else {
+            return self.put(ctx, txn, mount).map(|()| None);
+        };
+        let text = format!("{}{} comes back without its rotation. {remedy}", mount.path(), path.as_str());
+        Ok(Some(Harm::new(HarmKind::LiftedSafeguard, text)))
+    }
+
+    fn put(self, ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<(), Error> {
+        let Self { name, mut rotation } = self;
+        if let Some(role) = &rotation.follows {
+            // `txn` may already add another follower to the same role.
+            let preview = Preview::new(ctx.view, &txn.writes, None);
+            let ctx = &mut Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
+            let mut step = Txn::default();
+            role.add_follower(ctx, &mut step, &item(mount.uuid(), &name))?;
+            // The role may have got other credentials meanwhile.
+            rotation.begins_ms = ctx.now_ms;
+            drop(preview);
+            append_step(txn, step);
+        }
+        put(ctx, txn, mount.uuid(), &name, Stored { revision: 0, expires_at_ms: 0, value: rotation })
+    }
+}
+
+/// Whether the caller has the rights that `rotation/PATH` needs. `credentials` is the API path of those that it follows.
+fn may_configure(caller: &Caller, place: Place<'_>, credentials: Option<String>) -> bool {
+    let right = Right { creates: true, ..place.right(Operation::Write, AREA) }.with_sudo(true);
+    place.holds(caller, &right, AREA)
+        && credentials.is_none_or(|path| caller.acl().holds(&Right::new(Operation::Read, path)))
+}
