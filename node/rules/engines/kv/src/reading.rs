@@ -31,7 +31,7 @@ pub enum Reading {
     Missing,
     /// One of its references cannot be resolved.
     Broken,
-    Readable(Readable),
+    Readable(Box<Readable>),
 }
 
 #[derive(Default)]
@@ -107,7 +107,7 @@ impl Reading {
                 read.note_expiry(ctx, &target);
             }
         }
-        Ok(Self::Readable(read))
+        Ok(Self::Readable(Box::new(read)))
     }
 }
 

@@ -253,7 +253,7 @@ impl<'a> Comparison<'a> {
         let is_served = home.as_ref().is_some_and(is_served);
         let was_broken = matches!(before, Reading::Broken);
         let (before, was_readable) = match before {
-            Reading::Readable(read) => (read, true),
+            Reading::Readable(read) => (*read, true),
             Reading::Missing | Reading::Broken => (Readable::default(), false),
         };
 

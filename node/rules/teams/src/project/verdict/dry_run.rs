@@ -59,7 +59,7 @@ pub(crate) fn describe(
     let mut readings = Vec::new();
     for secret in secrets {
         let (readable, read) = match Reading::as_caller(ctx, rights, secret)? {
-            Reading::Readable(read) => (true, read),
+            Reading::Readable(read) => (true, *read),
             Reading::Missing | Reading::Broken => (false, Readable::default()),
         };
         readings.push(PlannedReading {
