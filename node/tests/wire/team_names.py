@@ -245,6 +245,8 @@ def a_denied_maintainer_passes_nothing_on() -> None:
     member("safe", "viewer")
     run("project member add -role=maintainer drawer safe-maintainer")
     run("project service add safe/prod api")
+    run("team create puppets")
+    run("auth enable -path=directory ldap")
 
     for number, text in enumerate((rule("secret/data/safe/prod/db", "deny"), statement("Deny", "safe/prod/db-*"))):
         deny("safe-maintainer", text)
@@ -256,6 +258,8 @@ def a_denied_maintainer_passes_nothing_on() -> None:
             "project share drawer/prod secret/safe/prod/",
             "project invite -role=maintainer safe puppet",
             "project member add -role=maintainer safe safe-viewer",
+            "team grant -role=maintainer puppets safe",
+            "write sys/projects/safe/groups mount=directory name=puppets role=maintainer",
         ):
             refused(line, "a policy denies you", barred)
         run(f"project service add safe/dev own{number}", barred)

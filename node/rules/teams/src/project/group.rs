@@ -14,7 +14,7 @@ use conclave_schema::payload::Payload;
 use serde_json::json;
 
 use super::record::{Project, parse_role};
-use super::{generated, member, precedence, sponsor, team};
+use super::{PassedOn, generated, member, precedence, sponsor, team};
 use crate::actor::Actor;
 use crate::draft::Draft;
 
@@ -72,7 +72,7 @@ pub fn write(
 
     let mount = mount_of(actor.mounts, &mount)?;
     let group = find_or_create(ctx, &mut draft, mount, name.trim())?;
-    let before = set(ctx, &mut draft, &project, &group.id, wanted)?;
+    let before = set(ctx, &mut draft, (actor, &project), &group.id, wanted)?;
     let Some(role) = wanted else {
         if before.is_none() {
             return Err(Error::invalid(format!("the group {name:?} has no role in {}", project.name)));
@@ -156,11 +156,11 @@ fn find_or_create(
 }
 
 /// Gives a group the role `wanted` in place of any other, or no role. Returns the role that the group had
-/// before.
+/// before. Refuses to raise it above what the caller may pass on.
 pub(super) fn set(
     ctx: &mut Context<'_>,
     draft: &mut Draft<'_>,
-    project: &Project,
+    (actor, project): (&Actor<'_>, &Project),
     id: &String,
     wanted: Option<Role>,
 ) -> Result<Option<Role>, Error> {
@@ -180,6 +180,10 @@ pub(super) fn set(
             _ => continue,
         }
         draft.set_subgroups(ctx, &own.id, own.member_group_ids)?;
+    }
+
+    if let Some(role) = wanted.filter(|_| wanted > before) {
+        PassedOn::by_role(ctx, actor.mounts, project, role)?.check(ctx, actor)?;
     }
     Ok(before)
 }

@@ -25,7 +25,7 @@ pub fn write(
     let role = parse_role(payload.parse()?.role.as_str())?;
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
     let team = Team::named(ctx, name)?;
-    let before = group::set(ctx, &mut draft, &project, &team.group.id, Some(role))?;
+    let before = group::set(ctx, &mut draft, (actor, &project), &team.group.id, Some(role))?;
 
     if Some(role) > before {
         let people = people(ctx, &team)?;
@@ -55,7 +55,7 @@ pub fn write(
 pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &str) -> Result<Plan, Error> {
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
     let team = Team::named(ctx, name)?;
-    let before = group::set(ctx, &mut draft, &project, &team.group.id, None)?.ok_or_else(|| {
+    let before = group::set(ctx, &mut draft, (actor, &project), &team.group.id, None)?.ok_or_else(|| {
         Error::invalid(format!(
             "the team {name} has no role in {}: 'conclave team list' shows its roles",
             project.name
