@@ -12,6 +12,12 @@ pub trait Session: Send {
     /// Whether the connection is still open, as far as is known.
     fn is_open(&self) -> bool;
 
+    /// Whether changes still belong on this connection. After a switchover, it may lead to the former primary. Only a system
+    /// that would accept them there needs to ask.
+    fn is_at_primary(&mut self) -> BoxFuture<'_, bool> {
+        Box::pin(async { true })
+    }
+
     /// Executes the statements in order. PostgreSQL runs them in one transaction. In other systems, the statements
     /// before a failed one stay in effect.
     fn run<'a>(

@@ -1,4 +1,7 @@
 //! A session with a MySQL or MariaDB server.
+//!
+//! The privilege to end sessions also overrides `read_only`. So a former primary would accept a revocation that the new
+//! one never learns of, and the driver itself must refuse a read-only server.
 
 mod accounts;
 mod hashes;
@@ -30,10 +33,13 @@ const AT_LIMIT: [u16; 2] = [1_203, 1_226];
 const PACKET_BYTES_MAX: usize = 1024 * 1024;
 /// The longest user name or host in any server version, in bytes.
 const NAME_BYTES_MAX: usize = 1_024;
+const READ_ONLY: &str = "the server is read-only, as a replica or a former primary is: let connection_url lead to the \
+    primary. For users that only a replica should have, end it with ?rejectReadOnly=false";
 
 pub struct MySql {
     connection: Conn,
     clock: ServerClock,
+    rejects_read_only: bool,
 }
 
 /// A data source name in the format of Go's driver: `USER:PASSWORD@tcp(HOST:PORT)/DATABASE?tls=true`.
@@ -43,6 +49,7 @@ struct Dsn<'a> {
     hosts: Vec<(&'a str, u16)>,
     database: &'a str,
     tls: &'a str,
+    rejects_read_only: bool,
 }
 
 impl<'a> Dsn<'a> {
@@ -67,12 +74,14 @@ impl<'a> Dsn<'a> {
         };
 
         // As in Go, the last value counts.
-        let tls = parameters.rsplit('&').find_map(|parameter| parameter.strip_prefix("tls="));
+        let value_after =
+            |start: &str| parameters.rsplit('&').find_map(|parameter| parameter.strip_prefix(start));
         Ok(Self {
             credentials: credentials.map(|given| given.split_once(':').unwrap_or((given, ""))),
             hosts: hosts.split(',').map(parse_host).collect::<Option<_>>().ok_or_else(wrong)?,
             database,
-            tls: tls.unwrap_or_default(),
+            tls: value_after("tls=").unwrap_or_default(),
+            rejects_read_only: value_after("rejectReadOnly=") != Some("false"),
         })
     }
 }
@@ -126,7 +135,23 @@ impl MySql {
 
         let time = connection.query_first("SELECT UNIX_TIMESTAMP()").await;
         let time: Option<String> = time.map_err(|error| login_error(&error))?;
-        Ok(Self { connection, clock: ServerClock::read(&time.unwrap_or_default())? })
+        let clock = ServerClock::read(&time.unwrap_or_default())?;
+
+        let rejects_read_only = dsn.rejects_read_only && login != Login::Trial;
+        let mut session = Self { connection, clock, rejects_read_only };
+        if session.is_rejected().await.map_err(|error| login_error(&error))? {
+            return Err(READ_ONLY.into());
+        }
+        Ok(session)
+    }
+
+    async fn is_rejected(&mut self) -> Result<bool, Error> {
+        if !self.rejects_read_only {
+            return Ok(false);
+        }
+        // MariaDB 12 answers with a word, and the others with a number.
+        let setting: Option<String> = self.connection.query_first("SELECT @@global.read_only").await?;
+        Ok(!matches!(setting.as_deref(), Some("0" | "OFF")))
     }
 
     /// Executes a statement. The inner error is a refusal by the server, after which the session is still
@@ -207,6 +232,10 @@ fn tls_check(settings: &TlsSettings, mode: &str) -> Option<Check> {
 impl Session for MySql {
     fn is_open(&self) -> bool {
         !self.connection.is_disconnected()
+    }
+
+    fn is_at_primary(&mut self) -> BoxFuture<'_, bool> {
+        Box::pin(async { matches!(self.is_rejected().await, Ok(false)) })
     }
 
     fn run<'a>(

@@ -227,8 +227,7 @@ impl Pool {
     async fn run(&self, task: Task<'_>, deadline: Instant) -> Result<(), ChangeError> {
         let _permit =
             self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
-        let idle = self.idle.lock().pop();
-        let mut idle = match idle.filter(|idle| self.is_usable(idle)) {
+        let mut idle = match self.take_idle().await {
             // Only a new login proves that the settings work.
             Some(idle) if !matches!(task, Task::LogIn) => idle,
             _ => self.connect().await.map_err(login_failure)?,
@@ -260,8 +259,7 @@ impl Pool {
     async fn users(&self) -> Result<Vec<ExternalUser>, String> {
         let _permit =
             self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
-        let idle = self.idle.lock().pop().filter(|idle| self.is_usable(idle));
-        let mut idle = match idle {
+        let mut idle = match self.take_idle().await {
             Some(idle) => idle,
             None => self.connect().await.map_err(|error| error.message)?,
         };
@@ -270,6 +268,12 @@ impl Pool {
         idle.used = Instant::now();
         self.idle.lock().push(idle);
         Ok(users)
+    }
+
+    /// Returns the session that was used last, unless it must be replaced.
+    async fn take_idle(&self) -> Option<Idle> {
+        let mut idle = self.idle.lock().pop().filter(|idle| self.is_usable(idle))?;
+        idle.session.is_at_primary().await.then_some(idle)
     }
 
     fn is_usable(&self, idle: &Idle) -> bool {
