@@ -142,6 +142,45 @@ def groups(provider: Provider, accessor: str) -> None:
         equal(HERE.status("POST", "auth/device/login", body, token=""), status, f"Ann's access token with {provider.claims}")
 
 
+class PickyProvider(Provider):
+    """Lists no way to send the client's secret, and takes only one."""
+
+    def __init__(self, takes_header: bool) -> None:
+        super().__init__()
+        self.takes_header, self.is_expired = takes_header, False
+
+    def tell(self, path: str, body: bytes | None, headers: Message) -> tuple[int, object]:
+        if path == "/keys":
+            keys = super().tell(path, body, headers)[1]["keys"]
+            return 200, {"keys": [keys[0] | {"kid": str(number)} for number in range(70)] + keys}
+        if path not in ("/token", "/device"):
+            return super().tell(path, body, headers)
+        if self.takes_header != ("Authorization" in headers):
+            return 401, {"error": "invalid_client", "error_description": "Wrong method"}
+        if self.is_expired:
+            return 401, {"error": "invalid_client", "error_description": "The key ran out"}
+        if path == "/device":
+            return 200, {"device_code": "d", "user_code": "ABCD", "verification_uri": f"{self.url}/enter", "interval": 1}
+        return 200, {"id_token": self.id_token(), "token_type": "Bearer"}
+
+
+def either_way_to_send_the_secret(provider: PickyProvider) -> None:
+    HERE.write("auth/device/config", provider.settings())
+    HERE.write("auth/device/role/staff", ROLE)
+    HERE.write("auth/device/role/browser", ROLE | {"callback_mode": "client"})
+
+    def callback() -> str:
+        link = HERE.write("auth/device/oidc/auth_url", {"role": "browser", "redirect_uri": "http://localhost/"}, token="")["auth_url"]
+        asked = dict(parse_qsl(urlsplit(link).query))
+        provider.claims = {"nonce": asked["nonce"]}
+        return f"auth/device/oidc/callback?state={asked['state']}&code=XYZ"
+
+    HERE.write(POLL, begin(), token="")
+    equal(HERE.status("GET", callback(), token=""), 200, "a login in the browser")
+    provider.is_expired = True
+    has(HERE.send("GET", callback()).text, "The key ran out")
+
+
 def main() -> None:
     with Provider() as provider:
         accessor = HERE.mount("auth/device", "oidc")
@@ -150,6 +189,10 @@ def main() -> None:
         equal(refusal(HERE, "auth/device/oidc/auth_url", {"client_nonce": "n"}), "400 authorization failed: invalid_scope: Ask for less", "a public client")
         HERE.write("auth/device/config", provider.settings())
         device_flow(provider)
+        for takes_header in True, False:
+            with PickyProvider(takes_header) as picky:
+                either_way_to_send_the_secret(picky)
+        HERE.write("auth/device/config", provider.settings())
         groups(provider, accessor)
 
 

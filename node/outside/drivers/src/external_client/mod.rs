@@ -142,6 +142,13 @@ impl Copies {
     }
 }
 
+/// Whether the issuer itself says that a document is gone, as the keys of a deleted account are. A proxy also answers 404 while
+/// the issuer restarts, but without an `error` in JSON.
+fn is_withdrawal(response: &ExternalResponse) -> bool {
+    let has_error = || strict_json::object(&response.body).is_some_and(|answer| answer.contains_key("error"));
+    response.status == 410 || (response.status == 404 && has_error())
+}
+
 fn is_within(at: Instant, period: Duration, now: Instant) -> bool {
     now.saturating_duration_since(at) < period
 }
@@ -272,8 +279,7 @@ impl ExternalClient {
         }
 
         copies.failed = Some((now, Arc::clone(&outcome)));
-        // These statuses are no outage. The document was withdrawn, as the keys of a deleted account are.
-        if is_document && matches!(*outcome, Ok(ExternalResponse { status: 404 | 410, .. })) {
+        if is_document && outcome.as_ref().as_ref().is_ok_and(is_withdrawal) {
             copies.kept = None;
             return Ok(outcome);
         }

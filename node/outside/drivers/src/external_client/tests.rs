@@ -86,11 +86,15 @@ async fn a_document_outlives_its_server_for_a_while() {
 #[tokio::test]
 async fn a_document_that_was_withdrawn_is_forgotten() {
     let (client, server, mut now) = (ExternalClient::default(), server(), Instant::now());
-    for (status, expected) in [(200, "200 1"), (403, "200 1"), (404, "404 3"), (403, "403 4")] {
+    for (status, expected) in [(200, "200 1"), (403, "200 1"), (404, "200 1"), (410, "410 4"), (403, "403 5")]
+    {
         server.status.store(status, Ordering::Relaxed);
         assert_eq!(read(&client, &server.url, false, now).await, expected);
         now += FRESH + SLACK;
     }
+
+    let by_the_issuer = ExternalResponse::of_file(br#"{"error": {"code": 404}}"#.to_vec());
+    assert!(is_withdrawal(&ExternalResponse { status: 404, ..by_the_issuer }));
 }
 
 #[tokio::test]

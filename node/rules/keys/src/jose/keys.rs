@@ -11,7 +11,7 @@ use super::compact::Compact;
 use super::key::Key;
 
 /// Maximum number of keys in a set: each one that could match is tried.
-pub const KEYS_MAX: usize = 64;
+pub const KEYS_MAX: usize = 256;
 
 /// Why a token could not be verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,8 +27,8 @@ pub enum Unverified {
 /// The algorithm and the claims of a verified token.
 pub type Verified = (Algorithm, Map<String, Value>);
 
-/// Verifies a token with keys that may be out of date. If the token's key ID is not in the set,
-/// `keys` is called once more, with `true`, for a newer set.
+/// Verifies a token with keys that may be out of date. If none verifies it, `keys` is called once more, with `true`,
+/// for a newer set: an issuer may give a new key the same ID, or none.
 ///
 /// # Errors
 /// The errors of `keys`.
@@ -37,7 +37,7 @@ pub fn verify_by<E>(
     keys: impl Fn(bool) -> Result<KeySet, E>,
 ) -> Result<Result<Verified, Unverified>, E> {
     match keys(false)?.verify(token) {
-        Err(Unverified::UnknownKey) => Ok(keys(true)?.verify(token)),
+        Err(Unverified::UnknownKey | Unverified::Signature) => Ok(keys(true)?.verify(token)),
         verified => Ok(verified),
     }
 }

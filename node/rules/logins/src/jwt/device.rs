@@ -7,11 +7,11 @@
 //! ```
 
 use conclave_api::auth::OidcAuthUrl;
-use conclave_kernel::external_call::{ExternalResult, Halt, is_url};
-use conclave_kernel::{Error, ErrorCode, Request, strict_json};
+use conclave_kernel::external_call::{Halt, is_url};
+use conclave_kernel::{Error, ErrorCode, Request};
 use serde_json::Value;
 
-use super::client::Client;
+use super::client::{Client, Form};
 use super::provider::Provider;
 use super::role::Role;
 
@@ -20,7 +20,6 @@ const INTERVAL_S: u64 = 5;
 /// Maximum time that the user has to approve the login.
 const LIFETIME_S_MAX: u64 = 30 * 60;
 const DEVICE_CODE_BYTES_MAX: usize = 4_096;
-const DESCRIPTION_CHARS_MAX: usize = 200;
 
 /// Whether an error only tells the client to poll again.
 pub fn is_pending(error: &Error) -> bool {
@@ -50,8 +49,8 @@ pub fn authorize(
 
     // Send the client secret in the form where possible, because several providers accept it nowhere else in
     // this flow.
-    let post = client.post(url, authorities, &[("scope", &role.scope())], provider.secret_in_header);
-    let response = parse_response(request.responses().outcome(post)?, &[&client.secret])?;
+    let form = Form { url, authorities, pairs: &[("scope", &role.scope())], secret_code: "" };
+    let response = client.post(request.responses(), &form, provider.secret_in_header)??;
 
     let text = |name: &str| response[name].as_str().filter(|text| !text.is_empty());
     // Google's field names have "url" in place of "uri".
@@ -91,46 +90,6 @@ pub fn poll_tokens(
 ) -> Result<Value, Halt> {
     let pairs =
         [("grant_type", "urn:ietf:params:oauth:grant-type:device_code"), ("device_code", device_code)];
-    let post = client.post(url, authorities, &pairs, provider.secret_in_header);
-    Ok(parse_response(request.responses().outcome(post)?, &[&client.secret, device_code])?)
-}
-
-/// Returns the first line of the provider's error description with a colon before it, or else an empty string.
-/// Clients without a token see this text, so it is left out if it quotes one of `secrets`, even in escaped form.
-fn description(answer: &Value, secrets: &[&str]) -> String {
-    let line = answer["error_description"].as_str().and_then(|text| text.lines().next()).unwrap_or_default();
-    // Escaping leaves letters and digits unchanged, so look for the longest run of them in each secret.
-    let is_separator = |character: char| !character.is_ascii_alphanumeric();
-    let mut longest_parts =
-        secrets.iter().filter_map(|secret| secret.split(is_separator).max_by_key(|part| part.len()));
-    let quotes_secret =
-        longest_parts.any(|part| !part.is_empty() && line.contains(part)) || line.contains("Basic ");
-
-    if line.is_empty() || quotes_secret {
-        return String::new();
-    }
-    let printable: String =
-        line.chars().filter(|character| !character.is_control()).take(DESCRIPTION_CHARS_MAX).collect();
-    format!(": {printable}")
-}
-
-/// Parses the provider's response, and turns an OAuth error code into an error that reveals none of
-/// `secrets`.
-fn parse_response(outcome: &ExternalResult, secrets: &[&str]) -> Result<Value, Error> {
-    let failed = |cause: &str| format!("the provider cannot be used: {cause}");
-    let response = outcome.as_ref().map_err(|cause| Error::Upstream(cause.message.reword(failed)))?;
-    let answer = strict_json::object(&response.body).map_or(Value::Null, Value::Object);
-
-    let is_code =
-        |code: &&str| code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
-    match answer["error"].as_str().filter(is_code) {
-        // Vault's clients poll again after exactly these messages.
-        Some(code @ "authorization_pending") => Err(Error::coded(ErrorCode::LoginPending, code)),
-        Some(code @ "slow_down") => Err(Error::coded(ErrorCode::LoginSlowDown, code)),
-        Some(code) if response.status < 500 => {
-            Err(Error::invalid(format!("authorization failed: {code}{}", description(&answer, secrets))))
-        }
-        _ if response.is_success() => Ok(answer),
-        _ => Err(Error::upstream(failed(&format!("it answered with status {}", response.status)))),
-    }
+    let form = Form { url, authorities, pairs: &pairs, secret_code: device_code };
+    Ok(client.post(request.responses(), &form, provider.secret_in_header)??)
 }

@@ -7,6 +7,7 @@ use conclave_keys::jose::document::{FetchError, body};
 use conclave_keys::jose::{Expected, Unverified, audiences, verify_by};
 use serde_json::{Map, Value};
 
+use super::client::Form;
 use super::config::Config;
 use super::device;
 use super::flow::{Flow, LoginState, login_failed};
@@ -54,11 +55,9 @@ pub fn claims(
             ("redirect_uri", &state.redirect_uri),
             ("code_verifier", &state.verifier),
         ];
-        let exchange = flow.client.post(&url, flow.authorities, &pairs, !provider.secret_in_body);
-        let outcome = request.responses().outcome(exchange)?;
-        let answer = body(outcome)
-            .and_then(|body| json::object(body).ok_or_else(|| FetchError::bad("the answer is malformed")));
-        answer.map_err(refuse)?.into()
+        let form = Form { url: &url, authorities: flow.authorities, pairs: &pairs, secret_code: code };
+        let answer = flow.client.post(request.responses(), &form, !provider.secret_in_body)?;
+        answer.map_err(|error| refuse(FetchError::bad(error.to_string())))?
     };
 
     let text = |name: &str| answer.get(name).and_then(Value::as_str);
@@ -89,7 +88,7 @@ fn user_info_request(flow: &Flow<'_>, url: &str, access_token: &str) -> External
         .with_header("accept", "application/json")
 }
 
-/// Verifies the ID token and returns its claims. If its key is unknown, the provider's keys are
+/// Verifies the ID token and returns its claims. If no key verifies it, the provider's keys are
 /// fetched once more.
 fn verify(
     ctx: &Context<'_>,
