@@ -88,6 +88,14 @@ def misspelled_fields() -> None:
     post("secret/data/app", {"data": {"key": "value"}, "date": "today"}, 200)
 
 
+def root_tokens() -> None:
+    for option in "-ttl=1h", "-orphan":
+        refused(f"token create {option}", "-policy=root", token=TOKEN)
+    run("token create -policy=root -ttl=1h", TOKEN)
+    run("token create")
+    bao(NODES[0], "token", "create")
+
+
 def unknown_fields() -> None:
     role = "auth/approle/role/app"
     refused(f"write {role} token_ttl=5m colour=blue", "[colour]")
@@ -215,6 +223,6 @@ def own_second_factor() -> None:
     post(path, body, 204)
 
 
-for part in (misspelled_fields, unknown_fields, missing_policies, replaced_roles, ssh_roles, scripts_for_vault, settings_that_vault_accepts,
+for part in (misspelled_fields, root_tokens, unknown_fields, missing_policies, replaced_roles, ssh_roles, scripts_for_vault, settings_that_vault_accepts,
              own_second_factor):
     part()

@@ -10,7 +10,7 @@ use conclave_api::token::{
 use conclave_kernel::backend::schema::{Field, ignored};
 use conclave_kernel::external_call::{ExternalResponses, Halt};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, MountTable, Plan, PlanOutcome, Reply, Stored, fields};
+use conclave_kernel::{Context, Error, Harm, HarmKind, MountTable, Plan, PlanOutcome, Reply, Stored, fields};
 use conclave_proto::log::Txn;
 use conclave_schema::Payload;
 use conclave_schema::list::Keys;
@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 use crate::identity::{self, ResolvedEntity};
 use crate::login;
 use crate::method::LoginMethods;
-use crate::policy::store as policies;
+use crate::policy::{name, store as policies};
 use crate::token::create::{Creation, Creator, plan_create};
 use crate::token::entry::TokenEntry;
 use crate::token::identify::Identified;
@@ -82,6 +82,9 @@ pub fn create_by_role(
     issue(ctx, caller, Creation::parse(payload)?, Some(&role), payload)
 }
 
+const UNASKED_ROOT: &str = "The new token would be a root token, since it inherits your policies. Name its own with -policy, \
+    or give -policy=root";
+
 /// Creates a token, and responds with it.
 fn issue(
     ctx: &mut Context<'_>,
@@ -93,6 +96,7 @@ fn issue(
     let may_sudo = caller.identified.identity.acl().may_sudo(caller.path);
     let Caller { identified, path, mounts, .. } = *caller;
     let maker = Creator { caller: identified, may_sudo, path, role, mount: mounts.token_mount() };
+    let names_policies = !creation.policies.is_empty();
     let created = plan_create(ctx, creation, maker)?;
 
     let mut warnings = created.warnings;
@@ -108,6 +112,9 @@ fn issue(
     let auth =
         AuthBlock::new(entry, token, entry.parent.is_none(), created.lasts_ms, &created.identity_policies);
     let mut reply = Reply { warnings, ..Reply::empty(200) };
+    if !names_policies && entry.policies.iter().any(|policy| policy == name::ROOT) {
+        reply.strict_harms.push(Harm::new(HarmKind::DroppedRestriction, UNASKED_ROOT));
+    }
     auth.hand_over(&mut reply, &AuditDetails::default());
     Ok(Plan { txn: created.txn, reply })
 }

@@ -38,7 +38,7 @@ const DURATION_S_MAX: u64 = 100 * 366 * 24 * 3_600;
 pub struct Creation {
     id: Option<Secret<String>>,
     kind: Option<TokenKind>,
-    policies: Vec<String>,
+    pub(crate) policies: Vec<String>,
     meta: BTreeMap<String, String>,
     no_parent: bool,
     no_default_policy: bool,

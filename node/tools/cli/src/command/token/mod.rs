@@ -46,7 +46,7 @@ pub enum Token {
 
 #[derive(Args)]
 pub struct Create {
-    /// Policy to attach; can be repeated [default: the policies of the current token]
+    /// Policy to attach; can be repeated [default: the policies of the current token, unless that is a root token]
     #[arg(long = "policy", value_name = "NAME")]
     policies: Vec<String>,
     /// Lifetime of the token; renewing extends it
