@@ -129,22 +129,27 @@ def secret_ids() -> None:
 
 def agent(folder: Path) -> None:
     folder.chmod(0o755)
-    (folder / "closed").mkdir(0o700)
+    for name in "kept", "kept-token":
+        (folder / name).touch()
+        (folder / name).chmod(0o640)
     (folder / "role-id").write_text(run("read -field=role_id auth/approle/role/app/role-id").stdout)
     (folder / "secret-id").write_text(run("write -f -field=secret_id auth/approle/role/app/secret-id").stdout)
     files = {"role_id_file_path": f"{folder}/role-id", "secret_id_file_path": f"{folder}/secret-id"}
     config = folder / "agent.json"
     config.write_text(json.dumps({
-        "auto_auth": {"method": [{"type": "approle", "exit_on_err": True, "config": files}]},
+        "auto_auth": {"method": [{"type": "approle", "exit_on_err": True, "config": files}],
+                      "sink": [{"type": "file", "config": {"path": f"{folder}/{name}"}} for name in ("token", "kept-token")]},
         "template": [
-            {"contents": "text", "destination": f"{folder}/open"},
+            {"contents": "text", "destination": f"{folder}/new"},
             {"contents": "text", "destination": f"{folder}/chosen", "perms": "0644"},
-            {"contents": "text", "destination": f"{folder}/closed/inside"},
+            {"contents": "text", "destination": f"{folder}/kept"},
         ],
     }))
     line = f"agent -config={config} -exit-after-auth"
     log = run(line, BAO_TOKEN="").stderr
-    check(log.count("can read") == 1 and f"can read {folder}/open" in log and "a restart needs a new file" in log, log)
+    check("can read" not in log and "a restart needs a new file" in log, log)
+    modes = {"new": 0o600, "token": 0o600, "chosen": 0o644, "kept": 0o640, "kept-token": 0o640}
+    equal({name: (folder / name).stat().st_mode & 0o777 for name in modes}, modes, "the files' modes")
     log = conclave(*line.split(), code=2, BAO_TOKEN="")
     check("remove_secret_id_file_after_reading = false" in log, log)
 

@@ -41,9 +41,9 @@ def with_a_file():
 
 
 def the_token_stays_behind():
-    check("root token" in run("exit 3", code=3), "a root token is inherited without a warning")
-    for flags in ([], ["-watch"]):
-        equal(run('printf "%s" "$BAO_TOKEN$VAULT_TOKEN"; exit 3', "-without-token", *flags, code=3, VAULT_TOKEN=TOKEN), "", f"the token, {flags}")
+    equal(run('printf "%s" "$VAULT_TOKEN"', "-with-token", VAULT_TOKEN=TOKEN), TOKEN, "the token that is asked for")
+    for flags in ([], ["-watch"], ["-with-token", "-without-token"]):
+        equal(run('printf "%s" "$BAO_TOKEN$VAULT_TOKEN"; exit 3', *flags, code=3, VAULT_TOKEN=TOKEN), "", f"the token, {flags}")
 
 
 def as_if_it_were_the_command():

@@ -10,8 +10,10 @@ use tempfile::NamedTempFile;
 use tokio::net::UnixListener;
 
 const MODE_BITS: u32 = 0o7777;
-/// The default mode of a new file.
-const MODE: u32 = 0o644;
+const PRIVATE_MODE: u32 = 0o600;
+const GROUP_MODE: u32 = 0o640;
+/// The mode that Vault's agent gives a template's new file.
+const VAULT_MODE: u32 = 0o644;
 /// The bit of a folder's mode that lets all users reach its files.
 const OTHERS_ENTER: u32 = 0o001;
 
@@ -25,6 +27,18 @@ pub struct Destination {
     pub user: Option<String>,
     pub group: Option<String>,
     pub keeps_backup: bool,
+}
+
+/// Returns the mode for a file whose configuration names none. An existing file keeps its own, and a new one is for its user
+/// and its configured `group`. Under Vault's name a new file gets `vault_mode`, because the applications beside an injected
+/// agent run as other users.
+pub fn default_mode(path: &Path, group: Option<u32>, vault_mode: u32) -> u32 {
+    match path.symlink_metadata() {
+        Ok(found) if found.is_file() => found.mode() & MODE_BITS,
+        _ if conclave_toolkit::called_as().is_some() => vault_mode,
+        _ if group.is_some() => GROUP_MODE,
+        _ => PRIVATE_MODE,
+    }
 }
 
 /// Replaces a file atomically and durably. `prepare` sets the owner and the mode before the rename.
@@ -86,7 +100,7 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
     };
 
     let present_mode = present.as_ref().map(|(_, metadata)| metadata.permissions().mode() & MODE_BITS);
-    let mode = destination.mode.or(present_mode).unwrap_or(MODE);
+    let mode = destination.mode.unwrap_or_else(|| default_mode(path, gid, VAULT_MODE));
 
     if let Some((content, metadata)) = &present {
         let has_owner = uid.is_none_or(|uid| uid == metadata.uid());
@@ -129,7 +143,11 @@ pub fn write(destination: &Destination, text: &[u8]) -> io::Result<bool> {
         file.set_permissions(Permissions::from_mode(mode))
     })?;
 
-    if destination.mode.is_none() && present.is_none() && is_open_to_all(parent_folder(path)) {
+    if destination.mode.is_none()
+        && present.is_none()
+        && mode == VAULT_MODE
+        && is_open_to_all(parent_folder(path))
+    {
         warn!(
             "Warning: all users of this machine can read {}: set perms in its template, such as perms = \"0600\"",
             path.display()

@@ -22,6 +22,9 @@ use crate::file;
 use crate::retries::{Retries, WRITE_PAUSE_MAX};
 use crate::undelivered::Undelivered;
 
+/// The mode that Vault's agent gives a sink.
+const VAULT_MODE: u32 = 0o640;
+
 const KEY_BYTES: usize = 32;
 
 /// Writes each new token to all sinks, with retries.
@@ -140,11 +143,12 @@ pub fn write_text(sink: &Sink, text: &str) -> Result<(), Failure> {
         Some(recipient) => encrypt(recipient, text).map_err(|reason| write_error(sink, &reason))?,
     };
 
+    let mode = sink.mode.unwrap_or_else(|| file::default_mode(&sink.path, sink.gid, VAULT_MODE));
     let written = file::replace(&sink.path, text.as_bytes(), |file| {
         if sink.uid.is_some() || sink.gid.is_some() {
             fchown(file, sink.uid.map(Uid::from_raw), sink.gid.map(Gid::from_raw))?;
         }
-        file.set_permissions(std::fs::Permissions::from_mode(sink.mode))
+        file.set_permissions(std::fs::Permissions::from_mode(mode))
     });
     written.map_err(|error| write_error(sink, &error))
 }
@@ -230,7 +234,7 @@ mod tests {
         }
         let sink = Sink {
             path: PathBuf::from("/nonexistent/token"),
-            mode: 0o600,
+            mode: None,
             uid: None,
             gid: None,
             wrap_ttl: None,

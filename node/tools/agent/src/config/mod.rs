@@ -27,7 +27,6 @@ use crate::cache::Refresh;
 use crate::login::{BACKOFF_MAX, BACKOFF_MIN, Method};
 
 const RETRIES: u32 = 12;
-const TOKEN_MODE: u32 = 0o640;
 /// These blocks accumulate over several files. For all other keys, the last file wins.
 const REPEATED: [&str; 4] = ["template", "env_template", "listener", "kubernetes_secret"];
 
@@ -66,7 +65,7 @@ pub struct Connection {
 /// A file to which the token is written.
 pub struct Sink {
     pub path: PathBuf,
-    pub mode: u32,
+    pub mode: Option<u32>,
     pub uid: Option<u32>,
     pub gid: Option<u32>,
     pub wrap_ttl: Option<String>,
@@ -319,7 +318,7 @@ fn sink(kind: &str, mut block: Block, warnings: &mut Vec<String>) -> Result<Sink
 
     let sink = Sink {
         path: config.required("path")?.into(),
-        mode: mode(&mut config, "mode")?.unwrap_or(TOKEN_MODE),
+        mode: mode(&mut config, "mode")?,
         uid,
         gid,
         wrap_ttl: wrap_ttl(&mut block)?,

@@ -58,7 +58,7 @@ fn a_configuration_of_vault_agent_is_read_as_it_is() {
     let method = config.method.unwrap();
     assert_eq!((&*method.kind, &*method.mount, method.options.len()), ("approle", "auth/teams", 2));
     let sinks: Vec<_> = config.sinks.iter().map(|sink| (sink.path.to_str().unwrap(), sink.mode)).collect();
-    assert_eq!(sinks, [("/t", 0o600), ("/u", 0o640)]);
+    assert_eq!(sinks, [("/t", Some(0o600)), ("/u", None)]);
     assert_eq!(config.templates.len(), 2);
     assert!(
         config.templates[1].content.text.starts_with(b"{{ with secret \"secret/data/a\"")

@@ -16,11 +16,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
-use conclave_api::token::TokenLookup;
-use conclave_client::{Client, Environment};
+use conclave_client::Client;
 use conclave_toolkit::env_file::{self, EnvFile};
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::json::{lenient, variable_text};
+use conclave_toolkit::json::variable_text;
 use conclave_toolkit::platform::{self, Child, SHELL_LINE_EXAMPLE};
 use serde_json::{Map, Value};
 
@@ -29,7 +28,7 @@ use self::fitting::Fitting;
 pub use self::project_lookup::ProjectLookup;
 pub use self::session::{Identity, OWN_ENVIRONMENT, RunSession};
 use self::values::Values;
-use crate::cache::{Purpose, look_up};
+use crate::cache::Purpose;
 
 /// The exit codes of a shell for a command that it cannot execute, and for one that it cannot find.
 const CODE_NOT_EXECUTABLE: i32 = 126;
@@ -39,7 +38,6 @@ const STOP_SIGNAL: i32 = 15;
 /// A delay after a change, so that changes that arrive together cause one restart.
 const CHANGES_SETTLE: Duration = Duration::from_millis(200);
 const TOKEN_VARIABLES: [&str; 3] = ["CONCLAVE_TOKEN", "VAULT_TOKEN", "BAO_TOKEN"];
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub struct Run {
@@ -55,8 +53,10 @@ pub struct Run {
     /// Renew the token and the leases, and restart the command when its variables change
     #[arg(long)]
     watch: bool,
-    /// Do not pass the token to the command: remove CONCLAVE_TOKEN, VAULT_TOKEN and BAO_TOKEN from
-    /// its environment
+    /// Pass CONCLAVE_TOKEN, VAULT_TOKEN and BAO_TOKEN on to the command
+    #[arg(long, overrides_with = "without_token")]
+    with_token: bool,
+    /// Remove these variables from the command's environment [default]
     #[arg(long)]
     without_token: bool,
     /// The command, after --
@@ -87,7 +87,7 @@ pub async fn run_command(
 ) -> Result<Infallible, Failure> {
     let template = args.env_file.as_deref().map(env_file::read).transpose()?;
     let mut values = Values::open(&session, paths, overrides);
-    let (fields, is_from_the_cluster) = values.first().await?;
+    let fields = values.first().await?;
 
     let own = overrides.cloned().unwrap_or_default();
     let variables = |fields: &Map<String, Value>| variables(fields, template.as_ref(), &own);
@@ -103,17 +103,10 @@ pub async fn run_command(
             command.env_remove(name);
         }
     }
-    if args.without_token || session.credential.is_some() {
+    if !args.with_token {
         for name in TOKEN_VARIABLES {
             command.env_remove(name);
         }
-    } else if is_from_the_cluster
-        && Environment::read()?.token.is_some()
-        && is_root(&session.upstream.client).await
-    {
-        eprintln!(
-            "Warning: the command inherits a root token from the environment: use -without-token to withhold it"
-        );
     }
 
     let start = |variables: &[(String, String)], command: &mut Command| {
@@ -162,15 +155,6 @@ pub async fn run_command(
             std::process::exit(code);
         }
     }
-}
-
-/// Whether the client's token is a root token. Returns false if the cluster does not respond at once, because
-/// a warning is not worth delaying the start.
-async fn is_root(client: &Client) -> bool {
-    let answer = tokio::time::timeout(LOOKUP_TIMEOUT, look_up(client)).await.ok().and_then(Result::ok);
-    answer.is_some_and(|answer| {
-        lenient::<TokenLookup>(answer.data()).policies.iter().any(|name| name == "root")
-    })
 }
 
 /// Waits until the variables differ from `current`.

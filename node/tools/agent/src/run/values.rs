@@ -121,8 +121,8 @@ impl Values {
         self.cache.forget(|_| true);
     }
 
-    /// Returns the fields of all secrets, and whether they are current. Prints a notice if they are stale.
-    pub async fn first(&self) -> Result<(Map<String, Value>, bool), Fault> {
+    /// Returns the fields of all secrets. Prints a notice if they are stale.
+    pub async fn first(&self) -> Result<Map<String, Value>, Fault> {
         let read = self.queries.iter().map(|query| first(&self.cache, query));
         let hits = futures::future::try_join_all(read).await?;
 
@@ -145,7 +145,7 @@ impl Values {
                 unmatched.join(", ").escape_debug()
             );
         }
-        Ok((fields, age.is_none()))
+        Ok(fields)
     }
 
     pub fn warn_of_expiry(&self) {
