@@ -1291,6 +1291,7 @@ export type ResetLink = {
 
 export type RestoredPart = {
   dry_run: boolean;
+  harms?: ChangeHarm[];
   mount: boolean;
   objects: number;
   path: string;
