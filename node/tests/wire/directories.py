@@ -59,11 +59,11 @@ class Slapd:
         self.url, self.tls_url = f"ldap://127.0.0.1:{free_port()}", f"ldaps://127.0.0.1:{free_port()}"
         config, log = self.folder / "slapd.conf", self.folder / "log"
         config.write_text(CONFIG.format(root=self.root, folder=self.folder, base=BASE, more=more))
-        variables = {"PATH": os.environ["PATH"], "LD_LIBRARY_PATH": ":".join(map(str, self.root.glob("usr/lib/*-linux-*")))}
+        self.variables = {"PATH": os.environ["PATH"], "LD_LIBRARY_PATH": ":".join(map(str, self.root.glob("usr/lib/*-linux-*")))}
         # It takes memory for each file that it may open, and containers allow a billion.
         command = ["prlimit", "--nofile=1024", found, "-d", "none", "-f", config, "-h", f"{self.url} {self.tls_url}"]
         with log.open("wb") as output:
-            self.process = subprocess.Popen(command, env=variables, stdout=output, stderr=output)
+            self.process = subprocess.Popen(command, env=self.variables, stdout=output, stderr=output)
         atexit.register(self.process.kill)
 
         def answers() -> bool:
@@ -77,7 +77,7 @@ class Slapd:
 
     def modify(self, ldif: str) -> subprocess.CompletedProcess[str]:
         command = [self.root / "usr/bin/ldapmodify", "-a", "-x", "-H", self.url, "-D", f"cn=root,{BASE}", "-w", "root"]
-        return subprocess.run(command, input=ldif, capture_output=True, encoding="utf-8", check=False)
+        return subprocess.run(command, input=ldif, env=self.variables, capture_output=True, encoding="utf-8", check=False)
 
     def change(self, *records: str) -> None:
         done = self.modify("\n\n".join(records))

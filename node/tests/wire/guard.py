@@ -241,14 +241,19 @@ def a_rotated_key_keeps_its_name():
 
 def a_secret_returns_from_the_trash_with_its_rotation():
     path = "shop/dev/cookie"
-    before = send("GET", f"secret/rotation/{path}")["data"]
+
+    def settings():
+        """Without the next time, whose milliseconds vary with the nodes' clocks."""
+        return send("GET", f"secret/rotation/{path}")["data"] | {"next_rotation": None}
+
+    before = settings()
     for option in "", "-recursive":
         run(f"kv metadata delete {option} secret/{path}")
         equal(ask("GET", f"secret/rotation/{path}").status, 404, "the rotation of a deleted secret")
         harmful("POST", f"sys/trash/restore/secret/{path}", {"to": "secret/shop/dev/other"}, "force_required", "at its own path")
         harmful("POST", f"sys/trash/restore/secret/{path}", {}, "force_required", "who may configure rotations", LEA)
         run(f"trash restore {option} secret/{path}")
-        equal(send("GET", f"secret/rotation/{path}")["data"], before, "the restored rotation")
+        equal(settings(), before, "the restored rotation")
 
     send("POST", f"secret/rotate/{path}", {})
     eventually(lambda: read(path)["KEY"] != "first", "the restored secret is rotated")

@@ -6,12 +6,14 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use conclave_access::policy::Caller;
+use conclave_access::policy::{Caller, Right};
 use conclave_api::kv::{TrashBatch, TrashEntry, TrashSelection};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply, Stored, fields, stored};
+use conclave_kernel::{
+    Context, Error, Harm, Mount, MountTable, Operation, Plan, Reply, Stored, fields, stored,
+};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::{Map, Value};
@@ -19,7 +21,8 @@ use serde_json::{Map, Value};
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
 use crate::trashed::{self, Entry};
-use crate::v2::{Author, removal};
+use crate::v2::{Author, removal, rotation};
+use crate::whole::WholeSecret;
 use crate::wiped::WipedValue;
 use crate::{cloud, v1};
 
@@ -225,16 +228,7 @@ impl<'a> Selection<'a> {
                 None => {
                     let author = Author::from_requester(requester);
                     secret.copy_to(ctx, &mut txn, (target.mount, &new_path), &whole, &author)?;
-                    if let Some(rotation) = whole.rotation.take() {
-                        let place = (target.mount, &new_path);
-                        harms.extend(rotation.resume(
-                            ctx,
-                            &mut txn,
-                            self.caller,
-                            self.source.mount,
-                            place,
-                        )?);
-                    }
+                    harms.extend(self.resume_rotation(ctx, &mut txn, &whole, (target.mount, &new_path))?);
                     trashed::remove(ctx, &mut txn, self.source.mount, path, entry);
                     restored += 1;
                     bytes += whole.bytes;
@@ -264,6 +258,24 @@ impl<'a> Selection<'a> {
         let mut plan = Self::finish_batch(txn, batch, next);
         plan.reply.harms = harms;
         Ok(plan)
+    }
+
+    /// Resumes the rotation of a restored secret, or returns the harm of losing it.
+    fn resume_rotation(
+        &self,
+        ctx: &mut Context<'_>,
+        txn: &mut Txn,
+        whole: &WholeSecret,
+        (mount, path): (&Mount, &SecretPath),
+    ) -> Result<Option<Harm>, Error> {
+        let Some(json) = &whole.rotation else { return Ok(None) };
+        let may_configure = |followed: Option<String>| {
+            let place = Place::new(mount, path, None);
+            let right = Right { creates: true, ..place.right(Operation::Write, rotation::AREA) };
+            place.holds(self.caller, &right.with_sudo(true), rotation::AREA)
+                && followed.is_none_or(|path| self.caller.acl().holds(&Right::new(Operation::Read, path)))
+        };
+        rotation::Suspended::parse(json)?.resume(ctx, txn, self.source.mount, (mount, path), may_configure)
     }
 
     /// Chooses among the entries of one path. The restore of a folder undoes only deletions.

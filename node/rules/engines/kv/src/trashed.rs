@@ -22,7 +22,6 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::records;
-use crate::v2::rotation::Suspended;
 use crate::whole::WholeSecret;
 
 /// The key segment between a secret's path and the ID of its entry.
@@ -39,8 +38,9 @@ pub(crate) struct Entry {
     pub(crate) deleted_by: String,
     /// The version numbers of the entry's `TrashedVersion` records.
     records: Vec<u64>,
+    /// See [`WholeSecret::rotation`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    rotation: Option<Suspended>,
+    rotation: Option<Zeroizing<String>>,
 }
 
 /// Copies the secret that `load` returns into the trash, unless the trash is turned off or the request skips

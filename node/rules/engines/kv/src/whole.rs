@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use conclave_kernel::{Context, Error};
 use zeroize::Zeroizing;
 
-use crate::v2::rotation::Suspended;
-
 /// Maximum size of all versions together, in bytes, because they are written in one transaction.
 pub(crate) const BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Number of bytes that take as long to decrypt and encrypt as one record takes to read.
@@ -20,8 +18,8 @@ pub(crate) struct WholeSecret {
     pub(crate) versions: BTreeMap<u64, Zeroizing<Vec<u8>>>,
     /// The size of all versions together.
     pub(crate) bytes: usize,
-    /// The secret's rotation. Only the trash keeps it: a copy is not rotated.
-    pub(crate) rotation: Option<Suspended>,
+    /// The secret's rotation, as JSON text. Only the trash keeps it: a copy is not rotated.
+    pub(crate) rotation: Option<Zeroizing<String>>,
 }
 
 impl WholeSecret {

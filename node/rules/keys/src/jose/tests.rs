@@ -258,7 +258,7 @@ fn a_published_key_is_used_for_what_it_is_published_for() {
     for bad in ["", "[]", r#"{"keys":{}}"#, r#"{"keys":[],"keys":[]}"#, r#"{"keys":[]"#] {
         assert!(KeySet::published(bad.as_bytes()).is_err(), "{bad}");
     }
-    let many = vec![signer.jwk("k"); 65];
+    let many = vec![signer.jwk("k"); super::keys::KEYS_MAX + 1];
     assert!(KeySet::published(json!({ "keys": many }).to_string().as_bytes()).is_err());
 }
 

@@ -246,10 +246,10 @@ fn keys_that_a_signer_publishes_are_read_when_they_are_needed() {
     let anew: Vec<bool> =
         world.asked.iter().map(|external| matches!(external.task, Task::Document { anew: true })).collect();
     assert_eq!(anew, [false, true], "it may have another key by now");
-    // For a wrong signature the keys are not requested again.
+    // A new key may also have the ID of an old one.
     let forged = Signer::p256().token("old", &claims(&world, json!({})));
     assert_eq!(message(login(&mut world, &forged)), words);
-    assert_eq!(world.asked.len(), 1);
+    assert_eq!(world.asked.len(), 2);
     world.web.insert(url.to_owned(), keys(&[new.jwk("new")]));
     login(&mut world, &by_new).unwrap();
     world.web.clear();

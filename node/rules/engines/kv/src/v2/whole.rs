@@ -22,7 +22,7 @@ pub(crate) fn export(
 ) -> Result<Option<WholeSecret>, Error> {
     let slot = Slot::load(ctx, mount, path)?;
     let Some(meta) = &slot.meta else { return Ok(None) };
-    let rotation = rotation::Suspended::load(ctx, mount, path)?;
+    let rotation = rotation::Suspended::export(ctx, mount, path)?;
     let mut whole = WholeSecret { metadata: Some(meta.to_payload()), rotation, ..WholeSecret::default() };
     for number in meta.stored_versions() {
         whole.add(ctx, number, data::read_version(ctx, &slot, number)?.payload)?;

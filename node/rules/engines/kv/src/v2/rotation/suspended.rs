@@ -1,17 +1,16 @@
 //! Keeps the rotation of a secret in the trash, and resumes it when the secret is restored.
 
-use conclave_access::policy::{Caller, Right};
 use conclave_access::review::preview::{Preview, append_step};
-use conclave_kernel::{Context, Error, Harm, HarmKind, Mount, MountTable, Operation, Stored};
+use conclave_kernel::{Context, Error, Harm, HarmKind, Mount, MountTable, Stored, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
 
-use super::{AREA, Rotation, item, load, put, record_name};
-use crate::rights::Place;
+use super::{Rotation, item, load, put, record_name};
 
 /// A rotation without its work in progress, which the secret's deletion ends.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub struct Suspended {
     /// The name of the rotation's record, because a rotation is tied to its secret's path.
     name: String,
@@ -19,8 +18,12 @@ pub struct Suspended {
 }
 
 impl Suspended {
-    /// Returns `None` if the secret is not rotated.
-    pub fn load(ctx: &Context<'_>, mount: &Mount, path: &SecretPath) -> Result<Option<Self>, Error> {
+    /// Returns a secret's rotation as JSON text, or `None` if it is not rotated.
+    pub fn export(
+        ctx: &Context<'_>,
+        mount: &Mount,
+        path: &SecretPath,
+    ) -> Result<Option<Zeroizing<String>>, Error> {
         let name = record_name(path);
         let Some(found) = load(ctx, mount.uuid(), &name)? else { return Ok(None) };
         let Rotation { settings, follows, aws, planned_ms, retiring, history, completed, .. } = found.value;
@@ -36,18 +39,24 @@ impl Suspended {
             completed,
             ..Rotation::default()
         };
-        Ok(Some(Self { name, rotation }))
+        let json = serde_json::to_string(&Self { name, rotation }).map_err(|_| stored::unknown())?;
+        Ok(Some(json.into()))
+    }
+
+    pub fn parse(json: &str) -> Result<Self, Error> {
+        serde_json::from_str(json).map_err(|_| stored::unknown())
     }
 
     /// Resumes the rotation of a secret that `txn` restores from the trash of `source`. Returns a harm instead if the secret
-    /// gets another path, or if the caller could not have configured the rotation.
+    /// gets another path, or if the caller could not have configured the rotation. `may_configure` is given the API path of
+    /// the credentials that the secret follows.
     pub fn resume(
         self,
         ctx: &mut Context<'_>,
         txn: &mut Txn,
-        caller: &Caller,
         source: &Mount,
         (mount, path): (&Mount, &SecretPath),
+        may_configure: impl FnOnce(Option<String>) -> bool,
     ) -> Result<Option<Harm>, Error> {
         let table = MountTable::load(ctx.view, ctx.barrier)?;
         let credentials = self.rotation.follows.as_ref().map(|role| role.credentials_path(&table));
@@ -55,7 +64,7 @@ impl Suspended {
             "A rotation only comes back at its own path"
         } else if credentials == Some(None) {
             "Restore the database mount that it follows first"
-        } else if !may_configure(caller, Place::new(mount, path, None), credentials.flatten()) {
+        } else if !may_configure(credentials.flatten()) {
             "Ask somebody who may configure rotations to restore it"
         } else {
             return self.put(ctx, txn, mount).map(|()| None);
@@ -79,11 +88,4 @@ impl Suspended {
         }
         put(ctx, txn, mount.uuid(), &name, Stored { revision: 0, expires_at_ms: 0, value: rotation })
     }
-}
-
-/// Whether the caller has the rights that `rotation/PATH` needs. `credentials` is the API path of those that it follows.
-fn may_configure(caller: &Caller, place: Place<'_>, credentials: Option<String>) -> bool {
-    let right = Right { creates: true, ..place.right(Operation::Write, AREA) }.with_sudo(true);
-    place.holds(caller, &right, AREA)
-        && credentials.is_none_or(|path| caller.acl().holds(&Right::new(Operation::Read, path)))
 }
