@@ -29,6 +29,9 @@ const INVALID_SOMEWHERE: AsciiSet = RESERVED
     .remove(b'=');
 const INVALID_IN_NAME: AsciiSet = INVALID_SOMEWHERE.remove(b'+');
 const INVALID_IN_PASSWORD: AsciiSet = INVALID_IN_NAME.remove(b':');
+const INVALID_IN_PARAMETER: AsciiSet = INVALID_SOMEWHERE.add(b'&');
+/// What precedes a password in a URL's query.
+const PARAMETER: &str = "password=";
 /// The schemes whose drivers refuse a second colon, or read a plus sign as a space.
 const STRICT_SCHEMES: [&str; 2] = ["mongodb", "mongodb+srv"];
 
@@ -49,8 +52,35 @@ impl Part {
     }
 }
 
-/// Encodes the values among `parts` that stand in the user part of a URL. Returns whether any of them is doubtful.
+/// Whether a text with references may have a place for a password.
+pub fn may_have_password(text: &str) -> bool {
+    text.contains('@') || text.contains(PARAMETER)
+}
+
+/// Encodes the values among `parts` that stand in the user part of a URL, or are its parameter `password`. Returns whether any
+/// of them is doubtful.
 pub fn encode(parts: &mut [Part]) -> bool {
+    encode_parameters(parts) | encode_user_parts(parts)
+}
+
+/// Encodes the passwords in queries, as JDBC has them. One without a character that has a meaning there stays as it is.
+fn encode_parameters(parts: &mut [Part]) -> bool {
+    let mut is_doubtful = false;
+    for index in 1..parts.len() {
+        let (before, [part, ..]) = parts.split_at_mut(index) else { break };
+        let is_password = part.is_value
+            && before[index - 1].text.strip_suffix(PARAMETER).is_some_and(|rest| rest.ends_with(['?', '&']))
+            && before.iter().any(|earlier| earlier.text.contains("://"));
+        if is_password && part.text.contains(['&', '#', '+', ' ', '%']) {
+            let mut encoded = Zeroizing::new(String::with_capacity(3 * part.text.len()));
+            is_doubtful |= push_encoded(&mut encoded, &part.text, &INVALID_IN_PARAMETER);
+            part.text = encoded;
+        }
+    }
+    is_doubtful
+}
+
+fn encode_user_parts(parts: &mut [Part]) -> bool {
     let mut is_doubtful = false;
     let mut open = None::<Authority>;
     for index in 0..parts.len() {
@@ -187,6 +217,11 @@ fn push_encoded(out: &mut String, text: &str, invalid: &'static AsciiSet) -> boo
     is_half_encoded || text.match_indices('%').any(encodes_a_letter)
 }
 
+/// Whether a URL would not carry `password` as it is, because it has codes and is taken for encoded.
+pub fn looks_encoded(password: &str) -> bool {
+    password.contains('%') && may_be_encoded(password)
+}
+
 /// Whether `text` has no character that ends an authority, and each of its `%` begins the code of printable text.
 fn may_be_encoded(text: &str) -> bool {
     let begins_with_code = |rest: &str| {
@@ -236,6 +271,11 @@ mod tests {
             ("<pg://app>:<a/b>@db", "pg://app:a%2Fb@db"),
             ("git+https://</a>@<example.com/r>@main", "git+https://%2Fa@example.com/r@main"),
             ("mongodb+srv://app:<a+b:c=>@db", "mongodb+srv://app:a%2Bb%3Ac=@db"),
+            (
+                "jdbc:pg://<db>/x?user=u&password=<a&b+c#d>&ssl=<a+b>",
+                "jdbc:pg://db/x?user=u&password=a%26b%2Bc%23d&ssl=a+b",
+            ),
+            ("<jdbc:pg://db/x>?password=<a+b=>", "jdbc:pg://db/x?password=a%2Bb="),
             ("a://u:<1/>@h,b://u:<2/>@h <3/>", "a://u:1%2F@h,b://u:2%2F@h 3/"),
         ] {
             assert_eq!(expanded(text), expected);
@@ -256,6 +296,9 @@ mod tests {
             "docker://<library/nginx>@sha256:00",
             "jdbc:sqlserver://<db>:1433;password=<a/b>;user=app@server",
             "app:<a/b>@tcp(db)/x",
+            "jdbc:pg://db/x?password=<a/b@c>",
+            "jdbc:pg://db/x?password=<a%26b>",
+            "host=db&password=<a+b>",
             "http://<[::1]>:80 mail:<a/b>@example.com",
         ] {
             assert_eq!(expanded(text), text.replace(['<', '>'], ""));

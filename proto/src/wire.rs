@@ -69,7 +69,7 @@ pub const MAY_HAVE_TAKEN_EFFECT: &str = "It may have taken effect there";
 pub const HEADER_FORCE: &str = "x-conclave-force";
 /// The first line of the refusal of a harmful change. Each further line describes a harm.
 pub const REFUSAL_OF_HARMS: &str = "this would do harm, so nothing is changed. To do it anyway, add -force (in other \
-    clients, the header X-Conclave-Force: true).";
+    clients, the header X-Conclave-Force: true; in vault and bao, -header=X-Conclave-Force=true).";
 /// With the value `true`, also refuses the harms that Vault's clients rely on: unknown fields, policies that do
 /// not exist, and the reset of fields that a write omits. Servers that do not know the header ignore it.
 pub const HEADER_STRICT: &str = "x-conclave-strict";

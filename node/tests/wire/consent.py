@@ -23,7 +23,7 @@ PROGRAM = os.environ["CONCLAVE"]
 QUESTION = "[y/N]"
 PROD = {"HOST": "prod.db", "SAME": "1"}
 HARM = "The service api cannot start. To keep it: conclave project show shop"
-REFUSAL = "this would do harm, so nothing is changed. To do it anyway, add -force (in other clients, the header X-Conclave-Force: true)."
+REFUSAL = "this would do harm, so nothing is changed. To do it anyway, add -force (in other clients, the header X-Conclave-Force: true; in vault and bao, -header=X-Conclave-Force=true)."
 
 
 def says(line: str, outcome: tuple[int, str], code: int, texts: tuple[str, ...]) -> str:

@@ -103,6 +103,10 @@ def unknown_fields() -> None:
     post(role, {"token_ttl": "5m", "colour": "blue"}, 400, {"X-Conclave-Refuse": "unknown-fields"})
     equal(read(role)["token_ttl"], 0, "the role after the refusals")
     post(role, {"token_ttl": "5m", "colour": "blue"}, 204)
+    nested = {"data": {"key": "value"}, "options": {"check_and_set": 0}}
+    check(b"options.check_and_set" in post("secret/data/app", nested, 400, STRICT).body, "an unknown member")
+    post("secret/data/app", nested, 200)
+    post("sys/mounts/free", {"type": "kv", "options": {"owner": "me"}, "config": {"plugin_version": ""}}, 204, STRICT)
     post(role, {"token_ttl": "6m"}, 400, {"X-Conclave-Strict": "yes"})
     forced = post(role, {"colour": "blue"}, 200, STRICT | FORCE | {"X-Conclave-Warnings": "all"})
     equal(["[colour]" in warning for warning in forced.json["warnings"]], [True], "the warnings of a forced write")

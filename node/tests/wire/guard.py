@@ -4,6 +4,7 @@ import json
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from urllib.parse import unquote
 
 import aws_clients
 from basics import check, equal, eventually
@@ -177,6 +178,19 @@ def every_dry_run_returns_its_harms():
     equal(read("shop/prod/app", log_in(WEB)), {"A": "2", "B": "2"}, "the service after the dry runs")
 
 
+def a_route_without_a_dry_run_changes_nothing():
+    send("POST", "secret/data/tried", {"data": {"dry_run": True}, "dry_run": False})
+    for method, path, body in (
+        ("POST", "secret/destroy/tried", {"versions": [1], "dry_run": "true"}),
+        ("DELETE", "secret/metadata/tried?dry_run=true", None),
+        ("POST", "secret/data/tried", {"data": {"X": "1"}, "options": {"dry_run": True}}),
+        ("POST", "sys/policies/acl/tried", {"policy": "# none", "dry_run": True}),
+    ):
+        harmful(method, path, body, "invalid", "has no dry run", headers=FORCE)
+    equal(read("tried"), {"dry_run": True}, "the secret")
+    send("POST", "cubbyhole/own", {"dry_run": True})
+
+
 def members_are_not_locked_out_by_a_reference():
     run("project create blog")
     run("kv put secret/mail key=one")
@@ -250,7 +264,7 @@ def a_secret_returns_from_the_trash_with_its_rotation():
     for option in "", "-recursive":
         run(f"kv metadata delete {option} secret/{path}")
         equal(ask("GET", f"secret/rotation/{path}").status, 404, "the rotation of a deleted secret")
-        harmful("POST", f"sys/trash/restore/secret/{path}", {"to": "secret/shop/dev/other"}, "force_required", "at its own path")
+        harmful("POST", f"sys/trash/restore/secret/{path}", {"to": "secret/shop/dev/other"}, "force_required", "at the path that it had")
         harmful("POST", f"sys/trash/restore/secret/{path}", {}, "force_required", "who may configure rotations", LEA)
         run(f"trash restore {option} secret/{path}")
         equal(settings(), before, "the restored rotation")
@@ -270,6 +284,12 @@ def a_password_is_not_taken_for_encoded():
     check("ab%41c" not in harmful("POST", "secret/data/login", {"data": {"PW": "ab%41c"}}, "force_required", "secret/uses-login"), "the value is shown")
     run("kv put -force secret/login PW=ab%41c")
     run("kv patch secret/login NAME=app")
+
+    send("POST", "sys/policies/password/codes", {"policy": 'length = 4 rule "charset" { charset = "%45" }'})
+    for _ in range(40):
+        password = send("GET", "sys/policies/password/codes/generate")["data"]["password"]
+        write("own", PW=password, URL=url)
+        equal(unquote(read("own")["URL"]), f"pg://app:{password}@db", "a generated password")
 
 
 def a_mount_stays_where_its_certificates_look():
@@ -321,6 +341,7 @@ production_values_get_no_more_readers()
 a_resource_policy_neither_denies_a_service_nor_opens_production()
 a_dry_run_says_what_readers_get()
 every_dry_run_returns_its_harms()
+a_route_without_a_dry_run_changes_nothing()
 members_are_not_locked_out_by_a_reference()
 a_project_that_exists_is_not_restored()
 a_file_stays_in_its_kind_of_environment()

@@ -4,7 +4,7 @@
 use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
-use crate::backend::schema::{Field, Fields, Groups};
+use crate::backend::schema::{Field, Fields, Groups, Type};
 use crate::plan::Reply;
 use crate::query::Query;
 
@@ -43,23 +43,36 @@ pub fn unknown_in<'b>(body: &'b Map<String, Value>, known: &[&str]) -> Vec<&'b s
     unknown_names(body.keys().map(String::as_str), known)
 }
 
-/// Returns the misspelled members of the fields of `body` that are objects. Each is a pair of the given and the meant
-/// name, as `FIELD.MEMBER`.
-pub fn nested_misspellings<'f>(
+/// A member of an object in a request that sets nothing. Both names are written as `FIELD.MEMBER`.
+pub struct UnknownMember {
+    pub name: String,
+    /// The known member that it is probably a misspelling of.
+    pub meant: Option<String>,
+}
+
+/// Returns the unknown members of the fields of `body` that are objects. A map of strings may have any, so only its
+/// misspellings count.
+pub fn unknown_members<'f>(
     body: &Map<String, Value>,
     declared: impl Iterator<Item = &'f Field>,
-) -> Vec<(String, String)> {
+) -> Vec<UnknownMember> {
     let mut found = Vec::new();
     for field in declared.filter(|field| !field.members.is_empty()) {
         let Some(given) = body.get(field.name).and_then(lenient::object_of) else { continue };
-        let known = Vec::from_iter(field.members.iter().map(|member| member.name));
-        let own = misspellings(&unknown_in(&given, &known), &known).into_iter();
-        let own = own.filter(|(_, meant)| !given.contains_key(*meant));
-        let own = own.map(|(name, meant)| (name.to_owned(), meant.to_owned()));
+        let known = Vec::from_iter(field.members.iter().flat_map(|member| member.name.split(' ')));
+        let mut members = unknown_members(&given, field.members.iter());
+        for name in unknown_in(&given, &known).into_iter().take(COMPARED_MAX) {
+            let meant = nearest(name, &known).filter(|meant| !given.contains_key(*meant));
+            if meant.is_some() || field.kind != Type::Pairs {
+                members.push(UnknownMember { name: name.to_owned(), meant: meant.map(str::to_owned) });
+            }
+        }
 
-        let deeper = nested_misspellings(&given, field.members.iter());
         let qualified = |name: String| format!("{}.{name}", field.name);
-        found.extend(own.chain(deeper).map(|(name, meant)| (qualified(name), qualified(meant))));
+        found.extend(members.into_iter().map(|UnknownMember { name, meant }| UnknownMember {
+            name: qualified(name),
+            meant: meant.map(qualified),
+        }));
     }
     found
 }

@@ -33,9 +33,7 @@ pub struct MountRequest {
 }
 
 #[derive(Default, Request)]
-#[api(client)]
-#[api(ignored = "path allowed_managed_keys delegated_auth_accessors identity_token_key plugin_version \
-                 trim_request_trailing_slashes")]
+#[api(client, ignored = "path")]
 pub struct TuneRequest {
     /// What the mount is for.
     pub description: Option<String>,
@@ -48,6 +46,10 @@ pub struct TuneRequest {
 
 #[derive(Default, Request)]
 #[api(client)]
+#[api(
+    ignored = "allowed_managed_keys delegated_auth_accessors identity_token_key plugin_name plugin_version \
+                 trim_request_trailing_slashes"
+)]
 pub struct MountConfigRequest {
     /// The default lifetime of leases and tokens. 0 means the server's setting.
     #[api(duration, with = default_lease_s)]

@@ -10,11 +10,13 @@ use conclave_access::token::Identified;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::backend::schema::{Body, Fields};
 use conclave_kernel::backend::{Endpoint, endpoint};
+use conclave_kernel::known_fields::UnknownMember;
 use conclave_kernel::{
     Context, Error, Harm, HarmKind, MountTable, Operation, PlanOutcome, Reply, known_fields,
 };
 use conclave_proto::shell::quoted;
 use conclave_proto::wire::REFUSE_UNKNOWN_FIELDS;
+use conclave_schema::lenient;
 use conclave_system::undo::{PlannedObject, Realm};
 use conclave_system::warnings::{self, MissingPolicy};
 use serde_json::{Map, Value};
@@ -44,6 +46,7 @@ const ALSO_SETS: &[(&str, &str)] = &[
 ];
 /// A field with one of these prefixes sets the same as the field without it. Vault's older names lack `token_`.
 const PREFIXES: [&str; 3] = ["token_", "add_", "remove_"];
+const DRY_RUN: &str = "dry_run";
 
 impl Decision<'_> {
     /// Returns the harms in the fields of a change, and takes the strict harms that its handler has reported.
@@ -77,9 +80,14 @@ impl Decision<'_> {
             return Ok(harms);
         };
 
-        let nested = known_fields::nested_misspellings(body, declared.described());
-        let texts = nested.iter().map(|(name, meant)| misspelling_text(name, meant));
-        harms.extend(texts.map(|text| Harm::new(HarmKind::DroppedRestriction, text)));
+        for UnknownMember { name, meant } in known_fields::unknown_members(body, declared.described()) {
+            let text = match meant {
+                Some(meant) => misspelling_text(&name, &meant),
+                None if headers.is_strict => format!("Correct or remove the unknown field {name:?}"),
+                None => continue,
+            };
+            harms.push(Harm::new(HarmKind::DroppedRestriction, text));
+        }
 
         // Most writes of programs end here, without having read anything.
         let limited = reply.and_then(|reply| reply.known_fields.as_deref());
@@ -101,6 +109,19 @@ impl Decision<'_> {
 
         harms.extend(texts.into_iter().map(|text| Harm::new(HarmKind::DroppedRestriction, text)));
         Ok(harms)
+    }
+
+    /// Whether the request says `dry_run`, in its query, its body or its `options`. The keys of a secret do not count.
+    pub(super) fn asks_for_dry_run(&self, table: &MountTable, body: &Map<String, Value>) -> bool {
+        let is_on = |value: &Value| lenient::boolean_of(value) != Some(false);
+        let in_body = [body.get(DRY_RUN), body.get("options").and_then(|options| options.get(DRY_RUN))];
+        let has_named_fields = || {
+            let declared =
+                if self.route.is_below_mount() { self.declared_body(table) } else { Some(self.route.body) };
+            !matches!(declared, None | Some(Body::Any))
+        };
+        self.call.query.first(DRY_RUN).is_some_and(|text| is_on(&text.into()))
+            || (in_body.into_iter().flatten().any(is_on) && has_named_fields())
     }
 
     /// Warns of the unknown fields that were not refused. A client that asks for all warnings also learns of

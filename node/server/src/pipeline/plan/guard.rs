@@ -20,6 +20,9 @@ use crate::failure::Failure;
 use crate::pipeline::route::Special;
 use crate::registry::METHODS;
 
+const NO_DRY_RUN: &str =
+    "this request has no dry run, so nothing is changed: remove dry_run to make the change";
+
 /// The field with which some routes accept harms, as the header does. Their own types document it.
 #[derive(Request)]
 struct ForceField {
@@ -41,6 +44,14 @@ pub(crate) fn admit(mut harms: Vec<Harm>, is_forced: bool) -> Result<Vec<String>
     }
 }
 
+fn changes_anything(outcome: &PlanOutcome) -> bool {
+    match outcome {
+        PlanOutcome::Ready(plan) => !plan.txn.writes.is_empty(),
+        PlanOutcome::Blocked(_, effect) => matches!(effect, Effect::Change(_)),
+        PlanOutcome::Denied(..) => false,
+    }
+}
+
 impl Decision<'_> {
     /// Finds the harms of a handler's outcome, and refuses it unless the request accepts them.
     pub(super) fn guard(
@@ -51,6 +62,11 @@ impl Decision<'_> {
         body: &Map<String, Value>,
         outcome: &mut PlanOutcome,
     ) -> Result<(), Failure> {
+        // A handler that knows `dry_run` has left nothing to commit. No force turns a dry run into a real one.
+        if changes_anything(outcome) && self.asks_for_dry_run(table, body) {
+            return Err(Failure::invalid(NO_DRY_RUN));
+        }
+
         let mut harms = outcome.take_harms();
         harms.extend(self.field_harms(ctx, caller, table, body, outcome)?);
 

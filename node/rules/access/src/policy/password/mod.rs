@@ -1,6 +1,7 @@
 //! Password policies: the rules for generated passwords.
 
 use conclave_kernel::Error;
+use conclave_proto::user_info;
 use rand::{CryptoRng, RngExt as _};
 use serde_json::Value;
 use zeroize::Zeroizing;
@@ -78,7 +79,8 @@ impl PasswordPolicy {
     }
 
     /// Generates a password. All passwords that satisfy the rules are equally likely: characters are drawn
-    /// without bias, and a password that violates a rule is discarded as a whole.
+    /// without bias, and a password that violates a rule is discarded as a whole. So is one that looks
+    /// percent-encoded, because a reference would not encode it for a URL.
     ///
     /// # Errors
     /// [`Error::Invalid`]: passwords that satisfy the rules are too rare. To find that out early, call this
@@ -95,7 +97,9 @@ impl PasswordPolicy {
                 // Reserve the greatest possible length, so that no reallocation leaves a copy behind.
                 let mut text = Zeroizing::new(String::with_capacity(self.length * char::MAX.len_utf8()));
                 text.extend(password.iter());
-                return Ok(text);
+                if !user_info::looks_encoded(&text) {
+                    return Ok(text);
+                }
             }
         }
         Err(Error::invalid(

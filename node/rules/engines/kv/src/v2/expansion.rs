@@ -526,8 +526,8 @@ impl<'a, 'c> Expansion<'a, 'c> {
     }
 
     fn write_text(&mut self, text: &str, link: Option<&Link<'_>>, out: &mut JsonText) -> Result<(), Error> {
-        // Without an `@`, the text has no user part of a URL, so its pieces need not be collected.
-        if !text.contains('@') {
+        // Most texts have nothing to encode, so their pieces need not be collected.
+        if !user_info::may_have_password(text) {
             return reference_syntax::pieces(text).try_for_each(|piece| self.write_piece(piece, link, out));
         }
 

@@ -33,7 +33,9 @@ pub fn report(
         }
     }
     let effects = describe(ctx, &after, trial, harms, &secrets)?;
-    reply.warnings.extend(effects.harms.iter().map(|harm| harm.text.clone()));
+    reply
+        .warnings
+        .extend(effects.harms.iter().map(|harm| format!("This change needs -force. {}", harm.text)));
 
     let parse =
         |json: &[u8]| serde_json::from_slice::<Map<String, Value>>(json).map_err(|_| stored::unknown());

@@ -39,7 +39,7 @@ pub enum Trash {
         /// Restore a mount or secret to this path [default: where it was]
         #[arg(long, value_name = "PATH")]
         to: Option<String>,
-        /// Replace another key at the same path, which goes to the trash
+        /// Restore although the server refuses that as harmful. Another key at the same path goes to the trash
         #[arg(long)]
         force: bool,
     },

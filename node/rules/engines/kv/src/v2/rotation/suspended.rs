@@ -61,7 +61,7 @@ impl Suspended {
         let table = MountTable::load(ctx.view, ctx.barrier)?;
         let credentials = self.rotation.follows.as_ref().map(|role| role.credentials_path(&table));
         let remedy = if source.uuid() != mount.uuid() || record_name(path) != self.name {
-            "A rotation only comes back at its own path"
+            "A rotation only comes back at the path that it had, so not elsewhere or after a rename: configure it again afterwards"
         } else if credentials == Some(None) {
             "Restore the database mount that it follows first"
         } else if !may_configure(credentials.flatten()) {
