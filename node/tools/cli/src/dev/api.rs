@@ -54,9 +54,11 @@ pub fn authority_of(node: &Node) -> PathBuf {
 }
 
 pub async fn health(node: &Node, ca_cert: &Path) -> Health {
+    // This is asked first: if the node renews its certificate meanwhile, the client may still have ignored an expired CA.
+    let has_expired = certificate_has_expired(node);
     let Ok(client) = client(node, ca_cert, None) else { return Health::Unreachable };
     match client.send(Request::get("sys/health").any_status()).await.map(|answer| answer.status()) {
-        Ok(200 | 429) if !certificate_has_expired(node) => Health::Serving,
+        Ok(200 | 429) if !has_expired => Health::Serving,
         Ok(501) => Health::NotInitialized,
         Ok(503) => Health::Sealed,
         Ok(_) | Err(_) => Health::Unreachable,
