@@ -174,4 +174,5 @@ def main() -> None:
     vault("DELETE", "sys/audit/four-apis")
 
 
-main()
+if __name__ == "__main__":
+    main()
