@@ -15,7 +15,7 @@ from wire import NODES, TOKEN
 
 KEY = "sk-7Kq2x9Lm3Zr8"
 PEM = "-----BEGIN PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEIDq7Lw9xTz\n3bVn8KpRs2YhGd5Jm6Ue\n-----END PRIVATE KEY-----"
-MASKED = ["conclave", "run", "-project=masks", "-mask"]
+MASKED = ["conclave", "run", "-project=masks", "-mask", "-with-token"]
 
 
 def start(lead: Person, script: str, *flags: str) -> subprocess.Popen[bytes]:

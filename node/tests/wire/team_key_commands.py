@@ -120,7 +120,7 @@ def overrides(lead: Person) -> None:
         for node in NODES:
             os.kill(node["pid"], signal.SIGCONT)
     script = "printenv URL; test $HOST = b || { conclave set HOST=b PW=new >&2; exec sleep 20; }"
-    equal(lead.sh(f"conclave run -watch -- sh -c '{script}'").split(), ["u:mine@a", "u:mine@b"], "overrides with -watch")
+    equal(lead.sh(f"conclave run -with-token -watch -- sh -c '{script}'").split(), ["u:mine@a", "u:mine@b"], "overrides with -watch")
 
 
 def literals(lead: Person) -> None:
