@@ -110,6 +110,9 @@ async fn a_node_that_was_upgraded_alone_waits_for_the_others() {
     assert!(!cluster.log_of(0).contains("refused a copy"), "{}", cluster.log_of(0));
 
     // A recovery beside members that serve would split the cluster.
+    for key in &cluster.unseal_keys {
+        cluster.call(2, "PUT", "sys/unseal", json!({ "key": key })).await.expect(200);
+    }
     let refusal = cluster.call(2, "POST", "sys/cluster/recover", json!({})).await;
     let causes = ["the cluster has a leader", "may still be serving, so nothing was changed: upgrade n1, n2"];
     assert!(causes.iter().any(|cause| refusal.text.contains(cause)), "{}", refusal.text);

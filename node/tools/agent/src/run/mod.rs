@@ -56,7 +56,7 @@ pub struct Run {
     /// Pass CONCLAVE_TOKEN, VAULT_TOKEN and BAO_TOKEN on to the command
     #[arg(long, overrides_with = "without_token")]
     with_token: bool,
-    /// Remove these variables from the command's environment [default]
+    /// Remove these variables from the command's environment, as happens by default
     #[arg(long)]
     without_token: bool,
     /// The command, after --
