@@ -81,7 +81,7 @@ impl ItemResult {
         Self { status: Status::Refused.into(), error: Some(cause), code: None }
     }
 
-    /// Returns the result of an item that a real run would be refused for.
+    /// Turns the harms that a dry run has found in one item into its refusal.
     fn harmful(harms: Vec<ChangeHarm>) -> Self {
         let cause = Vec::from_iter(harms.into_iter().map(|harm| harm.text)).join(". ");
         Self { code: Some(ErrorCode::ForceRequired.name().to_owned()), ..Self::refused(cause) }

@@ -182,7 +182,9 @@ pub(super) fn set(
         draft.set_subgroups(ctx, &own.id, own.member_group_ids)?;
     }
 
-    if let Some(role) = wanted.filter(|_| wanted > before) {
+    if wanted > before
+        && let Some(role) = wanted
+    {
         PassedOn::by_role(ctx, actor.mounts, project, role)?.check(ctx, actor)?;
     }
     Ok(before)

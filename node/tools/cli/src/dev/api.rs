@@ -54,7 +54,8 @@ pub fn authority_of(node: &Node) -> PathBuf {
 }
 
 pub async fn health(node: &Node, ca_cert: &Path) -> Health {
-    // This is asked first: if the node renews its certificate meanwhile, the client may still have ignored an expired CA.
+    // A client for an expired certificate ignores all dates, so its success does not show that the CA is valid. Look at the
+    // certificate before the request, because the node may renew it meanwhile.
     let has_expired = certificate_has_expired(node);
     let Ok(client) = client(node, ca_cert, None) else { return Health::Unreachable };
     match client.send(Request::get("sys/health").any_status()).await.map(|answer| answer.status()) {

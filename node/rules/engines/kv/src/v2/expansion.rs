@@ -84,7 +84,7 @@ pub(crate) fn read(
     Ok(read_with_doubts(ctx, rights, origin, value)?.0)
 }
 
-/// Like [`read`], but also returns the keys with a URL that has got a doubtful value ([`user_info`]).
+/// Like [`read`], but also returns the keys whose URL has a password that only looks percent-encoded ([`user_info`]).
 pub(crate) fn read_with_doubts(
     ctx: &Context<'_>,
     rights: Option<&dyn ReadRights>,

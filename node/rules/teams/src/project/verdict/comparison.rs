@@ -363,8 +363,12 @@ impl<'a> Comparison<'a> {
         secret: &str,
         [before, after]: [&Readable; 2],
     ) -> Result<(), Error> {
+        if after.doubtful_urls.is_subset(&before.doubtful_urls) {
+            return Ok(());
+        }
+
+        let is_known = references::are_values_known(&on_view(ctx, self.preview), self.after, secret)?;
         for key in after.doubtful_urls.difference(&before.doubtful_urls) {
-            let is_known = references::are_values_known(&on_view(ctx, self.preview), self.after, secret)?;
             self.wrong_values.add(is_known.then(|| {
                 format!(
                     "The URL in {} of {secret} gets a name or password in which % and two hex digits look like a code, so its \

@@ -27,9 +27,10 @@ impl Suspended {
         let name = record_name(path);
         let Some(found) = load(ctx, mount.uuid(), &name)? else { return Ok(None) };
         let Rotation { settings, follows, aws, planned_ms, retiring, history, completed, .. } = found.value;
+        // The deletion revokes a webhook's earlier value. A random one stays in the secret until its time is over.
+        let retiring = if settings.is_random { retiring } else { None };
         let rotation = Rotation {
-            // The deletion revokes a webhook's earlier value. A random one stays in the secret until its time is over.
-            retiring: retiring.filter(|_| settings.is_random),
+            retiring,
             settings,
             follows,
             aws,
@@ -58,13 +59,15 @@ impl Suspended {
         (mount, path): (&Mount, &SecretPath),
         may_configure: impl FnOnce(Option<String>) -> bool,
     ) -> Result<Option<Harm>, Error> {
-        let table = MountTable::load(ctx.view, ctx.barrier)?;
-        let credentials = self.rotation.follows.as_ref().map(|role| role.credentials_path(&table));
+        let credentials = match &self.rotation.follows {
+            Some(role) => role.credentials_path(&MountTable::load(ctx.view, ctx.barrier)?),
+            None => None,
+        };
         let remedy = if source.uuid() != mount.uuid() || record_name(path) != self.name {
             "A rotation only comes back at the path that it had, so not elsewhere or after a rename: configure it again afterwards"
-        } else if credentials == Some(None) {
+        } else if self.rotation.follows.is_some() && credentials.is_none() {
             "Restore the database mount that it follows first"
-        } else if !may_configure(credentials.flatten()) {
+        } else if !may_configure(credentials) {
             "Ask somebody who may configure rotations to restore it"
         } else {
             return self.put(ctx, txn, mount).map(|()| None);
@@ -78,13 +81,13 @@ impl Suspended {
         if let Some(role) = &rotation.follows {
             // `txn` may already add another follower to the same role.
             let preview = Preview::new(ctx.view, &txn.writes, None);
-            let ctx = &mut Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
+            let planned = &mut Context { view: &preview, rng: &mut *ctx.rng, ..*ctx };
             let mut step = Txn::default();
-            role.add_follower(ctx, &mut step, &item(mount.uuid(), &name))?;
+            role.add_follower(planned, &mut step, &item(mount.uuid(), &name))?;
+            append_step(txn, step);
+
             // The role may have got other credentials meanwhile.
             rotation.begins_ms = ctx.now_ms;
-            drop(preview);
-            append_step(txn, step);
         }
         put(ctx, txn, mount.uuid(), &name, Stored { revision: 0, expires_at_ms: 0, value: rotation })
     }
