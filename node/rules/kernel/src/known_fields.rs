@@ -59,9 +59,12 @@ pub fn unknown_members<'f>(
     let mut found = Vec::new();
     for field in declared.filter(|field| !field.members.is_empty()) {
         let Some(given) = body.get(field.name).and_then(lenient::object_of) else { continue };
-        let known = Vec::from_iter(field.members.iter().flat_map(|member| member.name.split(' ')));
+        let known = field.members.iter().flat_map(|member| member.name.split(' '));
         let mut members = unknown_members(&given, field.members.iter());
-        for name in unknown_in(&given, &known).into_iter().take(COMPARED_MAX) {
+        let unknown =
+            given.keys().filter(|name| known.clone().chain(KNOWN_EVERYWHERE).all(|known| known != *name));
+        for name in unknown.take(COMPARED_MAX) {
+            let known = Vec::from_iter(known.clone());
             let meant = nearest(name, &known).filter(|meant| !given.contains_key(*meant));
             if meant.is_some() || field.kind != Type::Pairs {
                 members.push(UnknownMember { name: name.to_owned(), meant: meant.map(str::to_owned) });

@@ -19,6 +19,7 @@ mod audited;
 mod body;
 mod call;
 pub(crate) mod decided;
+mod dry_run;
 pub mod effects;
 pub mod envelope;
 pub(crate) mod forward;
@@ -336,6 +337,7 @@ impl Service {
     /// call for.
     async fn dispatch(self: &Arc<Self>, route: &'static Route, call: &Call) -> Result<Answer, Failure> {
         self.check_addressee(call)?;
+        dry_run::check(route, call)?;
 
         // Here and below, the rarer paths are boxed, so that the future of a plain read stays small.
         if let Place::NodeEvenSealed(function, handle) = route.place {

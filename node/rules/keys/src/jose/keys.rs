@@ -18,9 +18,7 @@ pub const KEYS_MAX: usize = 256;
 pub enum Unverified {
     /// The token is malformed or not supported. Holds the error message.
     Malformed(&'static str),
-    /// The token's key ID is not in the set, which may be out of date.
-    UnknownKey,
-    /// None of the matching keys verifies the signature.
+    /// No key of the set verifies the signature.
     Signature,
 }
 
@@ -37,7 +35,7 @@ pub fn verify_by<E>(
     keys: impl Fn(bool) -> Result<KeySet, E>,
 ) -> Result<Result<Verified, Unverified>, E> {
     match keys(false)?.verify(token) {
-        Err(Unverified::UnknownKey | Unverified::Signature) => Ok(keys(true)?.verify(token)),
+        Err(Unverified::Signature) => Ok(keys(true)?.verify(token)),
         verified => Ok(verified),
     }
 }
@@ -111,17 +109,15 @@ impl KeySet {
         let wanted_id = if self.has_ids { compact.key_id.clone() } else { None };
         let is_candidate = |key: &&ListedKey| wanted_id.is_none() || key.id == wanted_id;
 
-        let mut is_known = false;
         for ListedKey { algorithm, key, .. } in self.keys.iter().filter(is_candidate) {
             let Some(key) = key.usable() else { continue };
-            is_known = true;
             let fits = algorithm.is_none_or(|algorithm| algorithm == compact.algorithm);
             if fits && key.verifies(compact.algorithm, compact.signed, &compact.signature) {
                 return Ok((compact.algorithm, compact.unproven_claims()));
             }
         }
 
-        Err(if wanted_id.is_some() && !is_known { Unverified::UnknownKey } else { Unverified::Signature })
+        Err(Unverified::Signature)
     }
 }
 

@@ -168,8 +168,8 @@ fn no_token_brings_its_own_key_or_says_where_it_lies() {
     }
     // An id is compared, and nothing else is ever done with it.
     for id in ["../../dev/null", "k' OR '1'='1", "K", "k ", "", "\u{0}k", "https://evil.example/k"] {
-        let token = stranger.sign(&json!({ "alg": "ES256", "kid": id }), "{}");
-        assert_eq!(refusal(&keys, &token), Unverified::UnknownKey, "{id}");
+        let token = known.sign(&json!({ "alg": "ES256", "kid": id }), "{}");
+        assert_eq!(refusal(&keys, &token), Unverified::Signature, "{id}");
     }
     for id in [json!(1), json!(null), json!(["k"]), json!("k".repeat(2_000))] {
         let token = known.sign(&json!({ "alg": "ES256", "kid": id }), "{}");
@@ -254,7 +254,7 @@ fn a_published_key_is_used_for_what_it_is_published_for() {
         jwk["crv"] = json!("P-256");
         jwk
     };
-    assert_eq!(refusal(&published(&[other_curve]), &token), Unverified::UnknownKey);
+    assert_eq!(refusal(&published(&[other_curve]), &token), Unverified::Signature);
     for bad in ["", "[]", r#"{"keys":{}}"#, r#"{"keys":[],"keys":[]}"#, r#"{"keys":[]"#] {
         assert!(KeySet::published(bad.as_bytes()).is_err(), "{bad}");
     }

@@ -105,9 +105,7 @@ fn verify(
     };
     let (algorithm, claims) = verify_by(token, keys)?.map_err(|error| match error {
         Unverified::Malformed(message) => verification_error(message),
-        Unverified::UnknownKey | Unverified::Signature => {
-            verification_error("failed to verify id token signature")
-        }
+        Unverified::Signature => verification_error("failed to verify id token signature"),
     })?;
 
     let expected = Expected {

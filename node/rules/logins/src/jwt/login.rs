@@ -131,7 +131,7 @@ fn verify(config: &Config, responses: &ExternalResponses, token: &str) -> Result
     let token_error = |unverified| {
         let message = match unverified {
             Unverified::Malformed(message) => message,
-            Unverified::UnknownKey | Unverified::Signature => wrong_signature,
+            Unverified::Signature => wrong_signature,
         };
         Halt::Refused(Error::invalid(format!("{prefix}{message}")))
     };

@@ -16,12 +16,12 @@ use conclave_kernel::{
 };
 use conclave_proto::shell::quoted;
 use conclave_proto::wire::REFUSE_UNKNOWN_FIELDS;
-use conclave_schema::lenient;
 use conclave_system::undo::{PlannedObject, Realm};
 use conclave_system::warnings::{self, MissingPolicy};
 use serde_json::{Map, Value};
 
 use super::Decision;
+use crate::pipeline::dry_run;
 use crate::registry::{ENGINES, METHODS, RECORD_TYPES};
 
 /// Pairs of fields of which the first also sets the second, so that a write which names the first does not omit the
@@ -46,7 +46,6 @@ const ALSO_SETS: &[(&str, &str)] = &[
 ];
 /// A field with one of these prefixes sets the same as the field without it. Vault's older names lack `token_`.
 const PREFIXES: [&str; 3] = ["token_", "add_", "remove_"];
-const DRY_RUN: &str = "dry_run";
 
 impl Decision<'_> {
     /// Returns the harms in the fields of a change, and takes the strict harms that its handler has reported.
@@ -113,15 +112,12 @@ impl Decision<'_> {
 
     /// Whether the request says `dry_run`, in its query, its body or its `options`. The keys of a secret do not count.
     pub(super) fn asks_for_dry_run(&self, table: &MountTable, body: &Map<String, Value>) -> bool {
-        let is_on = |value: &Value| lenient::boolean_of(value) != Some(false);
-        let in_body = [body.get(DRY_RUN), body.get("options").and_then(|options| options.get(DRY_RUN))];
         let has_named_fields = || {
             let declared =
                 if self.route.is_below_mount() { self.declared_body(table) } else { Some(self.route.body) };
             !matches!(declared, None | Some(Body::Any))
         };
-        self.call.query.first(DRY_RUN).is_some_and(|text| is_on(&text.into()))
-            || (in_body.into_iter().flatten().any(is_on) && has_named_fields())
+        dry_run::is_in_query(self.call) || (dry_run::is_in_body(body) && has_named_fields())
     }
 
     /// Warns of the unknown fields that were not refused. A client that asks for all warnings also learns of

@@ -1,0 +1,52 @@
+//! Keeps a request that says `dry_run` from changing anything at a route that has no dry run.
+//!
+//! The guard refuses such a request once its plan has something to commit. A route that passes no guard, such as a login or
+//! `sys/seal`, must declare the field, or is refused before it runs.
+
+use conclave_kernel::backend::schema::Body;
+use conclave_schema::lenient;
+use serde_json::{Map, Value};
+
+use super::call::Call;
+use super::route::{Planner, Route};
+use crate::failure::Failure;
+
+const DRY_RUN: &str = "dry_run";
+
+pub(super) fn unsupported() -> Failure {
+    Failure::invalid("this request has no dry run, so nothing is changed: remove dry_run to make the change")
+}
+
+pub(super) fn is_in_query(call: &Call) -> bool {
+    call.query.first(DRY_RUN).is_some_and(|text| is_on(&text.into()))
+}
+
+/// Whether a body says `dry_run`, itself or in its `options`.
+pub(super) fn is_in_body(body: &Map<String, Value>) -> bool {
+    [body.get(DRY_RUN), body.get("options").and_then(|options| options.get(DRY_RUN))]
+        .into_iter()
+        .flatten()
+        .any(is_on)
+}
+
+fn is_on(value: &Value) -> bool {
+    lenient::boolean_of(value) != Some(false)
+}
+
+/// Refuses a dry run that `route` would carry out for real, without the guard seeing it first.
+pub(super) fn check(route: &Route, call: &Call) -> Result<(), Failure> {
+    let is_guarded = matches!(route.planner(), Some(Planner::Engine | Planner::Permitted(..)));
+    if is_guarded || !call.changes() || route.pattern.ends_with("dry-run") {
+        return Ok(());
+    }
+
+    // The caller is not known yet, so only a body that has the word is parsed.
+    let has_word = || memchr::memmem::find(&call.body, DRY_RUN.as_bytes()).is_some();
+    let ignores_body = || !matches!(route.body, Body::Any) && !route.body.fields().has(DRY_RUN);
+    if (is_in_query(call) && !route.parameters.has(DRY_RUN))
+        || (has_word() && ignores_body() && call.json().is_ok_and(is_in_body))
+    {
+        return Err(unsupported());
+    }
+    Ok(())
+}
