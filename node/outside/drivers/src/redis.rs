@@ -36,6 +36,8 @@ pub struct Redis {
     connection: MultiplexedConnection,
     allowance: Allowance,
     is_open: bool,
+    /// Whether the server was the primary when the session began.
+    began_at_primary: bool,
     /// The task that drives the connection. It is aborted when the session is dropped.
     _driver: AbortOnDropHandle<()>,
 }
@@ -61,7 +63,16 @@ impl Redis {
         };
 
         let driver = AbortOnDropHandle::new(tokio::spawn(driver));
-        Ok(Self { connection, allowance, is_open: true, _driver: driver })
+        let mut session =
+            Self { connection, allowance, is_open: true, began_at_primary: false, _driver: driver };
+        session.began_at_primary = !session.is_at_replica().await;
+        Ok(session)
+    }
+
+    /// Returns whether the server says that it is a replica. One that does not allow the question counts as none.
+    async fn is_at_replica(&mut self) -> bool {
+        let Ok(Value::Array(role)) = self.send(&["ROLE"]).await else { return false };
+        matches!(role.first(), Some(Value::BulkString(name)) if name == b"slave")
     }
 
     async fn send(&mut self, words: &[&str]) -> Result<Value, RedisError> {
@@ -150,6 +161,12 @@ async fn log_in(
 impl Session for Redis {
     fn is_open(&self) -> bool {
         self.is_open
+    }
+
+    /// Users are not replicated, so a connection may name a replica on purpose. Only a server that stepped down
+    /// during the session is left, since the name may now lead to its successor.
+    fn is_at_primary(&mut self) -> BoxFuture<'_, bool> {
+        Box::pin(async move { !(self.began_at_primary && self.is_at_replica().await) && self.is_open })
     }
 
     fn run<'a>(

@@ -29,6 +29,9 @@ use crate::{aws, kubernetes, mongodb, mysql, postgresql, rabbitmq, redis};
 
 /// How long an unused connection stays open.
 const IDLE_MAX: Duration = Duration::from_secs(60);
+/// How long a connection is reused unless its settings say otherwise. An address may lead to another server by then, and
+/// not every server can tell that it was replaced.
+const LIFETIME_DEFAULT: Duration = Duration::from_secs(60);
 /// The pause before an unreachable system is tried again. Until then changes fail at once, because changes
 /// that wait for a system that hangs would hold up the others.
 const DOWN_PAUSE: Duration = Duration::from_secs(1);
@@ -277,9 +280,10 @@ impl Pool {
     }
 
     fn is_usable(&self, idle: &Idle) -> bool {
-        let lifetime = Duration::from_secs(self.system.lifetime_s);
-        let is_young = self.system.lifetime_s == 0 || idle.opened.elapsed() < lifetime;
-        is_young && idle.used.elapsed() < IDLE_MAX && idle.session.is_open()
+        let lifetime = Some(Duration::from_secs(self.system.lifetime_s)).filter(|given| !given.is_zero());
+        idle.opened.elapsed() < lifetime.unwrap_or(LIFETIME_DEFAULT)
+            && idle.used.elapsed() < IDLE_MAX
+            && idle.session.is_open()
     }
 
     async fn connect(&self) -> Result<Idle, LoginError> {

@@ -71,7 +71,7 @@ pub struct OtherDetails;
 impl FieldGroup for OtherDetails {
     const FIELDS: &'static [Field] = &[
         integer("max_open_connections", "Connections at a time, up to 100. Default: 4."),
-        duration("max_connection_lifetime", "How long one connection is reused. Default: no limit."),
+        duration("max_connection_lifetime", "How long one connection is reused. Default: a minute."),
         boolean("disable_escaping", "Put username and password into the URL without percent-encoding."),
         text("tls_ca", "Not for Redis: authorities of the server's certificate, in PEM."),
         text("tls_certificate", "PostgreSQL: the client's certificate, in PEM."),
