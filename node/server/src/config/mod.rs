@@ -213,8 +213,11 @@ impl Config {
 
         let mut settings = args.settings.or(declared.take_settings());
         // A variable that is left over from development must not give a real cluster a known root token.
-        if settings.dev_cluster == Some(true) {
-            settings.dev_root_token = variables.0("CONCLAVE_DEV_ROOT_TOKEN");
+        settings.dev_root_token = variables.0("CONCLAVE_DEV_ROOT_TOKEN");
+        if settings.dev_root_token.is_some() && settings.dev_cluster != Some(true) {
+            return Err(fault(
+                "CONCLAVE_DEV_ROOT_TOKEN is set, and a server takes no fixed root token: unset it, or use 'conclave dev -root-token'",
+            ));
         }
         if let Some(tls) = dev {
             variables.apply_dev(&args.dev, tls, &mut settings, &mut declared)?;

@@ -129,17 +129,17 @@ mod tests {
     use crate::config::sockaddr::Network;
     use crate::config::{Config, ServerArgs};
 
-    fn fixed_root_token(flags: &[&str]) -> Option<String> {
+    fn fixed_root_token(flags: &[&str]) -> Result<Option<String>, String> {
         let args = ServerArgs::try_parse_from(["server", "--data-dir", "/d"].iter().chain(flags)).unwrap();
         let variable = |name: &str| (name == "CONCLAVE_DEV_ROOT_TOKEN").then(|| "t".to_owned());
         let config =
             Config::load_in(args, None, &mut || Ok("/t".into()), Variables(&variable), Network::EXAMPLE);
-        config.unwrap().dev_root_token.map(|token| token.expose().clone())
+        Ok(config.map_err(|error| error.to_string())?.dev_root_token.map(|token| token.expose().clone()))
     }
 
     #[test]
     fn only_a_development_cluster_takes_its_root_token_from_the_environment() {
-        assert_eq!(fixed_root_token(&[]), None);
-        assert_eq!(fixed_root_token(&["--dev-cluster=true"]).as_deref(), Some("t"));
+        assert!(fixed_root_token(&[]).unwrap_err().contains("unset it"));
+        assert_eq!(fixed_root_token(&["--dev-cluster=true"]).unwrap().as_deref(), Some("t"));
     }
 }
