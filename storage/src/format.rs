@@ -10,6 +10,7 @@
 //! | 8 | the same, with the history of objects, the makers of credentials, and replaced root keys |
 //! | 9 | the same, with pinned keys of nodes, and the makers and withdrawals of grants |
 //! | 10 | the same, with the identities of shares, and the authors of copied values |
+//! | 11 | the same, with tokens that have a ceiling or their maker's denials |
 //!
 //! A release reads every format since 3. The server raises an older directory to [`OLDEST_LIVE`] when it opens it, and
 //! to a newer format once all members read that. From then on earlier releases refuse the directory, because it may
@@ -24,7 +25,7 @@ use crate::error::StorageError;
 use crate::files;
 
 /// The formats that this release reads. A new format requires a migration.
-pub const READ: RangeInclusive<u32> = 3..=10;
+pub const READ: RangeInclusive<u32> = 3..=11;
 /// The oldest format that a running node has: that of the previous release, so that a rolling upgrade can be undone.
 pub const OLDEST_LIVE: u32 = 10;
 pub(crate) const FILE: &str = "FORMAT";

@@ -132,6 +132,9 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         }
         Bug::DataNotCompared | Bug::LostWritesDeleted => vec![Way::Drill("restores")],
         Bug::LostKeysUnnoticed => vec![test("compat", "no_accepted_change_harms_a_service")],
+        Bug::DenialShed | Bug::CeilingIgnored | Bug::AccountOutlived => {
+            vec![test("compat", "random_holders_keep_their_denials_and_limits_and_end_with_their_accounts")]
+        }
         Bug::MemoryLeaked => vec![Way::Soak],
         Bug::ObjectsUnprotected => vec![OBJECTS],
         Bug::CrlUnguarded

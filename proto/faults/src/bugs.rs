@@ -418,6 +418,15 @@ bugs! {
     InviterNotRechecked "inviter-not-rechecked" on Cluster
         needs "an invitation whose maker has lost the right to it"
         breaks "An invitation is accepted without a look at its maker's present rights.";
+    DenialShed "denial-shed" on Cluster
+        needs "a holder of a deny who creates a token without it"
+        breaks "A new token inherits none of its maker's denials.";
+    CeilingIgnored "ceiling-ignored" on Cluster
+        needs "a member or administrator who creates a token with named policies"
+        breaks "A token with named policies also has those of its entity.";
+    AccountOutlived "account-outlived" on Cluster
+        needs "a user or role that is deleted and created again"
+        breaks "The tokens of a deleted user or role work for a namesake.";
     MaintainerUnlimited "maintainer-unlimited" on Cluster
         needs "a maintainer who loosens a setting of their project"
         breaks "A maintainer may do in a project what only administrators may.";

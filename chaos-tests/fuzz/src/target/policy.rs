@@ -51,7 +51,7 @@ pub fn rules(input: &[u8]) {
 
     let policy = Arc::new(policy);
     for subject in [&Subject::default(), &SUBJECT] {
-        let named = Named { name: "fuzz".into(), policy: Arc::clone(&policy), expires_ms: None };
+        let named = Named::new("fuzz", Arc::clone(&policy));
         let acl = Acl::compile(&[named], subject, NOW_MS).expect("one policy is within bounds");
         assert!(!acl.is_root(), "a text makes a root");
         acl.resultant();

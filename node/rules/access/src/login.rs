@@ -13,9 +13,13 @@ use ipnet::IpNet;
 use crate::identity::{self, LoggedIn, LoginAlias, ResolvedEntity};
 use crate::params::{ConfiguredTokenKind, TokenParams, common, is_within};
 use crate::policy::name;
-use crate::token::{AuditDetails, AuthBlock, LoginOrigin, TokenEntry, TokenKind, check_rules, mount_root};
+use crate::token::{
+    AuditDetails, AuthBlock, LoginOrigin, Method, TokenEntry, TokenKind, account, check_rules, mount_root,
+};
 
 const MS_PER_S: u64 = 1_000;
+/// How long an account in another system is trusted without asking that system again, unless a setting says otherwise.
+const UNCHECKED_S_MAX: u64 = 24 * 3_600;
 
 /// What a method has verified about a caller.
 pub struct Accepted<'a> {
@@ -91,7 +95,7 @@ pub fn plan_login(
 
     let policies = policies_of(params)?;
     let mut warnings = Vec::new();
-    let Lifetimes { ttl_ms, max_ttl_ms, period_ms } = lifetimes(params, mount, &mut warnings);
+    let Lifetimes { ttl_ms, max_ttl_ms, period_ms, .. } = lifetimes(params, mount, &mut warnings);
     let kind = token_kind(mount, params.kind);
     if kind == TokenKind::Batch {
         params.check_batch()?;
@@ -108,6 +112,7 @@ pub fn plan_login(
         display_name: display_name(mount, accepted.display_name),
         meta: accepted.meta,
         bound_cidrs,
+        generation: account::generation(ctx.view, ctx.barrier, mount.uuid(), &accepted.origin.subject)?,
         login: Some(accepted.origin),
         parent: Some(mount_root::hash(ctx.barrier, mount.token_root_id())),
         ..TokenEntry::new(String::new(), policies, accepted.path, ctx.now_ms)
@@ -206,16 +211,34 @@ pub(crate) struct Lifetimes {
     pub max_ttl_ms: u64,
     /// The renewal period; 0: the token is not periodic.
     pub period_ms: u64,
+    /// The most that one renewal gives.
+    pub increment_max_ms: u64,
 }
 
 /// Computes a token's lifetimes from the settings of its user or role, within the limits of the mount.
 pub(crate) fn lifetimes(params: &TokenParams, mount: &Mount, warnings: &mut Vec<String>) -> Lifetimes {
     let mount_max_s = mount.effective_max_lease_s();
-    let max_ttl_s = if params.max_ttl_s == 0 { mount_max_s } else { params.max_ttl_s.min(mount_max_s) };
+    let mut max_ttl_s = at_most(mount_max_s, params.max_ttl_s);
+    let ttl_s = initial_ttl_s(params, mount, warnings);
+
+    // An account in another system must be vouched for again within a day: by a renewal if that asks the system, and
+    // otherwise by a new login.
+    let mut increment_max_ms = u64::MAX;
+    if mount.record.has_short_lifetimes && params.max_ttl_s == 0 && !mount.has_max_lease() {
+        let unchecked_s = ttl_s.max(UNCHECKED_S_MAX);
+        match Method::of(mount) {
+            Some(method) if method.maps_groups() => increment_max_ms = unchecked_s * MS_PER_S,
+            Some(method) if method.is_vouched_once() => {
+                max_ttl_s = max_ttl_s.min(unchecked_s.max(params.explicit_max_ttl_s));
+            }
+            _ => {}
+        }
+    }
     Lifetimes {
-        ttl_ms: initial_ttl_s(params, mount, warnings) * MS_PER_S,
+        ttl_ms: ttl_s * MS_PER_S,
         max_ttl_ms: max_ttl_s * MS_PER_S,
         period_ms: period_s(params, mount) * MS_PER_S,
+        increment_max_ms,
     }
 }
 

@@ -228,22 +228,17 @@ impl LoginMethods {
         Ok(([unchanged].into_iter().chain(checked).collect(), Some(params)))
     }
 
-    /// Whether the user or role that a token logged in with now gives other policies, or would refuse the
-    /// login. Returns false if that cannot be determined.
+    /// Whether the user or role that a token logged in with would now refuse the login. Returns false if that cannot be determined.
     pub fn is_outdated(self, ctx: &Context<'_>, entry: &TokenEntry) -> bool {
         let Some(origin) = &entry.login else { return false };
-        // Where policies depend on another system's groups, only a new login could tell.
+        // Where another system keeps the users, only a new login could tell.
         let Some(method) = self.of_kind(origin.method).filter(|method| method.group_folder().is_none())
         else {
             return false;
         };
 
-        let terms = method.renewal_terms(ctx, origin, entry);
-        match terms.and_then(|terms| crate::login::policies_of(&terms.params)) {
-            Ok(policies) => policies != entry.policies,
-            // The token itself is valid, so a role that cannot be read must not make its lookup fail.
-            Err(error) => matches!(error, Error::Invalid(_)),
-        }
+        // The token itself is valid, so a role that cannot be read must not make its lookup fail.
+        matches!(method.renewal_terms(ctx, origin, entry), Err(Error::Invalid(_)))
     }
 }
 

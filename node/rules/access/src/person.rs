@@ -35,6 +35,10 @@ fn user_params(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Option<To
     Ok(stored::load::<User>(ctx.view, ctx.barrier, &key, 0)?.map(|found| found.value.params))
 }
 
+pub(crate) fn has_user(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<bool, Error> {
+    Ok(user_params(ctx, mount, name)?.is_some())
+}
+
 /// Returns everybody whom `typed` may mean. It can be the ID or name of an entity, a login name, or
 /// `MOUNT/NAME`. The key of each match is an unambiguous name for that person.
 pub fn matches<'a>(
@@ -55,8 +59,7 @@ pub fn matches<'a>(
         let has_users = Method::of(mount) == Some(Method::Userpass);
         if let Some(found) = identity::entity_by_alias(ctx, mount.accessor(), login)? {
             all.extend([known(found.value)]);
-        } else if (has_users && user_params(ctx, mount, login)?.is_some()) || (!has_users && below.is_some())
-        {
+        } else if (has_users && has_user(ctx, mount, login)?) || (!has_users && below.is_some()) {
             let login = if has_users { login.to_ascii_lowercase() } else { login.to_owned() };
             all.insert(format!("{}{login}", mount.own_path()), Match::Login(mount, login));
         }

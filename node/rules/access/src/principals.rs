@@ -12,7 +12,7 @@ use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::object::Source;
 use conclave_kernel::reference::Reference;
 use conclave_kernel::restore::Merge;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, stored};
+use conclave_kernel::{Context, Error, Harm, HarmKind, Mount, MountTable, Operation, Plan, stored};
 use conclave_proto::log::{Txn, Write};
 use serde::Serialize;
 
@@ -35,21 +35,7 @@ const WARNINGS_MAX: usize = 10;
 /// Names, each with the ID of its holder. The ID is empty for users and roles, which cannot be renamed.
 type HeldNames = BTreeSet<(Name, String)>;
 
-fn subject_kind(method: Method) -> Kind {
-    match method {
-        Method::AppRole => Kind::AppRole,
-        Method::Cert => Kind::CertRole,
-        Method::Userpass => Kind::UserpassUser,
-        Method::Aws => Kind::AwsRole,
-        Method::Jwt | Method::Oidc => Kind::JwtRole,
-        Method::Kubernetes => Kind::KubernetesRole,
-        Method::Gcp => Kind::GcpRole,
-        Method::Azure => Kind::AzureRole,
-        Method::Ldap | Method::Github => Kind::MappedUser,
-    }
-}
-
-/// Adds to `txn` the records of the names that it releases or takes. Returns warnings for the caller, whose
+/// Adds to `txn` the records of the names that it releases or takes. Adds harms and warnings to the reply for the caller, whose
 /// rights are `acl`.
 ///
 /// If `is_undo`, the users and roles that `txn` creates are deleted ones that come back, not new holders.
@@ -57,14 +43,17 @@ pub fn follow(
     ctx: &mut Context<'_>,
     acl: &Acl,
     mounts: &MountTable,
-    txn: &mut Txn,
+    Plan { txn, reply }: &mut Plan,
     is_undo: bool,
-) -> Result<Vec<String>, Error> {
+) -> Result<(), Error> {
     let touches = |kind: Kind| txn.writes.iter().any(|write| kind.matches(&write.key));
     let may_move_regions = touches(Kind::Mounts) || touches(Kind::CloudApis);
     let may_rename = may_move_regions || touches(Kind::EntityName);
-    if !may_rename && !touches(Kind::TokenRole) && !Method::ALL.map(subject_kind).into_iter().any(touches) {
-        return Ok(Vec::new());
+    if !may_rename
+        && !touches(Kind::TokenRole)
+        && !Method::ALL.map(Method::subject_kind).into_iter().any(touches)
+    {
+        return Ok(());
     }
 
     // Compare the names that are held before and after the transaction.
@@ -86,8 +75,7 @@ pub fn follow(
         }
     }
 
-    // Warn about statements that match something now, but will not after the transaction.
-    let mut warnings = Vec::new();
+    // Report the statements that match something now, but will not after the transaction.
     let regions_differ = may_move_regions && Some(regions(&later)?) != regions_before;
     if is_renamed || regions_differ {
         let matched = statement_matches(&later)?;
@@ -98,15 +86,18 @@ pub fn follow(
         let lost = statement_matches(ctx)?
             .into_iter()
             .filter(|found| !matched.contains(found) && !is_disabled(&found.target));
-        warnings = unmatched_warnings(acl, mounts, lost);
+        let (allowing, denying): (Vec<_>, Vec<_>) = lost.partition(|found| found.allows);
+        reply.warnings.extend(unmatched_texts(acl, mounts, allowing.into_iter()));
+        let lifted = unmatched_texts(acl, mounts, denying.into_iter()).into_iter();
+        reply.harms.extend(lifted.map(|text| Harm::new(HarmKind::LiftedSafeguard, text)));
     }
 
     // Only resource policies are bound to generations.
     if !binding::is_in_use(mounts) {
-        return Ok(warnings);
+        return Ok(());
     }
     if regions_differ {
-        warnings.push(
+        reply.warnings.push(
             "The ARNs of secrets change, so a resource policy that allows by a full ARN may no longer match: \
              'conclave doctor' lists such policies"
                 .to_owned(),
@@ -114,8 +105,8 @@ pub fn follow(
     }
 
     let taken = after.difference(&before).filter(|(_, holder)| !is_undo || !holder.is_empty());
-    warnings.extend(put_generations(ctx, txn, &released, taken)?);
-    Ok(warnings)
+    reply.warnings.extend(put_generations(ctx, txn, &released, taken)?);
+    Ok(())
 }
 
 /// Begins new generations for the names of a new user and their entity, so that no earlier resource policy
@@ -225,7 +216,7 @@ fn held_names(ctx: &Context<'_>, writes: &[Write]) -> Result<HeldNames, Error> {
             held.extend(path()?.map(|name| (Name::TokenRole(name), String::new())));
         } else if Kind::MappedUser.matches(&write.key) {
             // An LDAP or GitHub user exists in another system, so deleting this record does not release their name.
-        } else if Method::ALL.into_iter().any(|method| subject_kind(method).matches(&write.key)) {
+        } else if Method::ALL.into_iter().any(|method| method.subject_kind().matches(&write.key)) {
             held.extend(path()?.map(|name| (Name::Subject(name), String::new())));
         }
     }
@@ -254,8 +245,6 @@ fn regions(ctx: &Context<'_>) -> Result<(String, BTreeMap<String, String>), Erro
 /// A statement of a caller's policy, and one thing that it matches.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Match {
-    /// Whether the statement allows. This is the first field, so that denials are sorted first and named first
-    /// in warnings.
     allows: bool,
     policy: String,
     statement: usize,
@@ -293,7 +282,7 @@ fn statement_matches(ctx: &Context<'_>) -> Result<BTreeSet<Match>, Error> {
 }
 
 /// Describes the matches that are lost. A caller who may not list policies gets only their number.
-fn unmatched_warnings(acl: &Acl, mounts: &MountTable, mut lost: impl Iterator<Item = Match>) -> Vec<String> {
+fn unmatched_texts(acl: &Acl, mounts: &MountTable, mut lost: impl Iterator<Item = Match>) -> Vec<String> {
     let may_list = acl.could(&Right::new(Operation::List, "sys/policies/acl/"));
     let warning = |Match { allows, policy, statement, target }| {
         let effect = if allows { "Allow" } else { "Deny" };
@@ -415,7 +404,7 @@ fn exists(
             || moved.as_deref() == Some(mount.uuid())
             || (mount.own_path() == path && is_meant(&mount_name)?);
         if is_its_mount
-            && (is_stored(ctx.barrier.key(subject_kind(method), [mount.uuid(), subject.as_str()]))?
+            && (is_stored(ctx.barrier.key(method.subject_kind(), [mount.uuid(), subject.as_str()]))?
                 || (method.maps_groups() && !path.is_empty()))
             && is_meant(&Name::Subject(format!("{}/{subject}", mount.uuid())))?
         {

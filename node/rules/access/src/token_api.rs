@@ -85,6 +85,9 @@ pub fn create_by_role(
 const UNASKED_ROOT: &str = "The new token would be a root token, since it inherits your policies. Name its own with -policy, \
     or give -policy=root";
 
+const ENDS_WITH_LOGIN: &str = "The new token would end with your login, earlier than you ask. Add -orphan for a token that \
+    outlasts it, or ask for a shorter -ttl";
+
 /// Creates a token, and responds with it.
 fn issue(
     ctx: &mut Context<'_>,
@@ -97,6 +100,8 @@ fn issue(
     let Caller { identified, path, mounts, .. } = *caller;
     let maker = Creator { caller: identified, may_sudo, path, role, mount: mounts.token_mount() };
     let names_policies = !creation.policies.is_empty();
+    let login = identified.login.as_ref().filter(|login| login.is_persons_login());
+    let outlasts_login = login.is_some_and(|login| creation.asks_to_outlast(login.ttl_ms));
     let created = plan_create(ctx, creation, maker)?;
 
     let mut warnings = created.warnings;
@@ -111,7 +116,11 @@ fn issue(
     let token = created.token.expose();
     let auth =
         AuthBlock::new(entry, token, entry.parent.is_none(), created.lasts_ms, &created.identity_policies);
-    let mut reply = Reply { warnings, ..Reply::empty(200) };
+    let mut reply =
+        Reply { warnings, needs_newest_format: entry.limits.narrow_rights(), ..Reply::empty(200) };
+    if outlasts_login && entry.parent.is_some() {
+        reply.strict_harms.push(Harm::new(HarmKind::BrokenCredentials, ENDS_WITH_LOGIN));
+    }
     if !names_policies && entry.policies.iter().any(|policy| policy == name::ROOT) {
         reply.strict_harms.push(Harm::new(HarmKind::DroppedRestriction, UNASKED_ROOT));
     }
@@ -154,8 +163,8 @@ pub fn list_accessors(ctx: &Context<'_>) -> Result<Reply<Keys>, Error> {
 /// Looks up the caller's own token. Identifying the caller has read all that is needed, except for the role
 /// of its login.
 pub fn lookup_self(ctx: &Context<'_>, caller: &Caller<'_>) -> Reply<TokenLookup> {
-    let Identified { entry, resolved, expires_at_ms, .. } = caller.identified;
-    let policies = resolved.as_ref().map_or(&[][..], |resolved| &resolved.policies);
+    let Identified { entry, expires_at_ms, .. } = caller.identified;
+    let policies = caller.identified.identity_policies();
     let is_orphan = caller.identified.is_orphan();
     let mut data = LookupData::of(entry, caller.token, is_orphan, *expires_at_ms, ctx.now_ms, policies);
     data.outdated = caller.methods.is_outdated(ctx, entry);
@@ -171,7 +180,7 @@ fn lookup_reply(ctx: &Context<'_>, found: &StoredToken, id: &str) -> Result<Repl
 
 /// The policies that the token has from its entity.
 fn identity_policies(ctx: &Context<'_>, found: &StoredToken) -> Result<Vec<String>, Error> {
-    if found.entry.entity_id.is_empty() {
+    if found.entry.entity_id.is_empty() || found.entry.limits.has_ceiling() {
         return Ok(Vec::new());
     }
     let resolved = ResolvedEntity::load(ctx.view, ctx.barrier, &found.entry.entity_id)?;
@@ -239,6 +248,7 @@ fn renew_found(
         if increment_ms == 0 {
             increment_ms = lifetimes.ttl_ms;
         }
+        increment_ms = increment_ms.min(lifetimes.increment_max_ms);
     }
 
     // A token that renews itself spends one use. It is counted here, since `plan_use` skips a token that the

@@ -23,7 +23,7 @@ use crate::token::live::ACCESS_KEY_PATH;
 use crate::token::root::ROOT_PATH;
 use crate::token::{
     self, Identified, Imported, LoginOrigin, StoredToken, TOKEN_BYTES_MAX, TOKEN_CHARACTERS, TokenEntry,
-    TokenKind, clear, create, imported, mount_root, replaced, store,
+    TokenKind, account, clear, create, imported, mount_root, replaced, store,
 };
 use crate::wrapping;
 
@@ -171,7 +171,7 @@ impl TokenImport<'_> {
         Ok(())
     }
 
-    /// Ties the token to its login mount or its parent. Returns false if that parent was revoked here.
+    /// Ties the token to its login mount or its parent. Returns false if that parent was revoked here, or its user or role is gone.
     fn attach(
         self,
         ctx: &Context<'_>,
@@ -198,6 +198,9 @@ impl TokenImport<'_> {
             };
             method.adopt_token(ctx, &login.internal_data, &mut origin, entry)?;
             entry.login = Some(origin);
+            if account::has_ended(ctx.view, ctx.barrier, entry)? {
+                return Ok(false);
+            }
             entry.parent = Some(mount_root::hash(ctx.barrier, mount.token_root_id()));
             txn.append(mount.guarded_txn(ctx));
         } else if !given.parent.is_empty() {
@@ -329,7 +332,7 @@ fn update(
 ) -> Result<bool, Error> {
     let (uses_before, contents_before) = item.mark.split_once(' ').unwrap_or_default();
     let hash = here.hash.as_str();
-    let mut entry = (*here.entry).clone();
+    let mut entry = TokenEntry::clone(&here.recorded);
     let mut expires_ms = here.expires_at_ms;
 
     // The names of the policies can change between imports: for a token from a namespace, a name depends on

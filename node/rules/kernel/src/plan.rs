@@ -252,6 +252,9 @@ pub struct Reply<T = Undeclared> {
     pub consent: Consent,
     /// Whether the plan writes a version with references, which the guard must expand even if nothing else needs the secret.
     pub writes_references: bool,
+    /// Whether a node of the previous release would misread what the plan issues. The server then refuses the plan until
+    /// all members are upgraded.
+    pub needs_newest_format: bool,
     /// The lease that the envelope reports.
     pub lease: ReplyLease,
     /// Remaining time of the timed access that allowed this read, if the read depended on one.
@@ -299,6 +302,7 @@ impl<T> Reply<T> {
             trial: None,
             consent: Consent::None,
             writes_references: false,
+            needs_newest_format: false,
             lease: ReplyLease::default(),
             access_ttl_ms: None,
             renamed_paths: Vec::new(),
@@ -332,6 +336,7 @@ impl<T> Reply<T> {
             trial: self.trial,
             consent: self.consent,
             writes_references: self.writes_references,
+            needs_newest_format: self.needs_newest_format,
             lease: self.lease,
             access_ttl_ms: self.access_ttl_ms,
             renamed_paths: self.renamed_paths,

@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 
 use conclave_access::method::subject;
-use conclave_access::token::LoginOrigin;
+use conclave_access::token::{LoginOrigin, Method, clear};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, paging, stored};
@@ -120,14 +120,28 @@ pub(crate) fn put<T: Named>(
 }
 
 /// Deletes the record. It is no error if there is none.
-pub(crate) fn delete<T: Named>(ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
+pub(crate) fn delete<T: Named>(ctx: &mut Context<'_>, mount: &Mount, name: &str) -> Result<Plan, Error> {
     let Some(found) = load::<T>(ctx, mount.uuid(), name)? else { return Ok(Reply::no_content().into()) };
 
+    Ok(Plan { txn: remove::<T>(ctx, mount, name, found.revision)?, reply: Reply::no_content() })
+}
+
+/// Returns a transaction that deletes the record, and requires that it is still at `revision`. The tokens of a user or role
+/// end with it.
+pub(crate) fn remove<T: Named>(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    name: &str,
+    revision: u64,
+) -> Result<Txn, Error> {
     let mut txn = mount.guarded_txn(ctx);
     let key = key::<T>(ctx, mount.uuid(), name);
-    txn.require(key.clone(), found.revision);
+    txn.require(key.clone(), revision);
     txn.delete(key);
-    Ok(Plan { txn, reply: Reply::no_content() })
+    if Method::of(mount).is_some_and(|method| !method.maps_groups() && method.subject_kind() == T::KIND) {
+        clear::end_account(ctx, &mut txn, mount, name)?;
+    }
+    Ok(txn)
 }
 
 /// Lists the names of a mount's users or roles, or the requested page of them.

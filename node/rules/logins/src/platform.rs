@@ -80,7 +80,7 @@ pub fn verify(
         |anew| Library { anew, ..library }.keys(keys_url).map_err(|cause| fetch_error(keys_url, cause));
     let (algorithm, claims) = verify_by(token, keys)?.map_err(|cause| match cause {
         Unverified::Malformed(message) => Error::invalid(message),
-        Unverified::UnknownKey | Unverified::Signature => {
+        Unverified::Signature => {
             Error::invalid(format!("the token is not signed by any of the keys at {keys_url}"))
         }
     })?;

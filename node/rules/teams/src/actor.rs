@@ -27,8 +27,7 @@ impl<'a> Actor<'a> {
 
     /// Returns the policies of the caller's token, entity and groups.
     pub fn policies(&self) -> impl Iterator<Item = &'a str> + use<'a> {
-        let of_entity = self.caller.resolved.iter().flat_map(|resolved| &resolved.policies);
-        self.caller.entry.policies.iter().chain(of_entity).map(String::as_str)
+        self.caller.entry.policies.iter().chain(self.caller.identity_policies()).map(String::as_str)
     }
 
     /// Whether the caller may write policies, and so can obtain every other right.

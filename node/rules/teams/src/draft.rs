@@ -34,8 +34,6 @@ pub struct Draft<'a> {
     author: Requester<'a>,
     /// Whether deletion protection is ignored. Set for revocations, which nothing may hold up.
     pub(crate) ignores_protection: bool,
-    /// Whether new rules of generated policies may override a `deny`. Only an administrator may cause that.
-    pub(crate) may_lift_denials: bool,
     /// Warnings that are added to the response.
     pub warnings: Vec<String>,
     /// The harms of the steps so far.
@@ -49,17 +47,13 @@ impl<'a> Draft<'a> {
             types,
             author,
             ignores_protection: false,
-            may_lift_denials: true,
             warnings: Vec::new(),
             harms: Vec::new(),
         }
     }
 
     pub fn of(actor: &Actor<'a>) -> Self {
-        Self {
-            may_lift_denials: actor.is_administrator(),
-            ..Self::new(actor.types, actor.caller.requester(""))
-        }
+        Self::new(actor.types, actor.caller.requester(""))
     }
 
     /// Reads the state as it will be after the steps so far.

@@ -61,7 +61,7 @@ pub fn rename(
     // The names are equal if the rename is already committed. Then only leftover contents are moved.
     if old != new {
         settings::check_unclaimed(ctx, mount, &new)?;
-        project::put_renamed(ctx, &mut draft, &project)?;
+        project::put(ctx, &mut draft, &project)?;
         draft.step(ctx, &project.path(), |ctx, mounts, txn| {
             moved::plan_safeguards(ctx, txn, mounts, &before, &project)
         })?;
@@ -130,7 +130,7 @@ fn move_contents(
 ) -> Result<(), Error> {
     for mut other in draft.read(ctx, |ctx| Project::all(ctx))? {
         if moved::follow_shares(mounts, &mut other) {
-            project::put_renamed(ctx, draft, &other)?;
+            project::put(ctx, draft, &other)?;
         }
     }
 

@@ -1,6 +1,7 @@
 //! Which storage formats all members can read: during an upgrade, nothing is written that one of them does not know.
 //!
-//! A request that needs a newer format than [`format::OLDEST_LIVE`] calls [`Cluster::require_format`]. So a format
+//! A request that needs a newer format than [`format::OLDEST_LIVE`] says so in its reply, and
+//! [`Cluster::require_newest_format`] is called before it is committed. So a format
 //! can refuse a request, but never changes what the request does: the rules cannot see it.
 
 use std::path::{Path, PathBuf};
@@ -82,10 +83,14 @@ impl Cluster {
         self.format.get() >= since || self.inquire_format().await >= since
     }
 
-    /// Fails unless all members support the format `since`. Requests call this before they store anything
-    /// that needs that format.
-    pub async fn require_format(&self, since: u32) -> Result<(), Failure> {
-        if self.all_support_format(since).await {
+    /// Whether all members are known to support the newest format.
+    pub fn has_newest_format(&self) -> bool {
+        self.format.get() == NEWEST
+    }
+
+    /// Fails unless all members support the newest format.
+    pub async fn require_newest_format(&self) -> Result<(), Failure> {
+        if self.all_support_format(NEWEST).await {
             return Ok(());
         }
         Err(Failure::invalid(
@@ -112,7 +117,7 @@ impl Cluster {
     /// Whether the member with this `status` has not yet learnt that all members read the newest format. If
     /// the members that know this were lost, it could never learn it.
     pub fn lags_in_format(&self, status: &StatusResponse) -> bool {
-        self.format.get() == NEWEST && status.adopted_format < NEWEST
+        self.has_newest_format() && status.adopted_format < NEWEST
     }
 
     /// Asks the members, and returns the newest format that all of them read. Marks the data directory with

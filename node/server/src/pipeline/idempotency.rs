@@ -218,6 +218,7 @@ fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         strict_harms: _,
         trial: _,
         writes_references: _,
+        needs_newest_format: _,
         known_fields: _,
         granted: _,
         access_ttl_ms: _,

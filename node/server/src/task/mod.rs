@@ -4,6 +4,7 @@
 //! Each task is a loop of its own that survives every error and tries again. Most note their errors in their
 //! [`Job`]. None holds state that matters: all of it can be lost with the process.
 
+mod accounts;
 pub(crate) mod activity;
 mod alerts;
 mod audit;
@@ -177,6 +178,7 @@ fn start_member_tasks(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
     tasks.spawn(leaders("autopilot"), |job| autopilot::run(job, cluster()));
     tasks.spawn(leaders("deleting expired records"), |job| leader::run(job, cluster()));
     tasks.spawn(leaders("storing the mounts' defaults"), |job| mount_defaults::run(job, node(), cluster()));
+    tasks.spawn(leaders("ending the tokens of deleted accounts"), |job| accounts::run(job, cluster()));
     tasks.spawn(leaders("updating the ConfigMap"), |job| initialize::keep_mark(job, node(), cluster()));
     if !config.is_rehearsal {
         tasks.spawn(leaders("what falls due"), |job| due::run(job, service(), cluster()));

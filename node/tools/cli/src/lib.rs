@@ -27,6 +27,7 @@ mod output;
 mod preview;
 mod properties;
 mod question;
+mod renewal;
 mod scan;
 mod session;
 mod terminal;

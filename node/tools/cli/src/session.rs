@@ -14,6 +14,7 @@ use conclave_toolkit::project_file::{self, Cluster, Nearest};
 use conclave_toolkit::token_file;
 
 use crate::output::Format;
+use crate::renewal;
 use crate::{input, trust};
 
 /// Variables for the output format, in order of precedence.
@@ -144,6 +145,14 @@ pub struct Session {
     request_token: OnceLock<Option<Secret<String>>>,
 }
 
+/// Runs `work` on a thread with a runtime of its own. Clients are made synchronously within the command's runtime, which
+/// cannot be entered twice.
+fn on_own_runtime<T: Send>(work: impl AsyncFnOnce() -> Result<T, Failure> + Send) -> Result<T, Failure> {
+    let run = move || crate::runtime()?.block_on(work());
+    std::thread::scope(|scope| scope.spawn(run).join())
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 impl Session {
     /// Completes the flags from the environment variables. `can_be_wrapped` says whether the command can
     /// print a wrapping token. Other commands ignore the variable for wrapping, but not the flag.
@@ -233,19 +242,37 @@ impl Session {
                 eprintln!("Warning: {CREDENTIAL_UNUSED}");
                 Some(token)
             }
-            (Some(token), _) => Some(token),
+            (Some(token), _) => {
+                self.renew_if_due(&token)?;
+                Some(token)
+            }
             (None, credential) => credential?.map(|credential| self.log_in(&credential)).transpose()?,
         };
         Ok(self.request_token.get_or_init(|| token).clone())
     }
 
-    /// Logs in as a service. Clients are made synchronously within the command's runtime, which cannot be
-    /// entered twice, so the login runs on a thread with a runtime of its own.
+    /// Renews `token`, if it is the stored one and that is due.
+    fn renew_if_due(&self, token: &Secret<String>) -> Result<(), Failure> {
+        if !Self::has_token_in_environment()?
+            && let Some(path) = self.token_path()?
+            && let Some(lifetime_s) = renewal::due(&path)
+        {
+            let unwrapped = Self::new(Global { wrap_ttl: None, ..self.global.clone() }, false)?;
+            let environment = self
+                .with_project_cluster(Environment { token: Some(token.clone()), ..Environment::read()? })?;
+            let client = self.build(unwrapped.builder()?, environment)?;
+            on_own_runtime(async || {
+                renewal::renew(&client, &path, lifetime_s).await;
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Logs in as a service.
     fn log_in(&self, credential: &Credential) -> Result<Secret<String>, Failure> {
         let client = self.client_with(None)?;
-        let log_in = move || crate::runtime()?.block_on(credential.log_in(&client));
-        let outcome = std::thread::scope(|scope| scope.spawn(log_in).join());
-        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map_err(|failure| {
+        on_own_runtime(async || credential.log_in(&client).await).map_err(|failure| {
             failure.with_hint("This was the login with the service's credential in the environment")
         })
     }
@@ -267,11 +294,12 @@ impl Session {
         }
     }
 
-    pub fn store_token(&self, token: &str) -> Result<(), Failure> {
-        match self.token_path()? {
-            Some(path) => token_file::store_at(&path, token),
-            None => token_file::store(token),
-        }
+    /// Stores a token for later commands, which renew it if it has a [`renewal::lifetime_s`].
+    pub fn store_token(&self, token: &str, lifetime_s: Option<u64>) -> Result<(), Failure> {
+        let Some(path) = self.token_path()? else { return token_file::store(token) };
+        token_file::store_at(&path, token)?;
+        renewal::note(&path, lifetime_s);
+        Ok(())
     }
 
     /// Returns the settings of the project files that apply to the current folder. The files are read once,

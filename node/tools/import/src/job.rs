@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use conclave_api::review::AccessDifferences;
 use conclave_client::{Client, ErrorKind, Request};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
@@ -31,6 +32,7 @@ use crate::{
 /// How much earlier than its timestamp a snapshot may have been taken. The timestamp is the time of packing,
 /// which comes after the last change, and is rounded.
 const SNAPSHOT_LAG_MS: i64 = 5_000;
+const DIFFERENCES: &str = "sys/access/differences";
 
 #[derive(Response)]
 struct SealStatus {
@@ -221,5 +223,30 @@ async fn import_all(importer: &mut Importer) -> Result<(), Failure> {
     }
 
     tokens::import(importer).await?;
+    note_differences(importer).await?;
     engine_items::note_hold(importer).await
+}
+
+/// Notes who is denied what the source allows them, and which tokens have more than their own policies. Only the target
+/// can tell, so a dry run cannot.
+async fn note_differences(importer: &mut Importer) -> Result<(), Failure> {
+    if importer.is_dry_run || importer.refusals.is_some() {
+        return Ok(());
+    }
+    let found: AccessDifferences = match importer.to.send(Request::get(DIFFERENCES)).await {
+        Ok(answer) => lenient(answer.data()),
+        // The token may have the rights to import a few secrets, and no others.
+        Err(error) if error.is_denied() => return Ok(()),
+        Err(error) => return Err(error.into()),
+    };
+
+    for line in found.lost_access {
+        importer.note(format!("{DIFFERENCES}: {line}, which Vault and OpenBao let another rule override"));
+    }
+    for line in found.wider_tokens {
+        importer.note(format!(
+            "{DIFFERENCES}: {line}, as it had there. Create it again to make its policies a ceiling"
+        ));
+    }
+    Ok(())
 }

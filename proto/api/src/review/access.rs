@@ -200,3 +200,16 @@ pub struct RightsChange {
     pub loses: Vec<String>,
     pub conditions_change: bool,
 }
+
+/// Where access differs from what Vault, OpenBao or an earlier release gave, or from what a token's policies suggest.
+#[derive(Default, Response)]
+pub struct AccessDifferences {
+    /// Who is refused paths because a deny holds that a more specific rule used to lift. At most 1,000 lines.
+    pub lost_access: Vec<String>,
+    /// The created tokens that have their entity's policies beside their own. At most 1,000 lines.
+    pub wider_tokens: Vec<String>,
+    /// The number of lines that were left out of both lists.
+    pub more: u64,
+    /// The number of tokens that the upgrade has revoked, because their user or role was gone.
+    pub revoked_tokens: u64,
+}

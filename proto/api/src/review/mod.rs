@@ -8,9 +8,9 @@ mod offboard;
 mod tokens;
 
 pub use self::access::{
-    AccessVerdict, CitedRule, PagePosition, PathAccess, PolicyDryRun, PolicyDryRunRequest, PrincipalAccess,
-    PrincipalChanges, PrincipalKind, PrincipalName, PrincipalReach, ReachReport, ReachRequest, ReachedPath,
-    ReadableSecrets, RightsChange, SharedSecret,
+    AccessDifferences, AccessVerdict, CitedRule, PagePosition, PathAccess, PolicyDryRun, PolicyDryRunRequest,
+    PrincipalAccess, PrincipalChanges, PrincipalKind, PrincipalName, PrincipalReach, ReachReport,
+    ReachRequest, ReachedPath, ReadableSecrets, RightsChange, SharedSecret,
 };
 pub use self::credentials::{CredentialCounts, CredentialMaker, CredentialSummary, CredentialTally};
 pub use self::leak::{LeakActivity, LeakReport, LeakRequest, LeakStatus, LeakedCredential};

@@ -15,7 +15,6 @@ use conclave_kernel::{Context, Error, Plan, Reply, Stored};
 use conclave_proto::log::Txn;
 use conclave_schema::{Payload, Request};
 
-use super::entity::OnDelete;
 use super::record::Entity;
 use super::{alias, former, member, store};
 use crate::policy::name::HELD_BACK;
@@ -36,16 +35,12 @@ pub struct MergeRequest {
     /// The IDs of the aliases to keep if two entities have an alias at the same auth mount.
     #[api(drop_blanks)]
     conflicting_alias_ids_to_keep: Vec<String>,
-    /// Has no effect. In Vault it concerns MFA secrets, which a merge here never moves.
-    #[api(hidden, rename = "force")]
+    /// Merge even if a denial, a lock-out or a second factor stops applying.
+    #[api(rename = "force")]
     _force: bool,
 }
 
-pub fn merge(
-    ctx: &mut Context<'_>,
-    on_delete: OnDelete,
-    payload: Payload<'_, MergeRequest>,
-) -> Result<Plan, Error> {
+pub fn merge(ctx: &mut Context<'_>, payload: Payload<'_, MergeRequest>) -> Result<Plan, Error> {
     let request = payload.parse()?;
     let to = request.to_entity_id;
     if to.is_empty() {
@@ -76,7 +71,7 @@ pub fn merge(
         let source =
             store::entity(ctx, id)?.ok_or_else(|| Error::invalid("entity id to merge from is invalid"))?;
         absorb(ctx, &mut txn, &mut after, &source, &kept)?;
-        warnings.extend(loss_warnings(ctx, on_delete, &source.value, &target.value)?);
+        warnings.extend(loss_warning(&source.value, &target.value));
     }
 
     if after.merged_ids.len() > MERGED_MAX {
@@ -86,56 +81,18 @@ pub fn merge(
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::no_content() } })
 }
 
-/// Returns warnings about what `source` has and `target` does not get.
-fn loss_warnings(
-    ctx: &Context<'_>,
-    on_delete: OnDelete,
-    source: &Entity,
-    target: &Entity,
-) -> Result<Vec<String>, Error> {
-    let from = &source.id;
-    let to = &target.id;
-    let mut warnings = Vec::new();
-    if is_locked_out(source) && !is_locked_out(target) {
-        warnings.push(format!(
-            "Entity {from} was locked out, but its logins and tokens now work as those of the remaining \
-             entity. To disable the remaining entity: conclave write identity/entity/id/{to} disabled=true"
-        ));
-    }
-
-    let lost: Vec<&str> = source
-        .policies
-        .iter()
-        .filter(|name| *name != HELD_BACK && !target.policies.contains(name))
-        .map(String::as_str)
-        .collect();
-    if !lost.is_empty() {
-        warnings.push(format!(
-            "These policies of entity {from} no longer grant or deny it anything: {}. To keep them, add them to \
-             the policies of identity/entity/id/{to}",
-            lost.join(", ")
-        ));
-    }
-
-    if has_second_factor(ctx, on_delete, from)? && !has_second_factor(ctx, on_delete, to)? {
-        warnings.push(format!(
-            "The second factor of entity {from} was not moved, so logins that require it fail. To make a new one: \
-             conclave write identity/mfa/method/totp/admin-generate method_id=ID entity_id={to}"
-        ));
-    }
-    Ok(warnings)
-}
-
-fn is_locked_out(entity: &Entity) -> bool {
-    entity.disabled || entity.policies.iter().any(|name| name == HELD_BACK)
-}
-
-/// Whether an entity has a second factor. This module cannot call the MFA module, which depends on it. So it
-/// plans a deletion with `on_delete`, and looks at what that would remove.
-fn has_second_factor(ctx: &Context<'_>, on_delete: OnDelete, id: &str) -> Result<bool, Error> {
-    let mut discarded = Txn::default();
-    on_delete(ctx, &mut discarded, id)?;
-    Ok(!discarded.is_empty())
+/// Warns of the policies that `source` has and `target` does not get. The server's guard refuses the loss of a denial, of
+/// a lock-out and of a second factor.
+fn loss_warning(source: &Entity, target: &Entity) -> Option<String> {
+    let lost = source.policies.iter().filter(|name| *name != HELD_BACK && !target.policies.contains(name));
+    let lost = Vec::from_iter(lost.map(String::as_str)).join(", ");
+    let (from, to) = (&source.id, &target.id);
+    (!lost.is_empty()).then(|| {
+        format!(
+            "These policies of entity {from} no longer apply to it: {lost}. To keep them, add them to the policies of \
+             identity/entity/id/{to}"
+        )
+    })
 }
 
 /// Takes over the aliases and groups of `source`, and marks it as merged.

@@ -37,6 +37,7 @@ pub mod resolved_entity;
 mod response;
 mod store;
 pub mod timed;
+pub mod users;
 
 pub use entity::{OnDelete, Selector};
 pub(crate) use entity::{each as each_entity, fresh as fresh_entity};

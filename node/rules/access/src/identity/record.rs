@@ -41,6 +41,9 @@ pub struct Entity {
     pub disabled: bool,
     #[serde(default)]
     pub aliases: Vec<Alias>,
+    /// The aliases of the entity's deleted users. No login finds the entity by them: see [`super::users`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub detached: Vec<Alias>,
     /// The groups that the entity is a direct member of, sorted. Some may have been deleted already.
     #[serde(default)]
     pub group_ids: Vec<String>,
@@ -50,7 +53,7 @@ pub struct Entity {
     /// Entities that were merged into this one.
     #[serde(default)]
     pub merged_ids: Vec<String>,
-    /// When a restore brought the entity back after its deletion, or its account was reset. Older tokens are
+    /// When a restore brought the entity back after its deletion, or its account was reset or deleted. Older tokens are
     /// refused.
     #[serde(rename = "restored_ms", default, skip_serializing_if = "Option::is_none")]
     pub not_before_ms: Option<u64>,
@@ -131,6 +134,7 @@ impl Entity {
             spellings: Spellings::default(),
             disabled: false,
             aliases: Vec::new(),
+            detached: Vec::new(),
             group_ids: Vec::new(),
             timed_ids: Vec::new(),
             merged_ids: Vec::new(),

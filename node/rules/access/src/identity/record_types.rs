@@ -12,7 +12,7 @@ use conclave_kernel::{Context, Error, MountTable, Stored};
 use conclave_proto::log::Txn;
 
 use super::record::{Alias, Entity, EntityRecord};
-use super::{entity, former, group_object, name, offboard, offboarded, store};
+use super::{entity, former, group_object, name, offboard, offboarded, store, users};
 
 /// The class of index records. Restores take them from the backup; the merge rule for entities updates their
 /// indexes itself.
@@ -70,20 +70,24 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
     };
     let is_blocking =
         matches!(&present, Some(EntityRecord::Known(present)) if offboard::is_blocking(present));
+    let latest = match &present {
+        Some(EntityRecord::Known(present)) => Some(present.clone()),
+        _ => former::load(present_view, ctx.barrier, &id)?,
+    };
     let (disabled, not_before_ms) = match present {
         _ if !difference.is_present_newer && !is_blocking => return Ok(()),
         Some(EntityRecord::Known(present)) if present.disabled && present.id == id => {
             return keep_disabled(ctx, txn, difference, restored.as_ref(), &present);
         }
         Some(EntityRecord::Known(present)) => (present.disabled, present.not_before_ms),
-        _ => (
-            former::load(present_view, ctx.barrier, &id)?.is_some_and(|last| last.disabled),
-            Some(ctx.now_ms),
-        ),
+        _ => (latest.as_ref().is_some_and(|last| last.disabled), Some(ctx.now_ms)),
     };
 
     let Some(restored) = restored else { return Ok(()) };
     let mut merged = restored.value.clone();
+    if let Some(latest) = &latest {
+        users::keep_detached(&mut merged, latest);
+    }
     merged.disabled |= disabled;
     merged.not_before_ms = merged.not_before_ms.max(not_before_ms);
     if merged.not_before_ms != restored.value.not_before_ms {
@@ -135,6 +139,7 @@ fn keep_disabled(
             Entity::new(present.id.clone(), name, present.created_ms)
         }
     };
+    users::keep_detached(&mut merged, present);
     merged.disabled = true;
     merged.not_before_ms = merged.not_before_ms.max(present.not_before_ms);
 

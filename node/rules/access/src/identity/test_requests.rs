@@ -78,6 +78,6 @@ pub fn handle(
         R::GroupAliasWrite => {
             group_alias::write(ctx, mounts, Some(captured), Payload::new(body)).map(Plan::erase_type)
         }
-        R::EntityMerge => merge::merge(ctx, on_delete, Payload::new(body)).map(Plan::erase_type),
+        R::EntityMerge => merge::merge(ctx, Payload::new(body)).map(Plan::erase_type),
     }
 }

@@ -26,4 +26,4 @@ mod table;
 pub use enforce::complete_login;
 pub use pending_login::validate;
 pub use record_types::RECORD_TYPES;
-pub use secret::{fingerprints, forget_entity};
+pub use secret::{fingerprints, forget_entity, has_second_factor};

@@ -240,6 +240,16 @@ fn find_method<'t>(table: &'t Table, id: &str) -> Result<&'t Method, Error> {
     table.methods.get(id).ok_or_else(missing)
 }
 
+/// Whether an entity has a secret for any method.
+pub fn has_second_factor(ctx: &Context<'_>, entity: &str) -> Result<bool, Error> {
+    for method in Table::load(ctx)?.methods.keys() {
+        if ctx.view.stamp(&key(ctx.barrier, method, entity))?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Deletes the secrets of a deleted entity, and its counts of wrong codes.
 pub fn forget_entity(ctx: &Context<'_>, txn: &mut Txn, entity: &str) -> Result<(), Error> {
     for method in Table::load(ctx)?.methods.keys() {

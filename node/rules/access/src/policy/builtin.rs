@@ -63,12 +63,12 @@ path "sys/wrapping/unwrap" { capabilities = ["update"] }
 
 /// The policy `root`, which has no text.
 pub fn root() -> Named {
-    Named { name: name::ROOT.into(), policy: Arc::default(), expires_ms: None }
+    Named::new(name::ROOT, Policy::default())
 }
 
 /// The policy `response-wrapping`, which cannot be changed.
 pub fn response_wrapping() -> Named {
     static PARSED: LazyLock<Arc<Policy>> =
         LazyLock::new(|| Arc::new(Policy::parse(RESPONSE_WRAPPING_TEXT).expect("our own text is a policy")));
-    Named { name: name::RESPONSE_WRAPPING.into(), policy: PARSED.clone(), expires_ms: None }
+    Named::new(name::RESPONSE_WRAPPING, Arc::clone(&PARSED))
 }

@@ -45,6 +45,10 @@ impl Caller {
         &self.acl
     }
 
+    pub(crate) fn profile(&self) -> &Profile {
+        &self.profile
+    }
+
     pub fn is_root(&self) -> bool {
         self.acl.is_root()
     }

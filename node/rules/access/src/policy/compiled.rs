@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use conclave_kernel::MountTable;
+
 use super::acl::Named;
 use super::capability::Capabilities;
 use super::constraint::Constraints;
-use super::grant::{Grant, Source, head_key};
+use super::grant::{Author, Grant, Source, head_key};
 use super::name;
 use super::parse::{Policy, Rule};
 use super::pattern::Pattern;
@@ -17,8 +19,8 @@ use crate::memory::{Charge, Meter};
 const PARSED_RULE_BYTES: usize = 700;
 const STATEMENT_BYTES: usize = 2_000;
 
-/// A policy whose rules are ready to be looked up. It depends on the policy's record alone.
-#[derive(Debug)]
+/// A policy whose rules are ready to be looked up. It depends on the policy's record alone, and if it denies, on
+/// the mount table.
 pub(crate) struct CompiledPolicy {
     pub name: Arc<str>,
     /// When the whole policy expires, in Unix milliseconds of the cluster's time.
@@ -31,6 +33,13 @@ pub(crate) struct CompiledPolicy {
     pub(super) head_lengths: BTreeSet<usize>,
     /// The rest of the policy: its statements, and its rules with a template or an expiry.
     pub varying: Policy,
+    /// The mounts, if a rule of `varying` denies.
+    pub(super) mounts: Option<Arc<MountTable>>,
+    pub(super) has_denying_rule: bool,
+    /// Whether the policy has a grant that [`Grant::is_unlimited`].
+    pub(super) is_unlimited: bool,
+    /// The policy without all that it allows; `None`: it denies nothing, or is such a policy itself.
+    pub denials: Option<Arc<Self>>,
     charge: Charge,
 }
 
@@ -49,6 +58,12 @@ pub(super) struct FixedGrant {
     whole: Option<Box<Grant>>,
 }
 
+impl std::fmt::Debug for CompiledPolicy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "CompiledPolicy({})", self.name)
+    }
+}
+
 impl Named {
     /// Returns how many of the policy's rules count towards [`super::CALLER_RULES_MAX`].
     pub fn counted_rules(&self) -> usize {
@@ -59,11 +74,20 @@ impl Named {
 impl CompiledPolicy {
     /// Compiles a policy, and charges its memory to `meter`.
     pub fn new(named: &Named, meter: &Meter) -> Self {
+        let denials =
+            named.policy.only_denials().map(|policy| Named { policy: Arc::new(policy), ..named.clone() });
+        let denials = denials.map(|denials| Arc::new(Self::without_denials(&denials, meter)));
+        Self { denials, ..Self::without_denials(named, meter) }
+    }
+
+    /// Compiles a policy, except for the field `denials`.
+    fn without_denials(named: &Named, meter: &Meter) -> Self {
         let Policy { rules, only_paths, document } = &*named.policy;
         let mut varying =
             Policy { rules: Vec::new(), only_paths: only_paths.clone(), document: document.clone() };
         let mut fixed = Vec::with_capacity(rules.len());
         let mut head_lengths = BTreeSet::new();
+        let mut is_unlimited = false;
 
         for rule in rules {
             if rule.path.is_templated() || rule.expires_ms.is_some() {
@@ -72,11 +96,18 @@ impl CompiledPolicy {
             }
 
             // This cannot fail: only a rule with a template can lack a value.
-            let grants = Grant::from_rule(&named.name, only_paths.as_ref(), rule, &Subject::default());
+            let grants = Grant::from_rule(
+                &named.name,
+                only_paths.as_ref(),
+                rule,
+                &Subject::default(),
+                named.mounts.as_deref(),
+            );
             for grant in grants.unwrap_or_default() {
                 if !grant.pattern.is_exact() {
                     head_lengths.insert(grant.pattern.head().len());
                 }
+                is_unlimited |= grant.is_unlimited();
                 fixed.push(FixedGrant::new(grant));
             }
         }
@@ -92,13 +123,17 @@ impl CompiledPolicy {
             counted_rules: named.counted_rules(),
             fixed,
             head_lengths,
+            mounts: named.mounts.clone().filter(|_| varying.denying_rules().next().is_some()),
             varying,
+            has_denying_rule: named.policy.denying_rules().next().is_some(),
+            is_unlimited,
+            denials: None,
             charge: meter.charge(bytes),
         }
     }
 
     pub fn bytes(&self) -> usize {
-        self.charge.bytes()
+        self.charge.bytes() + self.denials.as_ref().map_or(0, |denials| denials.bytes())
     }
 
     /// Returns the fixed grant with this number.
@@ -119,6 +154,7 @@ impl CompiledPolicy {
             pattern: Pattern::from_plain_text(path),
             capabilities: *capabilities,
             constraints: Constraints::default(),
+            author: Author::of(&source),
             sources: vec![source],
             only_paths: None,
         }

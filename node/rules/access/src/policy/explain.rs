@@ -238,8 +238,6 @@ fn remedy(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use conclave_schema::Encode as _;
     use serde_json::json;
 
@@ -314,7 +312,7 @@ mod tests {
     #[test]
     fn rules_without_a_value_are_named() {
         let policy = policy("path \"a/{{identity.entity.name}}\" { policy = \"read\" }");
-        let named = Named { name: "own".into(), policy: Arc::new(policy), expires_ms: None };
+        let named = Named::new("own", policy);
         let acl = Acl::compile(&[named], &Subject::default(), 0).unwrap();
         let explanation = acl.explain(&access(Operation::Read, "a/alice"));
         assert_eq!(explanation.without_value[0].path, "a/{{identity.entity.name}}");

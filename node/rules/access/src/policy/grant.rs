@@ -5,10 +5,14 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
+use conclave_kernel::MountTable;
+
 use super::capability::{Capabilities, Capability};
 use super::constraint::Constraints;
+use super::name;
 use super::parse::Rule;
 use super::pattern::{Pattern, Segment};
+use super::spellings::present_spellings;
 use super::template::Subject;
 use crate::memory::text_bytes;
 
@@ -21,6 +25,16 @@ pub struct Grant {
     pub sources: Vec<Source>,
     /// The paths to which the grant is confined: see [`super::Policy::only_paths`].
     pub only_paths: Option<Arc<[Pattern]>>,
+    pub(super) author: Author,
+}
+
+/// Who has made the rules of a grant. Only a rule that somebody has written can be an exception to a denial.
+#[derive(Debug, Clone)]
+pub(super) enum Author {
+    Person,
+    Project,
+    /// Holds the grant of the written rules alone.
+    Both(Box<Grant>),
 }
 
 /// A rule of a policy.
@@ -39,7 +53,7 @@ pub struct Source {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     pub policy: u16,
-    pub grant: u16,
+    pub grant: u32,
 }
 
 /// A grant as an ACL keeps it for lookups.
@@ -54,8 +68,18 @@ pub(super) struct UnitedGrant {
 
 impl Position {
     pub(super) fn new(policy: usize, grant: usize) -> Self {
-        let narrow = |number| u16::try_from(number).expect("the numbers of policies and rules are bounded");
-        Self { policy: narrow(policy), grant: narrow(grant) }
+        const BOUNDED: &str = "the numbers of policies and rules are bounded";
+        Self { policy: policy.try_into().expect(BOUNDED), grant: grant.try_into().expect(BOUNDED) }
+    }
+}
+
+impl Author {
+    pub(super) fn of(source: &Source) -> Self {
+        if name::is_generated(&source.policy) && !source.capabilities.denies() {
+            Self::Project
+        } else {
+            Self::Person
+        }
     }
 }
 
@@ -66,7 +90,7 @@ impl Source {
 }
 
 impl Grant {
-    /// Returns what one rule grants or denies to `subject`.
+    /// Returns what one rule grants or denies to `subject`. With `mounts`, a denial follows its secrets.
     ///
     /// # Errors
     /// The rule itself, if it has no effect because a template has no usable value.
@@ -75,6 +99,7 @@ impl Grant {
         only_paths: Option<&Arc<[Pattern]>>,
         rule: &Rule,
         subject: &Subject,
+        mounts: Option<&MountTable>,
     ) -> Result<Vec<Self>, Source> {
         // `only_paths` confines what a policy grants, but not what it denies. A confined policy grants no
         // `sudo`.
@@ -96,12 +121,14 @@ impl Grant {
             constraints: rule.constraints.clone(),
             sources: vec![source.clone()],
             only_paths,
+            author: Author::of(&source),
         };
         let mut grants = Vec::new();
 
         // A rule that denies a name denies it in every spelling.
-        if denies && let Some(canonical) = pattern.canonical() {
-            grants.push(grant(canonical, None));
+        if denies {
+            let present = mounts.into_iter().flat_map(|mounts| present_spellings(&pattern, mounts));
+            grants.extend(present.chain(pattern.canonical()).map(|spelling| grant(spelling, None)));
         }
 
         // A pattern with wildcards keeps `only_paths`, which is then checked at each lookup. An exact path is
@@ -120,6 +147,34 @@ impl Grant {
         self.only_paths.as_ref().is_none_or(|only| only.iter().any(is_meant))
     }
 
+    /// Returns the grant without the rules that projects have generated, or `None` if it has no others.
+    pub(super) fn written(&self) -> Option<&Self> {
+        match &self.author {
+            Author::Person => Some(self),
+            Author::Project => None,
+            Author::Both(written) => Some(written),
+        }
+    }
+
+    /// Whether all rules of the grant are those of projects or of the policy `default`.
+    pub(super) fn is_supplied(&self) -> bool {
+        self.sources
+            .iter()
+            .all(|source| name::is_generated(&source.policy) || *source.policy == *name::DEFAULT)
+    }
+
+    /// Whether one rule grants every capability at every path, as that of an invited administrator does. No policy of
+    /// Vault or OpenBao can do that, because each of them lacks one of the capabilities.
+    pub(super) fn is_unlimited(&self) -> bool {
+        let has_all = |source: &Source| {
+            Capability::ALL.into_iter().all(|one| source.capabilities.has(one) != (one == Capability::Deny))
+        };
+        self.pattern.is_glob()
+            && matches!(self.pattern.segments(), [Segment::Literal(start)] if start.is_empty())
+            && !self.capabilities.denies()
+            && self.sources.iter().any(has_all)
+    }
+
     /// Whether this grant decides about a path that `other` matches too.
     pub(crate) fn outranks(&self, other: &Self) -> bool {
         let rank = |pattern: &Pattern| (pattern.is_exact(), pattern.head().len(), priority(pattern));
@@ -136,6 +191,15 @@ impl Grant {
 
     /// Adds the rights of another grant for the same pattern.
     fn add(&mut self, other: &Self) {
+        if !matches!((&self.author, &other.author), (Author::Person, Author::Person)) {
+            let parts = [self.written(), other.written()].into_iter().flatten().cloned();
+            let written = parts.reduce(|mut sum, part| {
+                sum.add(&part);
+                sum
+            });
+            self.author = written.map_or(Author::Project, |written| Author::Both(Box::new(written)));
+        }
+
         self.capabilities = self.capabilities.united(other.capabilities);
         if self.capabilities.denies() {
             self.constraints = Constraints::default();
@@ -155,6 +219,7 @@ impl Grant {
             + text_bytes(segments)
             + self.constraints.bytes()
             + self.sources.iter().map(Source::bytes).sum::<usize>()
+            + if let Author::Both(written) = &self.author { written.bytes() } else { 0 }
     }
 }
 

@@ -8,7 +8,7 @@ use conclave_kernel::backend::PathRule;
 
 use super::capability::{Capabilities, Capability};
 use super::parse::{Policy, Rule};
-use super::pattern::{Pattern, Segment};
+use super::pattern::Pattern;
 use super::template::{Subject, Variable};
 
 /// Maximum number of warnings about one policy.
@@ -24,7 +24,10 @@ pub fn lint(policy: &Policy, below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>,
         let mut rule_warnings = Vec::new();
         lint_path(rule, &mut rule_warnings);
         lint_grants(rule, now_ms, &mut rule_warnings);
-        lint_by_engine(rule, below_mount, &mut rule_warnings);
+        // A denial holds in every spelling of a secret's path, and has no parameters.
+        if !rule.capabilities.denies() {
+            lint_by_engine(rule, below_mount, &mut rule_warnings);
+        }
         known.lint_shadowing(number, policy, &mut rule_warnings);
 
         let place =
@@ -173,40 +176,19 @@ impl StaticPaths {
             warnings.push(format!("the rule has no effect: the same path is denied at {place}"));
         }
 
-        if pattern.is_exact() {
+        // No rule that is wider than a denial takes precedence over it.
+        if pattern.is_exact() || rule.capabilities.denies() {
             return;
         }
         let before = self.ranked.iter().take_while(|&&other| other != number);
         let mut others = before.filter_map(|&other| self.patterns[other].as_ref());
-        if let Some(other) = others.find(|other| *other != pattern && covers(other, pattern)) {
+        if let Some(other) = others.find(|other| *other != pattern && other.covers(pattern)) {
             warnings.push(format!(
                 "the rule has no effect: {} matches the same paths and takes precedence",
                 super::print::quoted(&other.to_string())
             ));
         }
     }
-}
-
-/// Whether `wide` matches every path that `narrow` matches.
-fn covers(wide: &Pattern, narrow: &Pattern) -> bool {
-    let wide_segments = wide.segments();
-    let narrow_segments = narrow.segments();
-    let fits = |wide: &Segment, narrow: &Segment| *wide == Segment::Any || wide == narrow;
-    if !wide.is_glob() {
-        return !narrow.is_glob()
-            && wide_segments.len() == narrow_segments.len()
-            && wide_segments.iter().zip(narrow_segments).all(|(wide, narrow)| fits(wide, narrow));
-    }
-
-    let Some((last, whole)) = wide_segments.split_last() else { return false };
-    let Some(at_last) = narrow_segments.get(whole.len()) else { return false };
-    let begins = match (last, at_last) {
-        (Segment::Literal(start), Segment::Literal(text)) => text.starts_with(&**start),
-        (Segment::Literal(start), Segment::Any) => start.is_empty(),
-        (Segment::Any, _) => false,
-    };
-    // If `narrow` ends in `*`, its last segment is only a prefix, and so cannot stand for a whole segment of `wide`.
-    begins && whole.iter().zip(narrow_segments).all(|(wide, narrow)| fits(wide, narrow))
 }
 
 #[cfg(test)]

@@ -16,7 +16,8 @@
 //!
 //! A first check (`Identity::screen`) runs before a request's body is read. Rules see a path both as it was
 //! sent and as it is stored (`Access::canonical_path`). A rule that denies matches every spelling
-//! (`Pattern::canonical`), because its name may come from a template.
+//! (`Pattern::canonical`), because its name may come from a template. It also matches the present paths of the
+//! secrets that it names in another way (`spellings.rs`), so a policy that denies depends on the mount table too.
 //!
 //! A rule or policy with an `expiration` stops existing at that time. A write that was allowed just before
 //! may still be committed while it waits for a leader, which is 5 seconds at most by default.
@@ -42,6 +43,7 @@ mod own_routes;
 mod parse;
 pub mod password;
 pub mod password_api;
+mod path_set;
 mod pattern;
 mod print;
 #[cfg(test)]
@@ -53,6 +55,7 @@ mod right;
 mod rule_index;
 mod scope;
 pub mod shared_key;
+mod spellings;
 pub mod store;
 pub mod template;
 pub mod terms;
@@ -76,10 +79,13 @@ pub use explain::Explanation;
 pub use format::format;
 pub use own_routes::OwnRoute;
 pub use parse::{Policy, RULES_MAX, Rule};
+pub(crate) use path_set::PathSet;
 pub use pattern::{Pattern, Segment};
 pub use right::Right;
 pub(crate) use rule_index::RuleIndex;
 pub use scope::Scope;
+pub use spellings::KV_FOLDERS;
+pub(crate) use spellings::present_spellings;
 pub use template::Subject;
 pub use verdict::Verdict;
 

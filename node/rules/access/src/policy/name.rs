@@ -14,6 +14,8 @@ pub const ROOT: &str = "root";
 pub const DEFAULT: &str = "default";
 /// The policy of a wrapping token, which can only return one wrapped response. No other token can have it.
 pub const RESPONSE_WRAPPING: &str = "response-wrapping";
+/// The beginning of the names of the policies that projects generate.
+pub const GENERATED_PREFIX: &str = "project.";
 
 /// The policy names that a client wrote with capitals. Responses repeat that spelling, because otherwise
 /// Terraform's plan would never settle. No right depends on it.
@@ -88,7 +90,12 @@ pub fn is_undeletable(name: &str) -> bool {
 /// Each preview environment adds rules to them, so creating previews could otherwise push other people over the
 /// limit and lock them out.
 pub fn is_counted(name: &str) -> bool {
-    !name.starts_with("project.")
+    !is_generated(name)
+}
+
+/// Whether a project has generated the policy.
+pub fn is_generated(name: &str) -> bool {
+    name.starts_with(GENERATED_PREFIX)
 }
 
 /// Whether the policy may be given to a token that a caller creates. `root` has rules of its own.

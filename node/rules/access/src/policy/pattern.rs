@@ -192,7 +192,7 @@ impl Segments {
 
 impl Pattern {
     /// Returns the pattern of a path without templates, from its [`PathTemplate::text`].
-    pub(super) fn from_plain_text(text: &str) -> Self {
+    pub(crate) fn from_plain_text(text: &str) -> Self {
         let stem = text.strip_suffix('*');
         let mut segments = Segments::default();
         segments.push(stem.unwrap_or(text), true);
@@ -222,6 +222,48 @@ impl Pattern {
             }
         }
         self.segments.len() > names.len()
+    }
+
+    /// Whether this pattern matches every path that `narrow` matches.
+    pub fn covers(&self, narrow: &Self) -> bool {
+        let fits = |(wide, narrow): (&Segment, &Segment)| *wide == Segment::Any || wide == narrow;
+        if !self.is_glob {
+            return !narrow.is_glob
+                && self.segments.len() == narrow.segments.len()
+                && self.segments.iter().zip(&narrow.segments).all(fits);
+        }
+
+        let Some((Segment::Literal(start), whole)) = self.segments.split_last() else { return false };
+        let begins = match narrow.segments.get(whole.len()) {
+            Some(Segment::Literal(text)) => text.starts_with(&**start),
+            Some(Segment::Any) => start.is_empty(),
+            None => false,
+        };
+        begins && whole.iter().zip(&narrow.segments).all(fits)
+    }
+
+    /// Returns what the pattern matches at and below `folder`, as patterns relative to it. A pattern without segments
+    /// stands for the folder's own path.
+    pub(crate) fn relative_to(&self, folder: &str) -> Vec<Self> {
+        let mut rest = &self.segments[..];
+        for name in folder.split_terminator('/') {
+            match rest {
+                [Segment::Literal(start)] if self.is_glob && name.starts_with(&**start) => {
+                    return vec![Self { segments: Vec::new(), is_glob: false }, Self::from_plain_text("*")];
+                }
+                [Segment::Any, later @ ..] => rest = later,
+                [Segment::Literal(text), later @ ..] if **text == *name => rest = later,
+                _ => return Vec::new(),
+            }
+        }
+        vec![Self { segments: rest.to_vec(), is_glob: self.is_glob }]
+    }
+
+    /// The inverse of [`Pattern::relative_to`]. A segment `+` in `folder` is a wildcard.
+    pub(crate) fn inside(&self, folder: &str) -> Self {
+        let mut segments = Segments::default();
+        segments.push(folder.trim_suffix('/'), true);
+        Self { segments: [segments.finish(), self.segments.clone()].concat(), is_glob: self.is_glob }
     }
 
     /// Returns the pattern with its names spelled as they are stored, or `None` if that changes nothing.

@@ -12,6 +12,7 @@ use super::capability::Capability;
 use super::constraint::Parameters;
 use super::explain::owned;
 use super::own_routes::{self, ANY, BUILT_IN, OwnRoute};
+use super::path_set::PathSet;
 use super::right::Right;
 
 impl Acl {
@@ -19,11 +20,11 @@ impl Acl {
     /// nothing in it.
     pub fn reaches_below(&self, folder: &str) -> bool {
         let reaches = |grant: &Grant| {
-            let granted = grant.capabilities.effective();
-            !granted.is_empty()
-                && !granted.denies()
+            let grants = |grant: &Grant| !grant.capabilities.is_empty() && !grant.capabilities.denies();
+            grants(grant)
                 && grant.pattern.reaches_below(folder)
                 && grant.extends_to(|only| only.reaches_below(folder))
+                && grants(self.deciding_throughout(grant))
         };
         self.is_root() || self.grants_near([folder.trim_end_matches('/')]).any(reaches)
     }
@@ -107,10 +108,19 @@ impl Acl {
         self.each_grant(|grant| {
             if grant.pattern.wildcards() == 0 {
                 let paths = if grant.pattern.is_glob() { &mut glob } else { &mut exact };
-                paths.insert(grant.pattern.stem(), rule(grant));
+                paths.insert(grant.pattern.stem(), rule(self.deciding_throughout(grant)));
             }
         });
         ResultantAcl { root: false, exact_paths: Some(exact), glob_paths: Some(glob) }
+    }
+
+    /// Returns the rule that decides in place of `grant` at all of its paths, or else `grant` itself.
+    pub(crate) fn deciding_throughout<'a>(&'a self, grant: &'a Grant) -> &'a Grant {
+        let path = PathSet::new(&grant.pattern).example();
+        let operation = if path.ends_with('/') { Operation::List } else { Operation::Read };
+        let is_chosen =
+            self.most_specific(&path, operation).is_some_and(|chosen| chosen.pattern == grant.pattern);
+        self.find(&path, operation).filter(|_| is_chosen && grant.only_paths.is_none()).unwrap_or(grant)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds the fixed grants of several policies by the heads of their patterns. Callers with the same policies
 //! share one index.
 //!
-//! The index holds eight bytes for each grant, and refers to the policies for the rest. The grants for a head
+//! The index holds twelve bytes for each grant, and refers to the policies for the rest. The grants for a head
 //! are united when a request first needs them. So a new index is quickly built when one of many policies
 //! changes, and a request pays only for the rules that concern its path.
 
@@ -83,7 +83,7 @@ impl RuleIndex {
     pub(super) fn separate_grants(&self, key: u32) -> Vec<(Position, Grant)> {
         let first = self.positions.partition_point(|(other, _)| *other < key);
         let run = self.positions[first..].iter().take_while(|(other, _)| *other == key);
-        let grant = |at: Position| self.policies[usize::from(at.policy)].grant(usize::from(at.grant));
+        let grant = |at: Position| self.policies[usize::from(at.policy)].grant(at.grant as usize);
         run.map(|&(_, position)| (position, grant(position))).collect()
     }
 }

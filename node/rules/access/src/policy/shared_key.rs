@@ -57,10 +57,11 @@ impl Acl {
         self.find(share_path, Operation::Read).filter(|grant| grant.capabilities.denies())
     }
 
-    /// Returns the rule that denies exactly this key. A broader `deny` does not count, because it could not
-    /// outrank the key's share.
+    /// Like [`Acl::key_denial`], but only if some rule names the key. A wildcard is not why a caller lacks a key
+    /// that nothing shares.
     pub fn exact_key_denial(&self, api_path: &str, key: &str) -> Option<&Grant> {
-        self.key_denial(&rule_path(api_path, key)).filter(|grant| grant.pattern.is_exact())
+        let share_path = rule_path(api_path, key);
+        self.key_denial(&share_path).filter(|_| self.has_rule_for(&share_path))
     }
 
     /// Returns the rule that names exactly this key.

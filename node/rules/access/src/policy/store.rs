@@ -5,11 +5,10 @@
 //! between (I7).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Barrier, Context, Error, Stored, View, stored};
+use conclave_kernel::{Barrier, Context, Error, MountTable, Stored, View, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
@@ -118,7 +117,34 @@ pub(crate) fn named_with_revision(
     let policy = Policy::parse(&text)
         .map_err(|_| Error::Corrupt(format!("the policy {name} was written by a newer release")))?;
     let expires_ms = (expires_at_ms > 0).then_some(expires_at_ms);
-    Ok((Some(Named { name: name.into(), policy: Arc::new(policy), expires_ms }), revision))
+    Ok((Some(Named { expires_ms, ..with_mounts(view, barrier, name, policy)? }), revision))
+}
+
+/// Names a policy, and gives it the mounts of this state if it needs them.
+pub(crate) fn with_mounts(
+    view: &dyn View,
+    barrier: &Barrier,
+    name: &str,
+    policy: Policy,
+) -> Result<Named, Error> {
+    let mounts = policy.denying_rules().next().map(|_| MountTable::load_shared(view, barrier)).transpose()?;
+    Ok(Named { mounts, ..Named::new(name, policy) })
+}
+
+/// Returns the policies that have a rule which denies, each with the time of its last write in Unix milliseconds.
+pub(crate) fn denying(ctx: &Context<'_>) -> Result<BTreeMap<String, (Policy, u64)>, Error> {
+    let mut found = BTreeMap::new();
+    stored::each::<Record>(ctx.view, ctx.barrier, Kind::Policy, ctx.now_ms, |record| {
+        // Most policies are generated, and need not be parsed.
+        if record.text.contains("deny")
+            && let Ok(policy) = Policy::parse(&record.text)
+            && policy.denying_rules().next().is_some()
+        {
+            found.insert(record.name, (policy, record.modified_ms));
+        }
+        Ok(())
+    })?;
+    Ok(found)
 }
 
 /// Returns the texts of all policies that can be written, by name.

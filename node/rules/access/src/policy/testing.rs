@@ -1,7 +1,5 @@
 //! Policies and requests for tests.
 
-use std::sync::Arc;
-
 use conclave_kernel::Operation;
 
 use super::access::{Access, Reason};
@@ -51,11 +49,7 @@ pub fn policy(text: &str) -> Policy {
 /// Policies named p0, p1 and so on.
 #[track_caller]
 pub fn named(texts: &[&str]) -> Vec<Named> {
-    let name = |(number, text): (usize, &&str)| Named {
-        name: format!("p{number}").into(),
-        policy: Arc::new(policy(text)),
-        expires_ms: None,
-    };
+    let name = |(number, text): (usize, &&str)| Named::new(&format!("p{number}"), policy(text));
     texts.iter().enumerate().map(name).collect()
 }
 
@@ -68,4 +62,27 @@ pub fn acl(texts: &[&str]) -> Acl {
 /// A permit for a request.
 pub fn permit(operation: Operation) -> super::Permit {
     super::authorize(&super::Identity::root(), &access(operation, "x")).unwrap()
+}
+
+/// A table with the KV v1 mount `old/`, and the KV v2 mount `secret/` in which these folders were renamed.
+#[cfg(test)]
+pub fn kv_mounts(renames: &[(&str, &str)]) -> conclave_kernel::MountTable {
+    use conclave_kernel::mount::record::MountRecord;
+
+    let nothing = conclave_kernel::view::testing::MemoryView::default();
+    let mut table =
+        conclave_kernel::MountTable::load(&nothing, &conclave_kernel::testing::barrier()).unwrap();
+    let old =
+        MountRecord { path: "old/".into(), uuid: "1".into(), engine_type: "kv".into(), ..Default::default() };
+    let versioned = MountRecord {
+        path: "secret/".into(),
+        uuid: "2".into(),
+        options: [("version".into(), "2".into())].into(),
+        moved_folders: renames.iter().map(|&(former, present)| (former.into(), present.into())).collect(),
+        ..old.clone()
+    };
+    for record in [old, versioned] {
+        table.mounts.insert(record.path.clone(), table.mount_of(record));
+    }
+    table
 }

@@ -10,12 +10,11 @@ use conclave_kernel::sorted_page::{PageRequest, Rows, SortedPage};
 use conclave_kernel::{Context, Error, Operation, Reply};
 use conclave_schema::Payload;
 
-use super::overlap::PathSet;
 use super::policy_set::{Memo, PolicySet};
 use super::{Review, owned, reading_policy};
 use crate::policy::api::{Form, text_in};
 use crate::policy::iam::{Cited, Statement, Truth};
-use crate::policy::{Acl, Capabilities, Capability, Grant, Named, Policy, lint, name};
+use crate::policy::{Acl, Capabilities, Capability, Grant, PathSet, Policy, lint, name, store};
 
 /// Stands for a path from a policy that the caller may not read.
 const HIDDEN: &str = "(hidden)";
@@ -49,12 +48,13 @@ pub fn answer(
 
     let before = PolicySet::load(ctx, |_| true)?;
     let mut after = before.clone();
-    after.insert(&Named { name: policy_name.as_str().into(), policy: Arc::new(policy), expires_ms: None });
+    after.insert(&store::with_mounts(ctx.view, ctx.barrier, &policy_name, policy)?);
 
     let mut results = Memo::new();
     let mut holders = 0_u64;
     warnings.extend(review.each_possible_principal(ctx, &mut |principal| {
-        if principal.is_disabled() || !principal.policies().contains(policy_name.as_str()) {
+        let mut held = principal.policies().into_iter().chain(principal.denying_policies());
+        if principal.is_disabled() || held.all(|name| name != policy_name) {
             return Ok(());
         }
         holders += 1;

@@ -10,13 +10,12 @@ use conclave_kernel::{Context, Error, View};
 
 use super::Review;
 use super::dry_run::change_at;
-use super::overlap::PathSet;
 use super::policy_set::{Memo, PolicySet};
 use super::principal::{Principal, PrincipalKind};
 use super::who::Probe;
 use crate::person::display_name;
 use crate::policy::iam::{Effect, Statement};
-use crate::policy::{Acl, Caller, Difference, Grant, Subject, name, store};
+use crate::policy::{Acl, Caller, Difference, Grant, PathSet, Subject, name, store};
 
 /// Maximum number of principals that a report names, and of paths for each.
 const PRINCIPALS_MAX: usize = 100;

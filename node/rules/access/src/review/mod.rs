@@ -4,12 +4,13 @@
 //! tokens only where the caller may list these, and show rules only of policies that the caller may read.
 
 pub mod counters;
+pub mod differences;
 pub mod dry_run;
 pub mod gains;
+pub mod lifted;
 pub mod lock_out;
 pub mod moved;
 pub mod offboard;
-pub mod overlap;
 mod policy_set;
 pub mod preview;
 pub mod principal;

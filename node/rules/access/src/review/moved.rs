@@ -1,5 +1,5 @@
-//! Finds whose rights change when a folder moves: rules for the old path no longer apply to it, and rules for
-//! the new path do.
+//! Finds whose rights change when a folder is renamed: rules that allow the old path no longer apply to it, and rules
+//! for the new path do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,29 +60,31 @@ impl Excerpts<'_> {
             return Ok(());
         }
 
-        // Keep all rules that deny, because a denial of another path may apply too. For example, a denial of a
-        // secret's `data/` keeps statements from allowing changes through the API's other folders.
         let Policy { rules, only_paths, document } = &*named.policy;
-        let concerned =
-            rules.iter().filter(|rule| rule.capabilities.denies() || rule_may_matter(rule, self.paths));
+        let concerned = rules.iter().filter(|rule| rule_may_matter(rule, self.paths));
         let excerpt = Policy {
             rules: concerned.map(|rule| Rule { line: 0, comment: None, ..rule.clone() }).collect(),
             only_paths: only_paths.clone(),
             document: document.clone(),
         };
 
-        let mut known = self.known.iter();
-        if let Some((_, equal)) =
-            known.find(|(other, one)| *other == excerpt && one.expires_ms == named.expires_ms)
-        {
+        // The rules of projects count for less, and a denial depends on the mounts of its state.
+        let is_generated = name::is_generated(name);
+        let is_equal = |(other, one): &&(Policy, Arc<CompiledPolicy>)| {
+            *other == excerpt
+                && one.expires_ms == named.expires_ms
+                && name::is_generated(&one.name) == is_generated
+        };
+        if let Some((_, equal)) = self.known.iter().find(is_equal).filter(|_| named.mounts.is_none()) {
             set.substitute(&named, Arc::clone(equal));
             return Ok(());
         }
 
+        let prefix = if is_generated { name::GENERATED_PREFIX } else { "" };
         let stand_in = Named {
-            name: format!("excerpt-{}", self.known.len()).into(),
+            name: format!("{prefix}excerpt-{}", self.known.len()).into(),
             policy: Arc::new(excerpt.clone()),
-            expires_ms: named.expires_ms,
+            ..named.clone()
         };
         let compiled = Arc::new(CompiledPolicy::new(&stand_in, &Meter::default()));
         set.substitute(&named, Arc::clone(&compiled));
@@ -104,14 +106,14 @@ fn concerned_policies(
         excerpts.add(ctx, name, &mut old)?;
     }
 
-    // Only the policies that the move writes are parsed a second time.
+    // Only the policies that the move writes, and those that deny, are parsed a second time.
     let before = ctx.view;
     let later = Context { view: after, rng: &mut *ctx.rng, ..*ctx };
     let mut new = old.clone();
     names.extend(store::names(after, later.barrier, later.now_ms)?);
     for name in BTreeSet::from_iter(names) {
         let key = store::key(later.barrier, &name);
-        if before.stamp(&key)? != after.stamp(&key)? {
+        if old.denies(&name) || before.stamp(&key)? != after.stamp(&key)? {
             new.remove(&name);
             excerpts.add(&later, &name, &mut new)?;
         }

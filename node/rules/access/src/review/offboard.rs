@@ -433,9 +433,10 @@ fn find_entity(
         }
     }
     if found.is_empty() {
-        // The index of aliases needs the mount, which may have been purged. So scan all entities.
+        // The index of aliases needs the mount, which may have been purged, and lacks deleted users. So scan all
+        // entities.
         identity::each_entity(ctx, |one| {
-            if one.aliases.iter().any(|alias| alias.name.eq_ignore_ascii_case(name))
+            if one.aliases.iter().chain(&one.detached).any(|alias| alias.name.eq_ignore_ascii_case(name))
                 && let Some(entity) = identity::entity(ctx, &one.id)?
             {
                 found.insert(one.id, (entity, "an alias".to_owned()));

@@ -70,7 +70,7 @@ impl PolicySet {
     /// Loads the policies of `principal` on demand, for a search that may end early and so need only a few
     /// policies.
     pub(super) fn add_for(&mut self, ctx: &Context<'_>, principal: &Principal) -> Result<(), Error> {
-        self.add(ctx.view, ctx.barrier, principal.policies())
+        self.add(ctx.view, ctx.barrier, principal.policies().into_iter().chain(principal.denying_policies()))
     }
 
     /// Loads those of the named policies that the set lacks.
@@ -106,6 +106,20 @@ impl PolicySet {
         self.compiled.remove(name);
     }
 
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.compiled.contains_key(name)
+    }
+
+    /// Whether the set has this policy, and it denies anything.
+    pub(super) fn denies(&self, name: &str) -> bool {
+        self.compiled.get(name).is_some_and(|policy| policy.denials.is_some())
+    }
+
+    /// Returns the denials that a principal has from policies that grant it nothing.
+    fn further_denials<'a>(&'a self, principal: &'a Principal) -> impl Iterator<Item = Arc<CompiledPolicy>> {
+        principal.denying_policies().into_iter().filter_map(|name| self.compiled.get(name)?.denials.clone())
+    }
+
     pub(super) fn has_statements(&self) -> bool {
         self.compiled.values().any(|policy| policy.varying.document.is_some())
     }
@@ -114,7 +128,7 @@ impl PolicySet {
     /// on one view only.
     pub fn acl(&mut self, ctx: &Context<'_>, names: &[&str], subject: &Subject) -> Result<Acl, Error> {
         self.add(ctx.view, ctx.barrier, names.iter().copied())?;
-        Acl::new(self.index(names.iter().copied()), &[], subject, ctx.now_ms)
+        Acl::new(index(self.distinct(names.iter().copied())), &[], subject, ctx.now_ms)
     }
 
     /// Returns the compiled policies for these names, each once.
@@ -124,10 +138,6 @@ impl PolicySet {
         held.sort_by(|one, other| one.name.cmp(&other.name));
         held.dedup_by(|one, other| one.name == other.name);
         held
-    }
-
-    fn index<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Arc<RuleIndex> {
-        Arc::new(RuleIndex::new(self.distinct(names), &Meter::default()))
     }
 
     /// Compiles the ACL of a principal. One with more policies or rules than a caller may have is refused
@@ -141,7 +151,9 @@ impl PolicySet {
         let nobody = Subject::default();
         let subject = principal.identity.as_ref().map_or(&nobody, |identity| &identity.subject);
         let timed: Vec<_> = self.timed_policies(principal).collect();
-        Acl::new(self.index(names), &timed, subject, now_ms).unwrap_or_default()
+        let mut policies = self.distinct(names);
+        policies.extend(self.further_denials(principal));
+        Acl::new(index(policies), &timed, subject, now_ms).unwrap_or_default()
     }
 
     /// Whether these policies exceed the limits of a caller. Policies that the set has not compiled count too.
@@ -151,10 +163,10 @@ impl PolicySet {
     }
 
     /// Returns the policies that the principal has for a limited time. A root token has no other policy than
-    /// `root`.
+    /// `root`, and a token with a ceiling none of its entity's.
     fn timed_policies<'a>(&'a self, principal: &'a Principal) -> impl Iterator<Item = TimedPolicy> + 'a {
         let mut timed = principal.identity.as_ref().map_or(&[][..], |identity| &identity.timed);
-        if !timed.is_empty() && principal.policies().contains(name::ROOT) {
+        if !timed.is_empty() && (principal.has_ceiling() || principal.policies().contains(name::ROOT)) {
             timed = &[];
         }
         timed
@@ -187,6 +199,11 @@ impl PolicySet {
             is_templated |= policy.varying.is_templated();
         }
 
+        for policy in self.further_denials(principal) {
+            fingerprint.extend([&*policy.name, "*\n"]);
+            is_templated |= policy.varying.is_templated();
+        }
+
         // Templates and timed access make the rights depend on who the principal is.
         if is_templated || self.timed_policies(principal).next().is_some() {
             fingerprint.push_str(&match (&principal.token, &principal.identity) {
@@ -198,6 +215,10 @@ impl PolicySet {
         }
         fingerprint
     }
+}
+
+fn index(policies: Vec<Arc<CompiledPolicy>>) -> Arc<RuleIndex> {
+    Arc::new(RuleIndex::new(policies, &Meter::default()))
 }
 
 /// Caches results by [`PolicySet::fingerprint`].

@@ -70,13 +70,25 @@ impl Principal {
         if self.own_policies.iter().any(|policy| policy == name::ROOT) && self.kind == PrincipalKind::Token {
             return BTreeSet::from([name::ROOT]);
         }
-        let further = self.identity.iter().flat_map(|identity| &identity.policies);
+        let further =
+            self.identity.iter().filter(|_| !self.has_ceiling()).flat_map(|identity| &identity.policies);
         self.own_policies
             .iter()
             .chain(further)
             .map(String::as_str)
             .filter(|policy| *policy != name::ROOT)
             .collect()
+    }
+
+    /// Whether the principal is a token that gets no rights from its entity.
+    pub(super) fn has_ceiling(&self) -> bool {
+        self.token.as_ref().is_some_and(|(token, _)| token.entry.limits.has_ceiling())
+    }
+
+    /// Returns the policies of which the principal has only the denials.
+    pub(super) fn denying_policies(&self) -> BTreeSet<&str> {
+        let Some((LiveToken { entry, .. }, _)) = &self.token else { return BTreeSet::new() };
+        entry.limits.denying_policies(&entry.policies, self.identity.as_deref())
     }
 
     /// Returns the roles that an entity has logged in with, as pairs of mount accessor and role.
@@ -117,16 +129,13 @@ impl Principal {
                 builder.add_login(mounts.find(&self.mount), &self.name, self.kind == PrincipalKind::Role)?;
             }
             (PrincipalKind::TokenRole, _) => builder.add_token_role(&self.name)?,
-            (_, Some((token, _))) => builder.add_lineage(&token.lineage)?,
+            (_, Some((token, _))) => builder.add_token(&token.entry, &token.lineage)?,
             (_, None) => {}
         }
 
         let mut own = builder.profile;
         if self.stands_for_many() {
             own.forget_entity();
-        }
-        if self.own_policies.iter().any(|policy| policy == name::RESPONSE_WRAPPING) {
-            own.restrict();
         }
         Ok(own)
     }

@@ -92,11 +92,12 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
 fn row(review: Review<'_>, principal: &Principal, acl: &Acl) -> PrincipalReach {
     let mut paths = Vec::new();
     for grant in acl.grants() {
+        let deciding = acl.deciding_throughout(grant);
         paths.push(ReachedPath {
             path: review.may_show(grant).then(|| grant.pattern.to_string()),
-            capabilities: owned(grant.capabilities.names()),
-            conditions: grant.constraints.restricts() || grant.only_paths.is_some(),
-            rules: grant.sources.iter().map(|source| review.rule(source)).collect(),
+            capabilities: owned(deciding.capabilities.names()),
+            conditions: deciding.constraints.restricts() || deciding.only_paths.is_some(),
+            rules: deciding.sources.iter().map(|source| review.rule(source)).collect(),
         });
     }
     for Attached { name, document } in acl.attached() {

@@ -8,7 +8,7 @@ use conclave_api::review::{
 };
 use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, Reply, fields};
+use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use conclave_schema::Payload;
 use serde_json::{Map, Value};
@@ -181,7 +181,7 @@ fn unknown_names(ctx: &Context<'_>, review: Review<'_>, filter: &Filter) -> Resu
     let mut unknown = Vec::from_iter(filter.user.iter().chain(&filter.role).cloned());
     let is_named = |entity: &Entity, name: &str| {
         entity.name.to_lowercase() == name
-            || entity.aliases.iter().any(|alias| alias.name.to_lowercase() == name)
+            || entity.aliases.iter().chain(&entity.detached).any(|alias| alias.name.to_lowercase() == name)
     };
 
     // The entity of a user outlives the user's deletion.
@@ -249,26 +249,11 @@ pub(super) fn revoke(ctx: &mut Context<'_>, txn: &mut Txn, tokens: &[LiveToken])
     end_all(ctx, txn, tokens.iter().map(|token| (token.hash.as_str(), &token.entry)))
 }
 
-/// Returns a warning that says how many tokens stay valid after a user or role is deleted. Without a `mount`,
-/// `name` is a token role.
-pub fn survivors_warning(
-    ctx: &Context<'_>,
-    mount: Option<&Mount>,
-    name: &str,
-) -> Result<Option<String>, Error> {
-    let name = name.to_lowercase();
-    let is_user = mount.and_then(Method::of).is_some_and(|method| !method.has_roles());
-    let origin = mount.map_or(Origin::TokenRole, |mount| Origin::Mount(mount.uuid().to_owned()));
-    let mut filter = Filter { origin, ..Filter::default() };
-    let (flag, condition) = if is_user { ("user", &mut filter.user) } else { ("role", &mut filter.role) };
-    *condition = Some(name.clone());
-
-    let at = mount.map_or("token", |mount| mount.own_path().trim_end_matches('/'));
-    let count = filter.count(ctx)?;
+/// Returns a warning that says how many tokens stay valid after a token role is deleted.
+pub fn survivors_warning(ctx: &Context<'_>, role: &str) -> Result<Option<String>, Error> {
+    let role = role.to_lowercase();
+    let count =
+        Filter { origin: Origin::TokenRole, role: Some(role.clone()), ..Filter::default() }.count(ctx)?;
     let tokens = if count == 1 { "1 token is".to_owned() } else { format!("{count} tokens are") };
-    let mut warning = format!("{tokens} still valid: conclave token revoke -{flag}={name} -mount={at}");
-    if is_user {
-        warning.push_str(&format!(". If this person has left: conclave identity offboard {name}"));
-    }
-    Ok((count > 0).then_some(warning))
+    Ok((count > 0).then(|| format!("{tokens} still valid: conclave token revoke -role={role} -mount=token")))
 }

@@ -77,6 +77,11 @@ pub(super) fn may_matter(policy: &Policy, paths: &[String]) -> bool {
 }
 
 pub(super) fn rule_may_matter(rule: &Rule, paths: &[String]) -> bool {
+    // A denial may apply to other paths than it names: by another spelling, or to the other folders of KV v2.
+    if rule.capabilities.denies() {
+        return true;
+    }
+
     let text = rule.path.text();
     let text = shared_key::split(text).map_or(text, |(secret, _)| secret);
     let text = shared_key::inherited_path(text).unwrap_or(text);

@@ -22,6 +22,8 @@ pub struct Member {
     pub revision: u64,
     pub entry: Arc<TokenEntry>,
     pub parent: Option<Mac>,
+    /// For the token of a login: the key of the record of its user or role, if there is one.
+    pub account_key: Option<Bytes>,
 }
 
 /// All ancestors of a token, each of which is valid.
@@ -30,6 +32,8 @@ pub struct Ancestry {
     pub preconditions: Vec<Precondition>,
     /// Whether the parent was revoked without its children, so that the token lives on as an orphan.
     pub is_released: bool,
+    /// The ancestor that comes from a login, if any.
+    pub login: Option<Arc<Member>>,
 }
 
 impl Member {
@@ -44,7 +48,7 @@ pub fn follow(
     parent: Option<Mac>,
     mut find: impl FnMut(Mac) -> Result<Option<Arc<Member>>, Error>,
 ) -> Result<Option<Ancestry>, Error> {
-    let mut ancestry = Ancestry { preconditions: Vec::new(), is_released: false };
+    let mut ancestry = Ancestry { preconditions: Vec::new(), is_released: false, login: None };
     let mut next = parent;
     while let Some(mac) = next {
         if ancestry.preconditions.len() > ANCESTORS_MAX {
@@ -60,6 +64,9 @@ pub fn follow(
         }
         ancestry.preconditions.push(ancestor.precondition());
         next = ancestor.parent;
+        if ancestor.entry.login.is_some() {
+            ancestry.login = Some(ancestor);
+        }
     }
     Ok(Some(ancestry))
 }
@@ -87,7 +94,7 @@ mod tests {
         };
         let parent = number.checked_sub(1).map(|parent| [parent; TOKEN_MAC_BYTES]);
         let (key, revision) = (vec![number].into(), u64::from(number) + 1);
-        Arc::new(Member { key, revision, entry: Arc::new(entry), parent })
+        Arc::new(Member { key, revision, entry: Arc::new(entry), parent, account_key: None })
     }
 
     fn follow_from(number: u8, gone: Option<u8>, released: Option<u8>) -> Result<Option<Ancestry>, Error> {
@@ -123,7 +130,13 @@ mod tests {
     fn an_endless_ancestry_is_an_error() {
         let endless = |mac: Mac| {
             let entry = Arc::new(TokenEntry::new(String::new(), Vec::new(), "", 0));
-            Ok(Some(Arc::new(Member { key: vec![1].into(), revision: 1, entry, parent: Some(mac) })))
+            Ok(Some(Arc::new(Member {
+                key: vec![1].into(),
+                revision: 1,
+                entry,
+                parent: Some(mac),
+                account_key: None,
+            })))
         };
         assert!(matches!(follow(Some([1; TOKEN_MAC_BYTES]), endless), Err(Error::Corrupt(_))));
     }

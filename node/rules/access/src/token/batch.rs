@@ -2,7 +2,7 @@
 //!
 //! A batch token costs no write and no record. In return it cannot be renewed, and its
 //! uses cannot be counted: it ends when it expires, with its parent, or by a [`revocation`]. Its properties are those at
-//! its creation; entity, groups and policies are looked up at each use, as for any token.
+//! its creation; its user or role, entity, groups and policies are looked up at each use, as for any token.
 //!
 //! Rotating the keyring does not end batch tokens.
 
@@ -19,7 +19,8 @@ use rand::CryptoRng;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::entry::{TokenEntry, TokenKind, batch_id};
+use super::entry::{LoginOrigin, TokenEntry, TokenKind, batch_id, is_default};
+use super::limits::Limits;
 
 /// The prefix of batch tokens.
 pub const BATCH_PREFIX: &str = "b.";
@@ -55,6 +56,12 @@ struct Claims {
     entity_id: String,
     #[serde(rename = "y", default, skip_serializing_if = "Maker::is_unknown")]
     maker: Maker,
+    #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
+    login: Option<LoginOrigin>,
+    #[serde(rename = "g", default, skip_serializing_if = "is_default")]
+    generation: u64,
+    #[serde(rename = "x", default, skip_serializing_if = "is_default")]
+    limits: Limits,
 }
 
 /// Whether a token is a batch token by its prefix, which service tokens never have.
@@ -81,6 +88,10 @@ pub fn seal(barrier: &Barrier, entry: &TokenEntry, rng: &mut dyn CryptoRng) -> R
         role: entry.role.clone(),
         entity_id: entry.entity_id.clone(),
         maker: entry.maker.through(""),
+        // Only renewals need the principal.
+        login: entry.login.clone().map(|origin| LoginOrigin { principal: String::new(), ..origin }),
+        generation: entry.generation,
+        limits: entry.limits.clone(),
     };
 
     let payload = Zeroizing::new(serde_json::to_vec(&claims).expect("text and numbers always become JSON"));
@@ -131,6 +142,9 @@ pub fn open(barrier: &Barrier, token: &str, now_ms: u64) -> Result<Option<(Token
         role: claims.role,
         entity_id: claims.entity_id,
         maker: claims.maker,
+        login: claims.login,
+        generation: claims.generation,
+        limits: claims.limits,
         ..TokenEntry::new(String::new(), claims.policies, &claims.path, claims.created_ms)
     };
     Ok(Some((entry, expires_at_ms)))

@@ -1,4 +1,4 @@
-//! Deletes the descendants of revoked tokens. They are already invalid and only take up space.
+//! Deletes the descendants of revoked tokens, and the tokens of deleted users and roles. They are already invalid and only take up space.
 //!
 //! Revoking a token queues a job with its hash; the leader processes the jobs in batches. When a token expires,
 //! a job is queued only if descendants would outlast the token ([`fall_due`]).
@@ -13,10 +13,12 @@ use std::ops::ControlFlow;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::lease::{record as lease, secret};
 use conclave_kernel::scan::{any_below, scan};
-use conclave_kernel::{Barrier, Context, Error, View, due, job_queue, stored};
+use conclave_kernel::{Barrier, Context, Error, Mount, View, due, job_queue, stored};
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
+use super::account;
+use super::entry::TokenEntry;
 use super::store;
 
 /// Tokens that one batch deletes.
@@ -25,6 +27,7 @@ const BATCH: usize = 256;
 /// A job to delete the descendants of a token.
 #[derive(Debug, Serialize, Deserialize)]
 struct Job {
+    /// The token's hash. With [`account::ID_PREFIX`], the job is for the mount's tokens whose user or role is gone.
     hash: String,
     /// For a mount root: the mount's path, below which the leases of its tokens are.
     #[serde(default)]
@@ -78,6 +81,17 @@ pub fn fall_due(ctx: &mut Context<'_>, entry: &due::Entry, hash: &str) -> Result
 /// mount's root record.
 pub fn put_for_logins(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str, path: &str) -> Result<(), Error> {
     put_job(ctx, txn, &Job { hash: hash.to_owned(), mount: Some(path.to_owned()), from: String::new() })
+}
+
+/// Ends the tokens of a user or role that `txn` deletes, with their descendants and leases.
+pub fn end_account(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, name: &str) -> Result<(), Error> {
+    account::put_deletion(ctx, txn, mount, name)?;
+    put_for_accounts(ctx, txn, mount)
+}
+
+/// Queues a job for the tokens of a login mount whose user or role is gone, or starts that job again.
+pub fn put_for_accounts(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount) -> Result<(), Error> {
+    put_for_logins(ctx, txn, &[account::ID_PREFIX, mount.uuid()].concat(), mount.path())
 }
 
 fn put_job(ctx: &mut Context<'_>, txn: &mut Txn, job: &Job) -> Result<(), Error> {
@@ -139,7 +153,16 @@ fn clear(ctx: &mut Context<'_>, txn: &mut Txn, job_key: &[u8], job: Job) -> Resu
     Ok(true)
 }
 
-/// Deletes the tokens of these index records that are children of `parent`.
+/// Whether the job for `hash` deletes this token.
+fn is_meant(ctx: &Context<'_>, hash: &str, token: &TokenEntry) -> Result<bool, Error> {
+    if hash.starts_with(account::ID_PREFIX) {
+        return account::has_ended(ctx.view, ctx.barrier, token);
+    }
+    // A lease may belong to a new mount at the same path.
+    Ok(token.parent.as_deref() == Some(hash))
+}
+
+/// Deletes the tokens of these index records that the job for `parent` means.
 fn clear_children(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
@@ -149,8 +172,7 @@ fn clear_children(
     for (index_key, hash) in index {
         let key = store::token_key(ctx.barrier, hash);
         match store::load(ctx.view, ctx.barrier, &key, 0)? {
-            // The lease may belong to a new mount at the same path.
-            Some(child) if child.value.parent.as_deref() != Some(parent) => {}
+            Some(child) if !is_meant(ctx, parent, &child.value)? => {}
             Some(child) => {
                 txn.require(key, child.revision);
                 store::delete(ctx.barrier, txn, hash, &child.value);

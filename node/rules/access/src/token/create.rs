@@ -12,7 +12,7 @@ use conclave_schema::{Payload, lenient};
 
 use super::ancestry::ANCESTORS_MAX;
 use super::entry::{TokenEntry, TokenKind};
-use super::granted::Grant;
+use super::granted::{Grant, Owner};
 use super::identify::{Identified, TOKEN_BYTES_MAX};
 use super::role::{self, Role};
 use super::{acl_cache, batch, clear, replaced, store, text};
@@ -107,6 +107,11 @@ impl Creation {
         })
     }
 
+    /// Whether the request asks for a token that lasts longer than this time.
+    pub(crate) fn asks_to_outlast(&self, time_ms: u64) -> bool {
+        self.period_ms > 0 || self.ttl_ms > time_ms
+    }
+
     /// Makes the token an orphan, whatever the request says.
     #[must_use]
     pub fn as_orphan(self) -> Self {
@@ -167,19 +172,19 @@ impl Creation {
 /// [`Error::Invalid`]: the requested settings are invalid, or the caller may not create such a token.
 /// [`Error::Denied`]: the token's entity is disabled.
 pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, creator: Creator<'_>) -> Result<Created, Error> {
-    let Creator { caller, may_sudo, path, role, mount } = creator;
+    let Creator { caller, may_sudo, path, role: stored_role, mount } = creator;
     check_creator(&asked, creator)?;
 
     // Apply the role's limits. The settings for a batch token are checked both as requested and as the role
     // has changed them.
     let mut warnings = Vec::new();
-    let limits = role.map(|role| &role.value);
-    let kind = limits.map_or(asked.kind, |role| Some(role.kind_for(asked.kind)));
+    let role = stored_role.map(|role| &role.value);
+    let kind = role.map_or(asked.kind, |role| Some(role.kind_for(asked.kind)));
     let is_batch = kind == Some(TokenKind::Batch);
     if is_batch {
         asked.check_batch()?;
     }
-    let creation = match limits {
+    let creation = match role {
         Some(role) => asked.limit_by_role(role, &mut warnings),
         None => asked,
     };
@@ -192,14 +197,14 @@ pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, creator: Creator<'_>)
         return Err(Error::invalid(format!("a token has at most {ANCESTORS_MAX} ancestors")));
     }
 
-    let policies = Grant {
+    let grant = Grant {
         asked: &creation.policies,
         no_default_policy: creation.no_default_policy,
         maker: caller,
         may_sudo,
-        role: limits,
-    }
-    .policies()?;
+        role,
+    };
+    let policies = grant.policies()?;
     let is_root = policies.iter().any(|policy| policy == name::ROOT);
     if is_batch && is_root {
         return Err(Error::coded(ErrorCode::BatchToken, "batch tokens cannot be root tokens"));
@@ -209,13 +214,17 @@ pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, creator: Creator<'_>)
 
     // The token is created only if the mount and the role are unchanged.
     let mut txn = mount.guarded_txn(ctx);
-    if let Some(role) = role {
+    if let Some(role) = stored_role {
         txn.require(role::key(ctx.barrier, &role.value.name), role.revision);
     }
-    let (entity_id, identity_policies) = choose_entity(ctx, &mut txn, &creation, creator)?;
+    let (owner, entity_id, mut identity_policies) = choose_entity(ctx, &mut txn, &creation, creator)?;
+    let limits = grant.limits(ctx, &policies, owner, creation.no_parent)?;
+    if limits.has_ceiling() {
+        identity_policies.clear();
+    }
     acl_cache::check_rules(ctx, &policies, &identity_policies)?;
 
-    let bound_cidrs = match limits {
+    let bound_cidrs = match role {
         Some(role) => role.bound_cidrs.clone(),
         None if creation.no_parent => Vec::new(),
         // Otherwise the new token could be used from addresses that its parent cannot be used from.
@@ -230,11 +239,12 @@ pub fn plan_create(ctx: &mut Context<'_>, asked: Creation, creator: Creator<'_>)
         display_name: creation.display_name,
         parent: (!creation.no_parent).then(|| caller.hash()),
         meta: creation.meta,
-        role: limits.map(|role| role.name.clone()).unwrap_or_default(),
+        role: role.map(|role| role.name.clone()).unwrap_or_default(),
         entity_id,
         maker: caller.maker(),
         bound_cidrs,
-        ..TokenEntry::new(String::new(), policies, &creation_path(path, limits), ctx.now_ms)
+        limits,
+        ..TokenEntry::new(String::new(), policies, &creation_path(path, role), ctx.now_ms)
     };
 
     let token = if is_batch {
@@ -277,7 +287,7 @@ fn check_creator(asked: &Creation, creator: Creator<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the ID of the new token's entity, and that entity's policies. If the request has an
+/// Returns whose entity the new token has, with the entity's ID and policies. If the request has an
 /// `entity_alias`, which the role must allow, the entity is that alias's. Otherwise it is the parent's
 /// entity, unless the token is an orphan.
 fn choose_entity(
@@ -285,15 +295,15 @@ fn choose_entity(
     txn: &mut Txn,
     creation: &Creation,
     creator: Creator<'_>,
-) -> Result<(String, Vec<String>), Error> {
+) -> Result<(Owner, String, Vec<String>), Error> {
     let Some(alias) = &creation.entity_alias else {
         // An orphan does not inherit its creator's entity.
         if !creation.no_parent
             && let Some(resolved) = &creator.caller.resolved
         {
-            return Ok((resolved.entity.id.clone(), resolved.policies.clone()));
+            return Ok((Owner::Maker, resolved.entity.id.clone(), resolved.policies.clone()));
         }
-        return Ok((String::new(), Vec::new()));
+        return Ok((Owner::Nobody, String::new(), Vec::new()));
     };
 
     let Some(role) = creator.role else {
@@ -315,7 +325,7 @@ fn choose_entity(
     let id = identity::plan_login(ctx, txn, &login)?.entity.id;
     // An entity that this transaction creates has no policies yet.
     let policies = ResolvedEntity::load(ctx.view, ctx.barrier, &id)?.map(|resolved| resolved.policies);
-    Ok((id, policies.unwrap_or_default()))
+    Ok((Owner::Alias, id, policies.unwrap_or_default()))
 }
 
 /// The API path that created the token, as Vault spells it.

@@ -10,6 +10,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::Method;
+use super::limits::Limits;
 use super::root::ROOT_PATH;
 use crate::policy::name;
 
@@ -86,6 +87,11 @@ pub struct TokenEntry {
     /// The login that the token comes from, if any.
     #[serde(rename = "l", default, skip_serializing_if = "is_default")]
     pub login: Option<LoginOrigin>,
+    /// For a login: the [`generation`](super::account::generation) of its user or role.
+    #[serde(rename = "g", default, skip_serializing_if = "is_default")]
+    pub generation: u64,
+    #[serde(rename = "x", default, skip_serializing_if = "is_default")]
+    pub limits: Limits,
     /// For certificate logins: the fingerprint of the client's key, in hex.
     #[serde(rename = "ck", default, skip_serializing_if = "is_default")]
     pub certificate_key: String,
@@ -160,7 +166,7 @@ pub(super) fn batch_id(hash: &str) -> &str {
     hash.get(..CHARACTERS).unwrap_or(hash)
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
@@ -195,6 +201,8 @@ impl TokenEntry {
             bound_cidrs: Vec::new(),
             max_ttl_ms: 0,
             login: None,
+            generation: 0,
+            limits: Limits::default(),
             certificate_key: String::new(),
             certificate_status: Vec::new(),
             maker: Maker::default(),
@@ -255,6 +263,23 @@ impl TokenEntry {
             made_by: Some(&self.maker),
             is_user: self.login.as_ref().is_some_and(|login| !login.method.has_roles()),
         }
+    }
+
+    /// Whether a person has logged in for this token.
+    pub fn is_persons_login(&self) -> bool {
+        self.login.as_ref().is_some_and(|login| match login.method {
+            Method::Userpass | Method::Ldap | Method::Github => true,
+            // Programs present a JWT at `login`, whereas people come back from their identity provider.
+            Method::Jwt | Method::Oidc => {
+                ["/oidc/callback", "/oidc/poll"].iter().any(|end| self.path.ends_with(end))
+            }
+            Method::AppRole
+            | Method::Cert
+            | Method::Aws
+            | Method::Kubernetes
+            | Method::Gcp
+            | Method::Azure => false,
+        })
     }
 
     pub fn is_wrapping(&self) -> bool {

@@ -1,12 +1,29 @@
-//! Determines the policies of a new token: a subset of its creator's, or those that a role allows.
+//! Determines the policies of a new token, which are a subset of its creator's or those that a role allows, and its limits.
 
 use std::collections::BTreeSet;
 
-use conclave_kernel::Error;
+use conclave_faults::{Bug, planted};
+use conclave_kernel::{Context, Error, MountTable};
 
+use super::account::mirrors_account;
 use super::identify::Identified;
+use super::limits::{Breadth, Limits};
+use super::profile::load_caller;
 use super::role::{Role, is_listed};
+use crate::policy::iam::Origin;
 use crate::policy::name;
+
+const TEMPLATED_DENIAL: &str = "a policy denies you a path by your identity, and a token without that identity would \
+    lose the denial: create a child token, without an entity alias";
+
+/// Whose entity a new token has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Owner {
+    Nobody,
+    Maker,
+    /// The request names an alias, and so asks for that entity's policies.
+    Alias,
+}
 
 /// A request for policies, and the caller who creates the token.
 pub struct Grant<'a> {
@@ -42,6 +59,76 @@ impl Grant<'_> {
             return Ok(vec![name::ROOT.to_owned()]);
         }
         Ok(policies.into_iter().collect())
+    }
+
+    /// Returns the limits of a token with these `policies`.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`]: the token could not keep a denial of its maker.
+    pub fn limits(
+        &self,
+        ctx: &Context<'_>,
+        policies: &[String],
+        owner: Owner,
+        is_orphan: bool,
+    ) -> Result<Limits, Error> {
+        let maker = self.maker;
+        let is_named = !self.asked.is_empty() || self.role.is_some_and(Role::has_allowed_policies);
+        let role_decides = self.role.is_some_and(Role::decides_policies);
+        let mirrors_login = maker.account.is_some()
+            && mirrors_account(&maker.entry)
+            && !role_decides
+            && *policies == maker.entry.policies;
+        let breadth = match owner {
+            Owner::Nobody => None,
+            Owner::Maker if is_named || maker.entry.limits.has_ceiling() => Some(Breadth::Ceiling),
+            Owner::Maker if mirrors_login => Some(Breadth::Login),
+            Owner::Maker | Owner::Alias => Some(Breadth::Entity),
+        };
+        let standing = maker.standing().filter(|_| !is_orphan);
+        let later_policies = standing.map(|standing| standing.later_policies(policies)).unwrap_or_default();
+        let mut limits = Limits { breadth, later_policies, ..Limits::default() };
+
+        // `sudo` and a token role are an administrator's word on which policies the token has, so its maker's denials end here.
+        let is_decided = self.may_sudo || role_decides;
+        if (is_decided && is_named) || planted::is(Bug::DenialShed) {
+            return Ok(limits);
+        }
+
+        limits.denied_names.clone_from(&maker.entry.limits.denied_names);
+        let mut held = BTreeSet::from_iter(maker.entry.policies.iter().chain(&maker.entry.limits.denying));
+        if !is_decided && (owner != Owner::Maker || is_orphan) {
+            held.extend(
+                maker
+                    .resolved
+                    .iter()
+                    .flat_map(|entity| &entity.policies)
+                    .filter(|name| !name::is_generated(name)),
+            );
+            limits.denied_names = self.names_of_maker(ctx)?;
+        }
+        limits.denying = held
+            .into_iter()
+            .filter(|name| !policies.contains(name) && *name != name::ROOT)
+            .cloned()
+            .collect();
+        Ok(limits)
+    }
+
+    /// Returns the names by which resource policies can deny the maker, for a token that lacks the maker's identity.
+    fn names_of_maker(&self, ctx: &Context<'_>) -> Result<Vec<String>, Error> {
+        let mut denials = self.maker.identity.acl().denials().flat_map(|denial| &denial.sources);
+        if denials.any(|source| source.capabilities.denies() && source.path.contains("{{")) {
+            return Err(Error::invalid(TEMPLATED_DENIAL));
+        }
+
+        let caller = load_caller(
+            ctx,
+            self.maker,
+            &*MountTable::load_shared(ctx.view, ctx.barrier)?,
+            Origin::default(),
+        )?;
+        Ok(Vec::from_iter(BTreeSet::from_iter(caller.profile().names().cloned())))
     }
 
     fn requested_policies(&self) -> BTreeSet<String> {

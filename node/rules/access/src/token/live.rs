@@ -9,6 +9,7 @@ use conclave_kernel::restore::rolled_back_key;
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, stored};
 
+use super::account::{self, Account, Tie};
 use super::ancestry::ANCESTORS_MAX;
 use super::entry::{LoginOrigin, TokenEntry};
 use super::{shared, store};
@@ -21,10 +22,10 @@ pub const ACCESS_KEY_PATH: &str = "sys/access-keys";
 /// The display name of such a token is this prefix, followed by the key's ID.
 pub const ACCESS_KEY_PREFIX: &str = "access-key-";
 
-/// A token whose ancestors are all valid. Its entity is not checked.
+/// A token whose ancestors are all valid, and whose user or role exists. Its entity is not checked.
 pub struct LiveToken {
     pub hash: String,
-    /// The token's record, with the accessor left empty.
+    /// The token's record, with the present policies of its user or role, and with the accessor left empty.
     pub entry: TokenEntry,
     /// When the token expires; 0: never.
     pub expires_at_ms: u64,
@@ -40,6 +41,7 @@ pub struct Lineage {
     pub token_role: String,
     /// The ID of an access key; empty: none.
     pub access_key: String,
+    tie: Tie,
 }
 
 impl Lineage {
@@ -53,6 +55,7 @@ impl Lineage {
             access_key: access_key.map_or(self.access_key, str::to_owned),
             login: entry.login.clone().map(Arc::new).or(self.login),
             token_role: if entry.role.is_empty() { self.token_role } else { entry.role.clone() },
+            tie: self.tie,
         }
     }
 }
@@ -64,7 +67,35 @@ pub fn each(
     from: Option<&[u8]>,
     mut visit: impl FnMut(LiveToken) -> Result<ControlFlow<()>, Error>,
 ) -> Result<Option<Vec<u8>>, Error> {
-    let mut walk = Walk { ctx, shared: HashMap::new(), parents: HashMap::new() };
+    each_with_ancestors(ctx, from, |mut token| {
+        match &token.lineage.tie {
+            Tie::None => {}
+            Tie::Holds(standing) => {
+                token.entry = Arc::unwrap_or_clone(standing.follow(&Arc::new(token.entry)))
+            }
+            Tie::Ended => return Ok(ControlFlow::Continue(())),
+        }
+        visit(token)
+    })
+}
+
+/// Counts the tokens that are still stored, although their user or role is gone.
+pub fn count_without_account(ctx: &Context<'_>) -> Result<u64, Error> {
+    let mut count = 0;
+    each_with_ancestors(ctx, None, |token| {
+        count += u64::from(token.lineage.tie.has_ended());
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(count)
+}
+
+/// Like [`each`], but visits the tokens as they are stored, whatever has become of their users and roles.
+fn each_with_ancestors(
+    ctx: &Context<'_>,
+    from: Option<&[u8]>,
+    mut visit: impl FnMut(LiveToken) -> Result<ControlFlow<()>, Error>,
+) -> Result<Option<Vec<u8>>, Error> {
+    let mut walk = Walk::new(ctx);
     scan(ctx.view, &plain_key(Kind::Token), from, |key, record| {
         if stored::has_expired(record.expires_at_ms, ctx.now_ms) {
             return Ok(ControlFlow::Continue(()));
@@ -91,7 +122,7 @@ pub fn each_rolled_back(
     from: Option<&[u8]>,
     mut visit: impl FnMut(&[u8], LiveToken) -> ControlFlow<()>,
 ) -> Result<Option<Vec<u8>>, Error> {
-    let mut walk = Walk { ctx, shared: HashMap::new(), parents: HashMap::new() };
+    let mut walk = Walk::new(ctx);
     let prefix = rolled_back_key(&plain_key(Kind::Token));
     scan(ctx.view, &prefix, from.filter(|from| from.starts_with(&prefix)), |key, note| {
         // Skip a token that cannot be read: its note may be empty, and an exact restore does not keep the
@@ -120,7 +151,7 @@ pub(super) fn load_lineage(ctx: &Context<'_>, entry: &TokenEntry) -> Result<Line
     if entry.login.is_some() {
         return Ok(Lineage::default().for_child(entry));
     }
-    Walk { ctx, shared: HashMap::new(), parents: HashMap::new() }.lineage(entry, 0)?.ok_or(Error::Denied)
+    Walk::new(ctx).lineage(entry, 0)?.ok_or(Error::Denied)
 }
 
 struct Walk<'a, 'c> {
@@ -128,9 +159,29 @@ struct Walk<'a, 'c> {
     shared: HashMap<String, TokenEntry>,
     /// The lineages of parents, by their hashes; `None`: that parent is not valid.
     parents: HashMap<String, Option<Lineage>>,
+    /// Users and roles, by their mounts and names; `None`: it is gone.
+    accounts: HashMap<String, Option<Arc<Account>>>,
 }
 
-impl Walk<'_, '_> {
+impl<'a, 'c> Walk<'a, 'c> {
+    fn new(ctx: &'a Context<'c>) -> Self {
+        Self { ctx, shared: HashMap::new(), parents: HashMap::new(), accounts: HashMap::new() }
+    }
+
+    /// Like [`Tie::load`], with the accounts cached for the walk.
+    fn tie(&mut self, login: &TokenEntry, origin: &LoginOrigin) -> Result<Tie, Error> {
+        let Context { view, barrier, .. } = *self.ctx;
+        let name = format!("{}/{}", origin.mount_uuid, origin.subject);
+        let account = match self.accounts.get(&name) {
+            Some(known) => known.clone(),
+            None => {
+                let Some(key) = account::key(barrier, origin) else { return Ok(Tie::None) };
+                remember(&mut self.accounts, &name, account::load(view, barrier, &key, origin)?)
+            }
+        };
+        Ok(Tie::between(account, &Arc::new(login.clone())))
+    }
+
     /// Joins a token's own record with its shared record, which is cached for the walk.
     fn join(&mut self, own: TokenEntry) -> Result<TokenEntry, Error> {
         if own.shared.is_empty() {
@@ -163,7 +214,11 @@ impl Walk<'_, '_> {
                 remember(&mut self.parents, parent, inherited)
             }
         };
-        Ok(inherited.map(|inherited| inherited.for_child(entry)))
+        let Some(mut lineage) = inherited else { return Ok(None) };
+        if let Some(origin) = &entry.login {
+            lineage.tie = self.tie(entry, origin)?;
+        }
+        Ok(Some(lineage.for_child(entry)))
     }
 }
 

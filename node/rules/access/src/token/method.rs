@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use conclave_kernel::Mount;
+use conclave_kernel::crypto::Kind;
 use serde::{Deserialize, Serialize};
 
 /// A login method.
@@ -76,6 +77,32 @@ impl Method {
     /// Returns the login method of a mount; `None`: it is not an auth mount.
     pub fn of(mount: &Mount) -> Option<Self> {
         if mount.is_auth() { Self::named(mount.engine_type()) } else { None }
+    }
+
+    /// Returns the kind of the records of the method's users or roles.
+    pub fn subject_kind(self) -> Kind {
+        match self {
+            Self::AppRole => Kind::AppRole,
+            Self::Cert => Kind::CertRole,
+            Self::Userpass => Kind::UserpassUser,
+            Self::Aws => Kind::AwsRole,
+            Self::Jwt | Self::Oidc => Kind::JwtRole,
+            Self::Kubernetes => Kind::KubernetesRole,
+            Self::Gcp => Kind::GcpRole,
+            Self::Azure => Kind::AzureRole,
+            Self::Ldap | Self::Github => Kind::MappedUser,
+        }
+    }
+
+    /// Whether another system vouches for the caller at a login, and is not asked again at a renewal.
+    pub fn is_vouched_once(self) -> bool {
+        matches!(self, Self::Aws | Self::Jwt | Self::Oidc | Self::Gcp | Self::Azure)
+    }
+
+    /// Whether a new mount has short lifetimes: its logins are those of people, or of accounts that another system may
+    /// delete unnoticed.
+    pub fn has_short_lifetimes(self) -> bool {
+        !self.has_roles() || self.is_vouched_once()
     }
 
     /// Whether one alias can log in with several roles.

@@ -3,7 +3,8 @@
 //! A token's record does not contain the token. It is stored under a keyed hash of it, encrypted like any
 //! other; reading the disk reveals neither tokens nor how many belong to one holder. A token is
 //! valid as long as its record and those of all its ancestors exist, so revoking a token revokes
-//! its descendants in the same write. Their records are deleted afterwards ([`clear`]). A batch
+//! its descendants in the same write. Their records are deleted afterwards ([`clear`]). A login's token
+//! also needs its user or role ([`account`]). A batch
 //! token has no record: its text contains its properties, encrypted. Every use looks the records up
 //! and passes their revisions on, so that a transaction that depends on a token conflicts if the
 //! token was revoked meanwhile (I7).
@@ -16,6 +17,7 @@
 //! deletes up to 256 expired records before each log entry. Without writes, the leader notices them within
 //! 0.2 seconds, and proposes an empty entry.
 
+pub mod account;
 mod acl_cache;
 pub mod ancestry;
 mod batch;
@@ -29,6 +31,7 @@ mod granted;
 pub(crate) mod identify;
 pub mod imported;
 pub mod lease;
+mod limits;
 pub mod live;
 pub(crate) mod lookup;
 mod method;
@@ -52,6 +55,7 @@ pub use batch::BATCH_TOKEN_BYTES_MAX;
 pub use create::{Created, Creation, Creator, plan_create};
 pub use entry::{Imported, LoginOrigin, TokenEntry, TokenKind};
 pub use identify::{Identified, TOKEN_BYTES_MAX, TokenCaches, identify};
+pub use limits::{Breadth, Limits};
 pub use lookup::{AuditDetails, AuthBlock, LookupData};
 pub use method::Method;
 pub use profile::{caller_of, load_caller};

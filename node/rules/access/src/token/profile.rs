@@ -37,14 +37,8 @@ pub fn caller_of(
 ) -> Result<Caller, Error> {
     let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
     let mut builder = Builder::new(ctx, mounts, &settings, resolved, origin)?;
-    // A token has the names of its ancestors too, so that nobody escapes a denial by creating a child token.
-    builder.add_lineage(&live::load_lineage(ctx, entry)?)?;
-
-    let mut profile = builder.profile;
-    if entry.policies.iter().any(|policy| policy == name::RESPONSE_WRAPPING) {
-        profile.restrict();
-    }
-    Ok(Caller::new(acl, profile, settings, ctx.now_ms))
+    builder.add_token(entry, &live::load_lineage(ctx, entry)?)?;
+    Ok(Caller::new(acl, builder.profile, settings, ctx.now_ms))
 }
 
 /// Gathers the names that a caller has and has had.
@@ -88,7 +82,17 @@ impl<'a, 'c> Builder<'a, 'c> {
         Ok(Self { ctx, mounts, settings, has_bindings, profile })
     }
 
-    pub fn add_lineage(&mut self, lineage: &Lineage) -> Result<(), Error> {
+    /// Adds the names of a token. It has those of its ancestors and its maker too, so that nobody escapes a denial by
+    /// creating a token.
+    pub fn add_token(&mut self, entry: &TokenEntry, lineage: &Lineage) -> Result<(), Error> {
+        if entry.limits.has_ceiling() || entry.policies.iter().any(|policy| policy == name::RESPONSE_WRAPPING)
+        {
+            self.profile.restrict(&entry.role);
+        }
+        for (kind, name) in entry.limits.denied_names.iter().filter_map(|name| name.split_once('/')) {
+            self.profile.add_name(kind, name, false);
+        }
+
         if !lineage.token_role.is_empty() {
             self.add_token_role(&lineage.token_role)?;
         }

@@ -83,7 +83,15 @@ pub fn plan_renew(
     let renewed = TokenEntry { renewed_ms: ctx.now_ms, renewed_for_ms: asked_ms, ..(**entry).clone() };
     let mut txn = mount.guarded_txn(ctx);
     txn.preconditions.extend(token.preconditions.iter().cloned());
-    store::put_again(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
+    // Descendants compare the present policies of the user or role with those that the login had.
+    let TokenEntry { policies, limits, .. } = TokenEntry::clone(&token.recorded);
+    store::put_again(
+        ctx,
+        &mut txn,
+        &token.hash,
+        &TokenEntry { policies, limits, ..renewed.clone() },
+        ends_ms,
+    )?;
     store::put_index(ctx, &mut txn, &token.hash, &renewed, ends_ms)?;
     // If the renewal shortens the token's life, its descendants and leases could outlast it. Schedule their
     // end.

@@ -16,6 +16,7 @@ use conclave_kernel::{Barrier, Context, Error, Stored, View, due, stored};
 use conclave_proto::log::{Precondition, Txn};
 use serde::{Deserialize, Serialize};
 
+use super::account::{self, Tie};
 use super::ancestry::{self, Member, decode_mac};
 use super::entry::{TokenEntry, batch_id};
 use super::envelope::Envelope;
@@ -26,7 +27,10 @@ use super::{batch, imported, shared, text};
 pub struct StoredToken {
     /// The token's keyed hash, in hex.
     pub hash: String,
+    /// The token with the present policies of its user or role.
     pub entry: Arc<TokenEntry>,
+    /// The token as it is stored.
+    pub recorded: Arc<TokenEntry>,
     /// Unix milliseconds of the cluster's time at which it expires; 0: never.
     pub expires_at_ms: u64,
     /// Preconditions that the token and its ancestors are unchanged. The token's own comes first, if the
@@ -43,7 +47,14 @@ impl StoredToken {
     }
 
     fn without_preconditions(hash: String, entry: Arc<TokenEntry>, expires_at_ms: u64) -> Self {
-        Self { hash, entry, expires_at_ms, preconditions: Vec::new(), is_released: false }
+        Self {
+            hash,
+            recorded: Arc::clone(&entry),
+            entry,
+            expires_at_ms,
+            preconditions: Vec::new(),
+            is_released: false,
+        }
     }
 
     pub fn is_orphan(&self) -> bool {
@@ -132,7 +143,8 @@ pub fn member(
 ) -> Result<Option<(Member, u64)>, Error> {
     let Some(found) = load(view, barrier, &key, now_ms)? else { return Ok(None) };
     let parent = found.value.parent.as_deref().map(decode_mac).transpose()?;
-    let member = Member { key, revision: found.revision, entry: Arc::new(found.value), parent };
+    let account_key = found.value.login.as_ref().and_then(|origin| account::key(barrier, origin));
+    let member = Member { key, revision: found.revision, entry: Arc::new(found.value), parent, account_key };
     Ok(Some((member, found.expires_at_ms)))
 }
 
@@ -181,7 +193,7 @@ pub fn find(
     with_ancestry(view, barrier, now_ms, found)
 }
 
-/// Adds the preconditions of the token's ancestors; `None`: one of them is not valid.
+/// Adds the preconditions of the token's ancestors, and follows its user or role; `None`: one of them has ended.
 fn with_ancestry(
     view: &dyn View,
     barrier: &Barrier,
@@ -196,6 +208,12 @@ fn with_ancestry(
     let Some(ancestry) = ancestry::follow(parent, ancestor)? else { return Ok(None) };
     found.is_released = ancestry.is_released;
     found.preconditions.extend(ancestry.preconditions);
+
+    match Tie::load(view, barrier, ancestry.login.as_ref().map_or(&found.recorded, |login| &login.entry))? {
+        Tie::None => {}
+        Tie::Holds(standing) => found.entry = standing.follow(&found.recorded),
+        Tie::Ended => return Ok(None),
+    }
     Ok(Some(found))
 }
 

@@ -94,6 +94,7 @@ fn tidy_token(ctx: &mut Context<'_>, txn: &mut Txn, key: Bytes, hash: &str) -> R
     if !is_needed {
         txn.require(key.clone(), member.revision);
         store::delete(ctx.barrier, txn, hash, entry);
+        clear::put(ctx, txn, hash)?;
     } else if entry.has_lease() && !super::lease::is_listed(ctx.view, ctx.barrier, hash, entry)? {
         txn.require(key.clone(), member.revision);
         super::lease::put(ctx, txn, hash, entry, expires_at_ms)?;

@@ -236,7 +236,7 @@ impl Engine for V2 {
     fn api_path(&self, operation: Operation, typed: &str) -> Option<String> {
         let first = typed.split('/').next().unwrap_or_default();
         let lists = matches!(operation, Operation::List | Operation::Scan);
-        if v2::VERSIONED_FOLDERS.contains(&first) || (typed.is_empty() && !lists) {
+        if conclave_access::policy::KV_FOLDERS.contains(&first) || (typed.is_empty() && !lists) {
             return None;
         }
         Some(format!("{}/{typed}", if lists { "metadata" } else { "data" }))

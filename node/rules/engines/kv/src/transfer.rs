@@ -11,6 +11,7 @@ use std::ops::ControlFlow;
 
 use conclave_access::policy::Caller;
 use conclave_access::policy::iam::Action;
+use conclave_access::review::lifted;
 use conclave_api::kv::{TransferBatch, TransferRequest, TransferResponse, TransferSurvey};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{
@@ -117,6 +118,15 @@ pub fn handle(
     let is_dry_run = batch.dry_run.get()?;
     let mut harms = Vec::new();
     let survey = if from.is_none() { Some(transfer.survey(ctx, &mut harms)?) } else { None };
+    if moves && from.is_none() {
+        let paths = [&transfer.source, &transfer.target].map(Location::data_path);
+        harms.extend(lifted::by_move(
+            ctx,
+            caller.acl(),
+            [&paths[0], &paths[1]],
+            selection != Selection::Secret,
+        )?);
+    }
     let mut warnings = Vec::from_iter(transfer.warning());
     warnings.extend(survey.iter().flat_map(|survey| survey.warnings.clone()));
     let mut response = TransferResponse { to: transfer.target.shown(), survey, batch: None };

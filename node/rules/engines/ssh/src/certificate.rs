@@ -191,7 +191,11 @@ impl Rules<'_> {
 
     fn ttl_s(&self, mount: &Mount) -> Result<u64, Error> {
         let max_s = if self.role.max_ttl > 0 { self.role.max_ttl } else { mount.effective_max_lease_s() };
-        let default_s = if self.role.ttl > 0 { self.role.ttl } else { mount.effective_default_lease_s() };
+        let default_s = match (self.role.ttl, self.cert_type()?) {
+            (0, CertType::User) => mount.default_session_s(),
+            (0, CertType::Host) => mount.effective_default_lease_s(),
+            (ttl_s, _) => ttl_s,
+        };
         match self.given.ttl {
             0 => Ok(default_s.min(max_s)),
             ttl_s if ttl_s <= max_s => Ok(ttl_s),

@@ -3,7 +3,7 @@
 //! restores.
 //!
 //! ```text
-//! Revocation [id]   the revocation for one entity or one credential
+//! Revocation [id]   the revocation for one entity, one credential, or one user or role
 //! Revocation        the time of the newest revocation: a newer credential needs no further lookup
 //! ```
 
@@ -22,7 +22,7 @@ use crate::view::View;
 pub const NAME: &str = "revocations by holder";
 /// How far into the future a revocation reaches. Each node dates credentials by its own estimate of the
 /// cluster's time, and some credentials are made while the revocation is being committed.
-const MARGIN_MS: u64 = 10 * 60 * 1_000;
+pub const MARGIN_MS: u64 = 10 * 60 * 1_000;
 
 /// Revokes the credentials that were issued before these times, in Unix milliseconds of the cluster's time. A
 /// time of 0 revokes nothing.

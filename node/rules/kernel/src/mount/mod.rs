@@ -25,7 +25,7 @@ pub use self::approval::propose_command;
 pub use self::auth::{AUTH_PREFIX, token_accessor};
 pub use self::protection::is_at_or_below;
 pub use self::record::KvConfig;
-pub use self::record::{LockoutConfig, MountDefaults};
+pub use self::record::{AccountCheck, LockoutConfig, MountDefaults};
 use self::record::{MountRecord, MoveRecord, TableRecord, TrashedMount};
 pub use self::resolved_path::{ResolvedPath, SECRET_ROUTES};
 use crate::context::Context;
@@ -36,6 +36,8 @@ use crate::view::View;
 /// The default lease duration, and also the default maximum, in seconds. Applies where neither the mount nor
 /// the cluster's configuration sets one.
 pub const LEASE_DEFAULT_S: u64 = 2_764_800;
+/// The default lifetime of what stands for a person, in seconds: see [`Mount::default_session_s`].
+const SESSION_DEFAULT_S: u64 = 12 * 3_600;
 /// Maximum number of disabled mounts whose data is not deleted yet. At this limit, no further mount can be
 /// disabled.
 pub const DROPPED_MAX: usize = 1_024;
@@ -70,6 +72,7 @@ pub struct MountTable {
     /// The paths of the cluster's own objects that are protected from deletion, in order.
     pub protected: Vec<String>,
     pub moves: Vec<MoveRecord>,
+    pub account_check: Option<AccountCheck>,
     /// The revision of the table's record, or 0 if nothing was ever mounted.
     pub revision: u64,
     /// The server's own paths, which are listed as mounts but never stored.
@@ -111,8 +114,17 @@ impl MountTable {
             }
         };
 
-        let TableRecord { mounts, dropped, moves, token, trash_retention_s, trashed, defaults, protected } =
-            table;
+        let TableRecord {
+            mounts,
+            dropped,
+            moves,
+            token,
+            trash_retention_s,
+            trashed,
+            defaults,
+            protected,
+            account_check,
+        } = table;
         let defaults = defaults.unwrap_or_default();
         let mount = |record| Mount { record, table_revision: revision, trash_retention_s, defaults };
         Ok(Self {
@@ -123,6 +135,7 @@ impl MountTable {
             defaults,
             protected,
             moves,
+            account_check,
             revision,
             built_in: system::mounts(barrier, defaults),
             token: Mount { defaults, ..auth::token_mount(barrier, token, revision) },
@@ -221,6 +234,7 @@ impl MountTable {
             trash_retention_s: self.trash_retention_s,
             trashed: self.trashed,
             protected: self.protected,
+            account_check: self.account_check,
             defaults: Some(self.defaults).filter(|defaults| *defaults != MountDefaults::default()),
         };
 
@@ -302,7 +316,25 @@ impl Mount {
 
     /// Returns the default lifetime of the mount's leases and tokens, in seconds.
     pub fn effective_default_lease_s(&self) -> u64 {
-        or_default(self.record.default_lease_s, or_default(self.defaults.default_lease_s, LEASE_DEFAULT_S))
+        if self.is_auth() { self.default_session_s() } else { self.default_lease_s_or(LEASE_DEFAULT_S) }
+    }
+
+    /// Returns the default lifetime of a login or of a user's SSH certificate, in seconds.
+    pub fn default_session_s(&self) -> u64 {
+        self.default_lease_s_or(if self.record.has_short_lifetimes {
+            SESSION_DEFAULT_S
+        } else {
+            LEASE_DEFAULT_S
+        })
+    }
+
+    fn default_lease_s_or(&self, built_in_s: u64) -> u64 {
+        or_default(self.record.default_lease_s, or_default(self.defaults.default_lease_s, built_in_s))
+    }
+
+    /// Whether the mount or the cluster's configuration sets a maximum lifetime.
+    pub fn has_max_lease(&self) -> bool {
+        self.record.max_lease_s > 0 || self.defaults.max_lease_s > 0
     }
 
     /// Returns the maximum lifetime of the mount's leases and tokens, in seconds.

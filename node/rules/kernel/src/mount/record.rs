@@ -28,6 +28,19 @@ pub struct TableRecord {
     /// The cluster's own objects that are protected from deletion, in order. Since format 8.
     #[prost(string, repeated, tag = "8")]
     pub protected: Vec<String>,
+    /// Absent until a state that an earlier release has made is checked. Since format 11.
+    #[prost(message, optional, tag = "9")]
+    pub account_check: Option<AccountCheck>,
+}
+
+/// The one search for tokens that have outlived their user or role, as earlier releases allowed.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AccountCheck {
+    /// When it was made, or the cluster was founded, in Unix milliseconds of the cluster's time.
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub revoked_tokens: u64,
 }
 
 /// Defaults for settings that a mount does not set itself, taken from the leader's configuration. 0 means the
@@ -138,6 +151,10 @@ pub struct MountRecord {
     /// Maps the former paths of each renamed folder to its present path. Since format 9.
     #[prost(btree_map = "string, string", tag = "30")]
     pub moved_folders: BTreeMap<String, String>,
+    /// Whether logins and users' SSH certificates last a working day where nothing sets their lifetime. A mount of an
+    /// earlier release or of another server keeps the lifetime that its clients expect. Since format 11.
+    #[prost(bool, tag = "31")]
+    pub has_short_lifetimes: bool,
 }
 
 /// Settings for locking a user out after wrong passwords. 0 means the system's default.

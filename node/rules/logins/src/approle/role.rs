@@ -214,10 +214,7 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         return Ok(Reply::no_content().into());
     };
 
-    let mut txn = mount.guarded_txn(ctx);
-    let key = named::key::<Role>(ctx, mount.uuid(), name);
-    txn.require(key.clone(), found.revision);
-    txn.delete(key);
+    let mut txn = named::remove::<Role>(ctx, mount, name, found.revision)?;
     txn.delete(id_key(ctx.barrier, mount.uuid(), &found.value.role_id));
     clear::queue(ctx, &mut txn, mount.uuid(), &found.value.uid)?;
     Ok(Plan { txn, reply: Reply::no_content() })

@@ -21,7 +21,6 @@ mod tests;
 mod trust;
 
 use bytes::Bytes;
-use conclave_access::login::policies_of;
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
@@ -156,17 +155,13 @@ impl LoginMethod for Cert {
         Ok(())
     }
 
-    /// Returns the settings of a token's role. The role must still exist and have the token's policies.
     fn renewal_terms(
         &self,
         ctx: &Context<'_>,
         origin: &LoginOrigin,
-        entry: &TokenEntry,
+        _: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
         let (role, unchanged) = named::role_for_renewal::<Role>(ctx, origin)?;
-        if policies_of(&role.params)? != entry.policies {
-            return Err(Error::invalid("policies have changed, not renewing"));
-        }
         Ok(RenewalTerms { unchanged, params: role.params })
     }
 }

@@ -8,7 +8,6 @@ mod second_factor;
 mod tests;
 mod user;
 
-use conclave_access::login::policies_of;
 use conclave_access::method::{LoginMethod, LoginSubject, RenewalTerms, VisitSubject};
 use conclave_access::token::{LoginOrigin, Method, TokenEntry};
 use conclave_kernel::Operation::{Delete, Read, Write};
@@ -96,18 +95,14 @@ impl LoginMethod for Userpass {
         named::creates::<User>(ctx, mount, "users/", path)
     }
 
-    /// Returns the settings of a token's user. The user must still exist and have the token's policies.
     fn renewal_terms(
         &self,
         ctx: &Context<'_>,
         origin: &LoginOrigin,
-        entry: &TokenEntry,
+        _: &TokenEntry,
     ) -> Result<RenewalTerms, Error> {
         let found = named::load_for_login::<User>(ctx, origin)?;
         let (user, unchanged) = found.ok_or_else(|| Error::invalid("user no longer exists, cannot renew"))?;
-        if policies_of(&user.params)? != entry.policies {
-            return Err(Error::invalid("policies have changed, not renewing"));
-        }
         Ok(RenewalTerms { unchanged, params: user.params })
     }
 }

@@ -341,10 +341,7 @@ pub fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Re
         return Ok(Plan { txn, reply: Reply::no_content() });
     };
 
-    let mut txn = mount.guarded_txn(ctx);
-    let key = named::key::<User>(ctx, mount.uuid(), name);
-    txn.require(key.clone(), found.revision);
-    txn.delete(key);
+    let mut txn = named::remove::<User>(ctx, mount, name, found.revision)?;
     txn.delete(failures::key(ctx.barrier, mount.uuid(), name));
     Ok(Plan { txn, reply: Reply::no_content() })
 }

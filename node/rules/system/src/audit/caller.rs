@@ -98,7 +98,7 @@ impl CallerFields {
         }
 
         member("display_name", &entry.display_name, &mut before);
-        let identity_policies = caller.resolved.map_or(&[][..], |resolved| &resolved.policies);
+        let identity_policies = entry.limits.identity_policies(caller.resolved.map(Arc::as_ref));
         let all: BTreeSet<&String> = entry.policies.iter().chain(identity_policies).collect();
         member("policies", &all, &mut before);
         member("token_policies", &entry.policies, &mut before);

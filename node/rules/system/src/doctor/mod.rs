@@ -3,6 +3,7 @@
 
 mod ignored_cas;
 mod references;
+mod upgrade;
 
 use std::collections::BTreeMap;
 
@@ -173,6 +174,7 @@ pub fn examine_contents(ctx: &Context<'_>, examiner: &Examiner<'_>) -> Result<Ve
         Ok(())
     })?;
     findings.extend(access.into_findings());
+    findings.extend(upgrade::findings(ctx, review)?);
 
     // What could not be examined is a finding and not a warning, because a scheduled job looks only at the
     // exit code.

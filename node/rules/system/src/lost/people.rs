@@ -19,7 +19,8 @@ impl Comparison<'_, '_, '_> {
         // The revocations are ordered by strength: none, one of the holder alone, and one that also covers what
         // the holder has made.
         let with_made = old?;
-        // An ID with a slash is that of a lease. It is skipped, because no credential descends from a lease.
+        // An ID with a slash is that of a lease, from which no credential descends, or of a user or role, whose deletion is
+        // a loss of its own.
         if with_made <= present? || id.contains('/') {
             return Ok(None);
         }

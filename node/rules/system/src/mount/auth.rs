@@ -61,6 +61,7 @@ pub(super) fn plan_method(
         ))
     })?;
     mount.engine_type = method.name().to_owned();
+    mount.has_short_lifetimes = method.has_short_lifetimes() && !is_imported;
 
     // Look at the raw body, because the field is refused even if it is `null`, which parsing would treat as absent.
     if payload

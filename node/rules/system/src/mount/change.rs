@@ -103,6 +103,7 @@ fn plan_engine(
         }
         _ => engines.of_type(engine_type)?.configure(engine_type, &mut mount.options)?.to_owned(),
     };
+    mount.has_short_lifetimes = mount.engine_type == "ssh" && !is_imported;
     settings::apply_to_new(table, &mut mount, &request.config, is_imported)?;
 
     if is_reserved(&path) {

@@ -95,8 +95,8 @@ pub fn maker_state(
     }
 
     require(ctx, txn, token::token_key(ctx.barrier, &invitation.token_hash))?;
-    let has_token = token::find(ctx.view, ctx.barrier, &invitation.token_hash, ctx.now_ms)?.is_some();
-    let is_open = has_token && could_make(ctx, txn, mounts, &invitation.token, invitation)?;
+    let token = token::find(ctx.view, ctx.barrier, &invitation.token_hash, ctx.now_ms)?;
+    let is_open = token.map_or(Ok(false), |token| could_make(ctx, txn, mounts, &token.entry, invitation))?;
     Ok(if is_open { InvitationState::Open } else { InvitationState::Suspended })
 }
 
@@ -111,7 +111,7 @@ pub fn outlasts_token(
     // Model the token of a new login. It keeps only the policies that the login method would give again.
     let mut next = invitation.token.clone();
     next.parent = None;
-    let mut given = vec![policy::name::ROOT.to_owned()];
+    let mut given = Vec::new();
     if let Some(origin) = &next.login
         && let Some(mount) = mounts.iter().find(|mount| mount.uuid() == origin.mount_uuid)
         && let Some(method) = METHODS.of(mount)
@@ -126,7 +126,9 @@ pub fn outlasts_token(
         }
     }
 
-    next.policies.retain(|name| given.contains(name));
+    next.policies.retain(|name| name == policy::name::ROOT || given.contains(name));
+    // The login would also get the denials that its user or role has been given since.
+    next.limits.denying.extend(given.into_iter().filter(|name| name != policy::name::ROOT));
     could_make(ctx, txn, mounts, &next, invitation)
 }
 
@@ -150,7 +152,7 @@ fn could_make(
             return Ok(false);
         };
         txn.preconditions.extend(found.preconditions.iter().cloned());
-        policies.extend(found.policies.iter().cloned());
+        policies.extend_from_slice(entry.limits.identity_policies(Some(&found)));
         person = Some(found);
     }
 

@@ -14,7 +14,7 @@ use serde_json::{Map, json};
 
 use super::policies::{self, has_rule};
 use super::record::Project;
-use super::{index, moved, precedence};
+use super::{index, moved};
 use crate::actor::Actor;
 use crate::draft::{Draft, append_planned};
 
@@ -29,7 +29,7 @@ pub fn begin<'a>(
     Ok((draft, project))
 }
 
-/// Writes a project. If the new rules of its policies override a `deny`, the caller must be an administrator.
+/// Writes a project. After a change of names, the caller must compare the rights at the old and the new paths.
 pub fn put(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> Result<(), Error> {
     put_or_repair(ctx, draft, project, false)
 }
@@ -41,18 +41,7 @@ pub fn put_or_repair(
     project: &Project,
     repairs: bool,
 ) -> Result<(), Error> {
-    let may_lift_denials = draft.may_lift_denials;
-    let warning = draft.step(ctx, &project.path(), |ctx, mounts, txn| {
-        plan_write(ctx, mounts, txn, project, repairs)?;
-        precedence::check_new_rules(ctx, mounts, txn, project, may_lift_denials)
-    })?;
-    draft.warnings.extend(warning);
-    Ok(())
-}
-
-/// Like [`put`], for a change of names. The caller must compare the rights at the old and the new paths.
-pub fn put_renamed(ctx: &mut Context<'_>, draft: &mut Draft<'_>, project: &Project) -> Result<(), Error> {
-    draft.step(ctx, &project.path(), |ctx, mounts, txn| plan_write(ctx, mounts, txn, project, false))
+    draft.step(ctx, &project.path(), |ctx, mounts, txn| plan_write(ctx, mounts, txn, project, repairs))
 }
 
 /// Like [`put`], for a change that only removes rights. Such a change must succeed even if a generated policy

@@ -80,9 +80,8 @@ pub fn write(
         return Ok(draft.finish(Reply::no_content()));
     };
 
-    let raised = (wanted > before).then(|| project.role_name(role));
     let anybody = any_member(ctx, mount, &group.id, name.trim())?;
-    let warning = precedence::RoleCheck::default().run(ctx, actor, anybody, raised.as_deref().as_slice())?;
+    let warning = precedence::RoleCheck::default().run(ctx, actor, anybody)?;
     draft.warnings.extend(warning);
 
     if wanted > before {

@@ -338,8 +338,7 @@ pub fn write(
 
     draft.warnings.extend(group_role_warning(actor.mounts, &member));
     let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &mut sponsor::Lookup::new(&project)))?;
-    let raised = (Some(role) > before).then(|| project.role_name(role));
-    let warning = RoleCheck::default().run(ctx, actor, member.person, raised.as_deref().as_slice())?;
+    let warning = RoleCheck::default().run(ctx, actor, member.person)?;
     draft.warnings.extend(warning);
     Ok(draft.finish(Reply::of(&shown)))
 }

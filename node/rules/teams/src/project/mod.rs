@@ -21,7 +21,7 @@ mod object;
 pub mod overwrite;
 mod passing_on;
 pub(crate) mod policies;
-pub(crate) mod precedence;
+mod precedence;
 pub(crate) mod promotion;
 mod record;
 mod service_record;
@@ -37,7 +37,7 @@ pub mod undeliverable;
 pub mod unshared;
 pub mod verdict;
 
-pub(crate) use self::generated::{begin, put, put_narrower, put_renamed};
+pub(crate) use self::generated::{begin, put, put_narrower};
 pub(crate) use self::object::RECORD_TYPES;
 pub(crate) use self::passing_on::PassedOn;
 pub(crate) use self::policies::check_literal;

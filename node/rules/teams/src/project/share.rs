@@ -158,7 +158,6 @@ impl ShareChange {
         author_policies: impl Iterator<Item = &'p str>,
     ) -> Result<Plan<ShareResponse>, Error> {
         let (mut draft, mut project) = generated::begin(ctx, actor, project)?;
-        draft.may_lift_denials |= self.is_by_administrator;
         let mut changed = project.environment(environment)?.clone();
         let typed = self.shared.shown();
         if self.removes {

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use conclave_access::identity::{Entity, ResolvedEntity, former};
-use conclave_access::token::Method;
 use conclave_api::teams::Role;
 use conclave_faults::{Bug, planted};
 use conclave_kernel::shell::quoted;
@@ -24,20 +23,8 @@ pub(super) fn manages(actor: &Actor<'_>, project: &Project) -> bool {
 /// Returns the caller's entity, if the token comes from a person's own login. Other tokens are refused,
 /// because they are made to be handed to programs or other people.
 pub(super) fn person<'a>(actor: &Actor<'a>, action: &str) -> Result<&'a ResolvedEntity, Error> {
-    let entry = &actor.caller.entry;
-    let is_person = entry.login.as_ref().is_some_and(|login| match login.method {
-        Method::Userpass | Method::Ldap | Method::Github => true,
-        // Programs present a JWT at `login`, whereas people come back from their identity provider.
-        Method::Jwt | Method::Oidc => {
-            ["/oidc/callback", "/oidc/poll"].iter().any(|end| entry.path.ends_with(end))
-        }
-        Method::AppRole | Method::Cert | Method::Aws | Method::Kubernetes | Method::Gcp | Method::Azure => {
-            false
-        }
-    });
-
     match actor.caller.resolved.as_deref() {
-        Some(person) if is_person => Ok(person),
+        Some(person) if actor.caller.entry.is_persons_login() => Ok(person),
         _ => Err(Error::refused(format!(
             "permission denied: only a person can {action}, with the token of their own login by password, OIDC, LDAP or GitHub. \
              Root tokens, created tokens and services cannot: log in as yourself"

@@ -134,7 +134,7 @@ impl<'a> RecordingView<'a> {
     /// Wraps `view`, or returns `None` if the caller has no active temporary access.
     #[inline]
     pub fn of(view: &'a dyn View, caller: &'a Identified, now_ms: u64) -> Option<Self> {
-        let timed = &caller.resolved.as_ref()?.timed;
+        let timed = &caller.resolved.as_ref().filter(|_| !caller.entry.limits.has_ceiling())?.timed;
         let active: Vec<_> = timed.iter().filter(|access| now_ms < access.ends_ms).collect();
         (!active.is_empty()).then(|| Self {
             view,

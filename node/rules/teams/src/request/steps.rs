@@ -21,7 +21,7 @@ use super::{approver, notice, report};
 use crate::actor::Actor;
 use crate::project::lockout::Effects;
 use crate::project::share::ShareChange;
-use crate::project::{Project, audience, member, precedence};
+use crate::project::{Project, audience, member};
 
 const TTL_S: u64 = 3_600;
 const TTL_S_MAX: u32 = 24 * 3_600;
@@ -91,7 +91,6 @@ pub fn ask_for_access(
         let folder = project.folder(&environment.name);
         return Err(Error::invalid(format!("a {role} can read {folder} without a request")));
     }
-    precedence::check_access(ctx, actor, &project, &environment.name)?;
 
     let grounds = Grounds { reason: asked.reason, is_emergency: asked.emergency };
     let opened = open(ctx, actor, &project, &environment.name, Asked::Access { ttl_s }, grounds)?;
@@ -286,16 +285,7 @@ pub fn decide(
                     );
                     warnings.extend(effects.warnings);
                 }
-                (None, _) => {
-                    precedence::check_approved_access(
-                        ctx,
-                        actor,
-                        &project,
-                        &request.environment,
-                        &requester,
-                    )?;
-                    grant(ctx, &mut txn, &project, &mut request, &requester)?;
-                }
+                (None, _) => grant(ctx, &mut txn, &project, &mut request, &requester)?,
             }
         }
         (Verdict::Refuse, true) => {
@@ -395,7 +385,7 @@ fn save(
 
 /// Returns the role of the caller's entity, ignoring the policies of the token itself.
 fn own_role(actor: &Actor<'_>, project: &Project) -> Option<Role> {
-    project.role_of(actor.caller.resolved.as_ref()?.policies.iter().map(String::as_str))
+    project.role_of(actor.caller.identity_policies().iter().map(String::as_str))
 }
 
 fn name_of(actor: &Actor<'_>) -> String {

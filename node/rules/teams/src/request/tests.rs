@@ -193,9 +193,7 @@ fn nobody_approves_themselves_by_another_login_a_service_or_a_merge() {
     let body = json!({ "from_entity_ids": [from], "to_entity_id": to });
     team.act(&root, |ctx, actor| {
         let mut draft = Draft::of(actor);
-        draft.identity(ctx, &body, |ctx, _, payload| {
-            merge(ctx, conclave_access::mfa::forget_entity, payload)
-        })?;
+        draft.identity(ctx, &body, |ctx, _, payload| merge(ctx, payload))?;
         Ok(draft.finish(<Reply>::no_content()))
     })
     .unwrap();

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_access::token::plan_root_token;
 use conclave_api::cluster::init::{InitRequest, InitResult, InitStatus};
 use conclave_faults::failpoint::{Point, hit};
+use conclave_kernel::mount::AccountCheck;
 use conclave_kernel::{Barrier, Context, Error, MountTable, trash};
 use conclave_keys::pgp::{self, Recipient};
 use conclave_proto::log::Txn;
@@ -315,6 +316,7 @@ fn first_records(
         // Only a new cluster begins with a trash: the users of an upgraded one rely on deletion being final.
         let mut mounts = MountTable::load(ctx.view, ctx.barrier)?;
         mounts.trash_retention_s = trash::RETENTION_DEFAULT_S;
+        mounts.account_check = Some(AccountCheck { at_ms: ctx.now_ms, revoked_tokens: 0 });
         mounts.defaults = node.config.mount_defaults;
         txn.append(mounts.into_txn(ctx)?);
 

@@ -88,7 +88,7 @@ impl Decision<'_> {
         Ok(())
     }
 
-    fn is_import(&self) -> bool {
+    pub(super) fn is_import(&self) -> bool {
         let is_below = |folder| self.call.path.starts_with(folder);
         // No other server has projects, so a grant in a project is never imported: the caller has decided on
         // it.
@@ -112,8 +112,7 @@ impl Decision<'_> {
         let Some(policy) = api::written(api::Form::Policies, body) else { return Ok(None) };
 
         let name = self.captured();
-        let named = Named { name: name.into(), policy: policy.into(), expires_ms: None };
-        let acl = Acl::compile(&[named], &Subject::default(), ctx.now_ms)?;
+        let acl = Acl::compile(&[Named::new(name, policy)], &Subject::default(), ctx.now_ms)?;
 
         let visible = table.iter().filter(|mount| caller.identity.acl().reaches_below(mount.path()));
         let gained = acl.gained_routes(visible, &|operation, path| {

@@ -3,7 +3,7 @@
 //! A handler reports the harms that only it can know, in its reply or in its change of another system. The guard
 //! adds the harms that any change can do, and refuses unless the request accepts them. A dry run gets them in its reply.
 
-use conclave_access::review::{Review, lock_out};
+use conclave_access::review::{Review, lifted, lock_out};
 use conclave_access::token::Identified;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::{Context, Error, Harm, HarmKind, MountTable, Plan, PlanOutcome, Reply};
@@ -17,11 +17,9 @@ use serde_json::{Map, Value};
 use super::Decision;
 use super::mount_harms::{harm_to_login_mounts, harms_to_mounts};
 use crate::failure::Failure;
+use crate::pipeline::dry_run::unsupported;
 use crate::pipeline::route::Special;
 use crate::registry::METHODS;
-
-const NO_DRY_RUN: &str =
-    "this request has no dry run, so nothing is changed: remove dry_run to make the change";
 
 /// The field with which some routes accept harms, as the header does. Their own types document it.
 #[derive(Request)]
@@ -64,7 +62,7 @@ impl Decision<'_> {
     ) -> Result<(), Failure> {
         // A handler that knows `dry_run` has left nothing to commit. No force turns a dry run into a real one.
         if changes_anything(outcome) && self.asks_for_dry_run(table, body) {
-            return Err(Failure::invalid(NO_DRY_RUN));
+            return Err(unsupported());
         }
 
         let mut harms = outcome.take_harms();
@@ -118,7 +116,12 @@ impl Decision<'_> {
 
         if !self.route.is_engine() {
             harms.extend(harms_to_mounts(ctx, self.route.pattern, table, txn)?);
-            if self.takes_last_administrator(ctx, caller, table, txn)? {
+            let review = Review { acl: caller.identity.acl(), mounts: table, methods: METHODS };
+            harms.extend(lifted::by_mounts(ctx, review, txn)?);
+            if self.call.path.starts_with("identity/entity") {
+                harms.extend(lifted::by_identities(ctx, review, txn)?);
+            }
+            if self.takes_last_administrator(ctx, caller, review, txn)? {
                 harms.extend(self.harm_of_lock_out(ctx, txn, reply)?);
             }
         }
@@ -162,10 +165,9 @@ impl Decision<'_> {
         &self,
         ctx: &mut Context<'_>,
         caller: &Identified,
-        table: &MountTable,
+        review: Review<'_>,
         txn: &mut Txn,
     ) -> Result<bool, Error> {
-        let review = Review { acl: caller.identity.acl(), mounts: table, methods: METHODS };
         let remembered = &self.unsealed.caches.administrator;
         let before = remembered.lock().clone();
         let mut last = before.clone();

@@ -1,6 +1,7 @@
 //! Supports policies in IAM's language during a decision. Such policies play no part for root, or if neither the
 //! caller nor the secret has one.
 
+use conclave_access::identity::users::{self, Arrival};
 use conclave_access::policy::{Caller, Policy};
 use conclave_access::principals;
 use conclave_access::rights::Paths;
@@ -71,7 +72,7 @@ impl Decision<'_> {
         report(caller, paths)
     }
 
-    /// Records the names of principals that a change releases or takes, and warns of the IAM statements that
+    /// Records the names of users and other principals that a change releases or takes, and reports the IAM statements that
     /// then match nobody.
     pub(super) fn follow_names(
         &self,
@@ -86,8 +87,13 @@ impl Decision<'_> {
         }
 
         let is_undo = UNDOING_ROUTES.iter().any(|route| self.call.path.starts_with(route));
-        let warnings = principals::follow(ctx, by.identity.acl(), table, &mut plan.txn, is_undo)?;
-        plan.reply.warnings.extend(warnings);
+        let arrival = match is_undo {
+            true => Arrival::Restored,
+            false if self.is_import() => Arrival::Imported,
+            false => Arrival::New,
+        };
+        plan.reply.harms.extend(users::follow(ctx, table, &mut plan.txn, arrival)?);
+        principals::follow(ctx, by.identity.acl(), table, plan, is_undo)?;
 
         // Clients of this route expect warnings. Elsewhere programs rely on the status 204.
         if self.route.pattern == "sys/config/cloud-apis" {

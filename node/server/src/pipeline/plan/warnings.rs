@@ -25,7 +25,7 @@ const CLOCK_JUMP: &str = "The cluster's time is far behind its clocks, so what i
 
 impl Decision<'_> {
     /// Warns of unknown fields and of a jump of the clocks. A client that asks for all warnings also learns
-    /// of policies that do not exist, of tokens that outlive their user or role, and that its request changed
+    /// of policies that do not exist, of tokens that outlive their token role, and that its request changed
     /// nothing. It gets a body with the warnings where other clients get the status 204.
     pub(super) fn warn(
         &self,
@@ -58,28 +58,13 @@ impl Decision<'_> {
                 plan.reply.warnings.extend(advice::written(ctx, &actor(caller, table), &self.call.path));
             }
             self.warn_of_side_effects(ctx, caller, table, body, plan)?;
-            plan.reply.warnings.extend(self.survivors_warning(ctx, table)?);
+            if self.route.is(Special::DeletesTokenRole) {
+                plan.reply.warnings.extend(tokens::survivors_warning(ctx, self.captured())?);
+            }
             plan.reply.warnings.extend(self.credentials_warning(ctx, table, &plan.txn)?);
             plan.reply.show_warnings();
         }
         Ok(())
-    }
-
-    /// If the request deletes a user or a role, returns a warning that says how many of its tokens stay
-    /// valid.
-    fn survivors_warning(&self, ctx: &Context<'_>, table: &MountTable) -> Result<Option<String>, Error> {
-        if self.route.is(Special::DeletesTokenRole) {
-            return tokens::survivors_warning(ctx, None, self.captured());
-        }
-        if !self.route.is_login_method() || self.call.operation != Operation::Delete {
-            return Ok(None);
-        }
-
-        let deleted = table.resolve(self.call.path.trim_end_matches('/')).and_then(|(mount, rest)| {
-            let name = rest.strip_prefix(METHODS.of(mount)?.subject_folder())?.strip_prefix('/')?;
-            (!name.contains('/')).then_some((mount, name))
-        });
-        deleted.map_or(Ok(None), |(mount, name)| tokens::survivors_warning(ctx, Some(mount), name))
     }
 
     /// If the request revokes a token, or disables or deletes an entity, returns a warning that says which of

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use conclave_drivers::external_client;
+use conclave_kernel::Message;
 use conclave_kernel::effect::Effect;
 use conclave_kernel::effect::EffectResult;
 use conclave_kernel::external_call::Task;
 use conclave_kernel::external_change::CHANGE_MS_MAX;
-use conclave_kernel::{Message, Operation};
 use conclave_proto::error_code::ErrorCode;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
@@ -141,6 +141,10 @@ impl PendingWrite<'_> {
             self.extend_deadline();
         }
 
+        if decided.as_ref().is_ok_and(|decided| decided.plan.reply.needs_newest_format) {
+            self.cluster.require_newest_format().await?;
+        }
+
         // A turn is for a proposal, and must not be held through an effect.
         let may_propose = decided.as_ref().is_ok_and(|decided| !decided.is_blocked());
         if !may_propose {
@@ -174,10 +178,8 @@ impl PendingWrite<'_> {
     /// Returns whether a plan on a stale state would be useless: it depends on all records below a path,
     /// which no precondition covers, or it will send a secret to another system.
     fn needs_current_state(&self) -> bool {
-        // The warning about a deleted user or role counts their tokens.
-        let counts_tokens = self.call.headers.all_warnings
-            && self.call.operation == Operation::Delete
-            && (self.route.is_login_method() || self.route.is(Special::DeletesTokenRole));
+        // The warning about a deleted token role counts its tokens.
+        let counts_tokens = self.call.headers.all_warnings && self.route.is(Special::DeletesTokenRole);
         self.route.depends_on_key_range()
             || counts_tokens
             // A node that has just started may still hold a replaced key. If it became the next leader, it

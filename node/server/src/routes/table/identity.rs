@@ -12,7 +12,7 @@ pub(super) const ROUTES: &[Route] = &[
     route(Identity, &[Write], "identity/entity", "Create or update an entity.")
         .with_payload(&|ctx, _, payload| entity::write(ctx, Selector::Any, payload)),
     route(Identity, &[Write], "identity/entity/merge", "Merge entities into one.")
-        .with_payload(&|ctx, _, payload| merge::merge(ctx, forget_entity, payload)),
+        .with_payload(&|ctx, _, payload| merge::merge(ctx, payload)),
     route(Identity, &[Write], "identity/entity/batch-delete", "Delete entities.")
         .with_payload(&|ctx, _, payload| entity::delete_all(ctx, forget_entity, payload))
         .allow_unknown_fields(),

@@ -203,6 +203,9 @@ fn describe_call<R>(
     handler: impl FnOnce(&OidcCall<'_>) -> R,
 ) -> R {
     let own = decision.cluster.node(decision.cluster.node_id);
+    // Every token has the rule for `authorize` from `default`. A narrow one must not log in elsewhere as its owner.
+    let is_authorization = decision.route.pattern.ends_with("/authorize");
+    let caller = caller.filter(|caller| !(is_authorization && caller.entry.limits.has_ceiling()));
     let call = OidcCall {
         captured: decision.captured(),
         address: own.as_ref().map_or("", |node| node.api_addr.trim_end_matches('/')),

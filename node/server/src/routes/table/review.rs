@@ -1,10 +1,10 @@
 //! Access reviews, the tokens of a user or role, and offboarding.
 
 use conclave_access::policy::api::{self, Form};
-use conclave_access::review::{Review, counters, dry_run, tokens};
+use conclave_access::review::{Review, counters, differences, dry_run, tokens};
 use conclave_api::review::{
-    OffboardReport, OffboardRequest, PathAccess, PolicyDryRun, PolicyDryRunRequest, ReachReport,
-    ReachRequest, RevokeMatchingRequest, RevokedTokens, TokenFilter,
+    AccessDifferences, OffboardReport, OffboardRequest, PathAccess, PolicyDryRun, PolicyDryRunRequest,
+    ReachReport, ReachRequest, RevokeMatchingRequest, RevokedTokens, TokenFilter,
 };
 use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::schema::{Field, text};
@@ -36,6 +36,14 @@ pub(super) const ROUTES: &[Route] = &[
         .parameters(&[ReachRequest::FIELDS, PageRequest::FIELDS])
         .in_lower_case()
         .scanning(),
+    route(
+        Policy,
+        &[Read],
+        "sys/access/differences",
+        "List who is denied what Vault or an earlier release would allow, and the tokens that have more than their own policies.",
+    )
+    .on(&list_differences)
+    .scanning(),
     route(
         Policy,
         &[Write],
@@ -105,6 +113,13 @@ fn access_of(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Reply<Rea
     let reviewer = reviewer(ctx, request)?;
     let knows_accessors = may_list_accessors(request.caller.identity.acl());
     access::access_of(ctx, reviewer, request.captured, request.fields, knows_accessors)
+}
+
+fn list_differences(
+    ctx: &mut Context<'_>,
+    request: &Permitted<'_>,
+) -> Result<Reply<AccessDifferences>, Error> {
+    Ok(Reply::of(&differences::find(ctx, review(request), u64::MAX)?))
 }
 
 fn try_policy(

@@ -1,8 +1,4 @@
-//! Compiles all policies of one caller into an ACL, which finds the one rule that decides about a path.
-//!
-//! A rule without wildcards for exactly this path decides. Otherwise the matching patterns are compared, and
-//! the first of these criteria that differs picks the winner: its first wildcard comes later; it has no `*`
-//! at the end; it has fewer `+`; it is longer; its bytes are greater.
+//! Compiles all policies of one caller into an ACL. `lookup.rs` finds the one rule in it that decides about a path.
 //!
 //! A pattern's *head* is its literal text before the first wildcard. A *grant* is what all rules with the same
 //! pattern give or deny together. Grants are looked up by their *key*, which is a checksum of the head. The
@@ -11,21 +7,20 @@
 //! An ACL has two parts. Most rules are in a `RuleIndex`, which all callers with the same policies share. The
 //! rules that depend on the caller or on the time are the ACL's own.
 
+mod lookup;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use conclave_kernel::{Error, Operation};
+use conclave_kernel::{Error, MountTable};
 
-use super::access::Access;
 use super::capability::Capabilities;
 use super::compiled::CompiledPolicy;
 pub use super::grant::{Grant, Source};
 use super::grant::{Position, UnitedGrant, head_key, unite};
 use super::iam::Attached;
 use super::name::ROOT;
-use super::own_routes::OwnRoute;
 use super::parse::Policy;
-use super::pattern;
 use super::rule_index::RuleIndex;
 use super::template::Subject;
 use crate::memory::Meter;
@@ -36,12 +31,20 @@ pub const POLICIES_MAX: usize = 1_000;
 pub const CALLER_RULES_MAX: usize = 50_000;
 
 /// A parsed policy with its name and expiry: the input of compilation.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Named {
     pub name: Arc<str>,
     pub policy: Arc<Policy>,
     /// When the whole policy expires, in Unix milliseconds of the cluster's time.
     pub expires_ms: Option<u64>,
+    /// The mounts, by which the policy's denials follow their secrets; `None`: they hold only as they are written.
+    pub mounts: Option<Arc<MountTable>>,
+}
+
+impl Named {
+    pub fn new(name: &str, policy: impl Into<Arc<Policy>>) -> Self {
+        Self { name: name.into(), policy: policy.into(), expires_ms: None, mounts: None }
+    }
 }
 
 /// A policy that a caller has until a time, in Unix milliseconds of the cluster's time.
@@ -51,6 +54,9 @@ pub(crate) type TimedPolicy = (Arc<CompiledPolicy>, u64);
 #[derive(Debug, Default)]
 pub struct Acl {
     is_root: bool,
+    /// Most callers have neither such rule, and their lookups end with the most specific one.
+    has_denying_rule: bool,
+    has_unlimited_rule: bool,
     pub(crate) index: Arc<RuleIndex>,
     /// The grants for each key at which a rule depends on the caller or on the time. They include the index's
     /// grants for that key.
@@ -230,134 +236,9 @@ impl Acl {
         !self.attached.is_empty()
     }
 
-    /// Whether any rule denies `path`. A denial that a more specific rule outranks counts too, because that
-    /// rule makes an exception only for what it grants itself.
-    pub fn denies(&self, path: &str, operation: Operation) -> bool {
-        let mut matching = self.find(path, operation).into_iter().chain(self.matching(path));
-        matching.any(|grant| grant.capabilities.denies())
-    }
-
-    /// Returns the rule that decides about `access`. If the path's names are stored in another spelling than
-    /// they were sent in, the more specific of the rules for both spellings decides, so that no spelling
-    /// bypasses a rule.
-    pub fn deciding(&self, access: &Access<'_>) -> Option<&Grant> {
-        let canonical = access.canonical_path.and_then(|path| self.find(path, access.operation));
-        let grant = more_specific(canonical, self.find(access.path, access.operation))?;
-        Some(self.restriction(access, grant).unwrap_or(grant))
-    }
-
-    /// Returns the rule that overrides `grant` at a route that Vault or OpenBao lacks, if there is one.
-    ///
-    /// Such a route has *counterparts*: the paths of those servers that have the same effect. The rule that
-    /// decides at a counterpart overrides `grant` if it denies. For a request that changes something, it also
-    /// does so if it lacks the needed capability and the pattern of `grant` matches the counterpart too.
-    pub(super) fn restriction(&self, access: &Access<'_>, grant: &Grant) -> Option<&Grant> {
-        // The author of a rule without wildcards has meant exactly this route, so nothing overrides the rule.
-        if grant.pattern.is_exact() {
-            return None;
-        }
-
-        let built_in = if access.own_route.is_none() { OwnRoute::built_in(access.path) } else { None };
-        let route = access.own_route.or(built_in.as_ref())?;
-        if route.is_named_by(&grant.pattern) {
-            return None;
-        }
-
-        route.counterparts.iter().find_map(|path| {
-            let operation = if path.ends_with('/') { Operation::List } else { Operation::Read };
-            let rule = self.find(path, operation)?;
-            let takes_away = access.operation.changes()
-                && !rule.capabilities.has(access.needed())
-                && grant.pattern.matches(path);
-            (rule.capabilities.denies() || takes_away).then_some(rule)
-        })
-    }
-
-    /// Returns the rule that decides about `path`. For lists, the path with a trailing slash is looked up
-    /// first, and then the path without: a caller who may list `a/b` may list `a/b/`, unless a rule for the
-    /// latter says otherwise.
-    pub fn find(&self, path: &str, operation: Operation) -> Option<&Grant> {
-        if !matches!(operation, Operation::List | Operation::Scan) {
-            return match path.strip_suffix('/') {
-                Some(bare) => self.find_slashed(path, bare),
-                None => self.find_exact(path).or_else(|| self.find_by_wildcard(path)),
-            };
-        }
-
-        let bare = path.trim_suffix('/');
-        let slashed;
-        let prefix = if bare.len() < path.len() {
-            path
-        } else {
-            slashed = format!("{path}/");
-            &slashed
-        };
-
-        self.find_exact(prefix).or_else(|| self.find_exact(bare)).or_else(|| {
-            let slashed_rule = self.find_by_wildcard(prefix);
-            let bare_rule = self.find_by_wildcard(bare);
-
-            // A denial of the bare path decides if it is more specific than the rule for the slashed path.
-            if let (Some(slashed_rule), Some(bare_rule)) = (slashed_rule, bare_rule)
-                && bare_rule.capabilities.denies()
-                && bare_rule.outranks(slashed_rule)
-            {
-                return Some(bare_rule);
-            }
-            slashed_rule.or(bare_rule)
-        })
-    }
-
-    /// Returns the rule that decides about `path`, which is `bare` with a trailing slash, for operations
-    /// other than lists. The slash does not change what is reached, so the rule for `bare` decides, unless a
-    /// more specific rule denies the path as it was sent.
-    fn find_slashed(&self, path: &str, bare: &str) -> Option<&Grant> {
-        let mut named =
-            self.find_exact(bare).or_else(|| self.find_exact(path)).or_else(|| self.find_by_wildcard(bare));
-        // `sys/mounts/kv/*` also matches the mount itself, written as `sys/mounts/kv/`.
-        if named.is_none() && pattern::is_named_with_slash(path) {
-            named = self.find_by_wildcard(path);
-        }
-
-        if let Some(sent) = self.find_exact(path).or_else(|| self.find_by_wildcard(path))
-            && sent.capabilities.denies()
-            && named.is_none_or(|named| sent.outranks(named))
-        {
-            return Some(sent);
-        }
-        named
-    }
-
-    fn find_exact(&self, path: &str) -> Option<&Grant> {
-        let mut candidates = self.grants_at(head_key(path)).iter();
-        candidates
-            .find(|united| *united.head == *path && united.grant.pattern.is_exact())
-            .map(|united| &united.grant)
-    }
-
-    fn find_by_wildcard(&self, path: &str) -> Option<&Grant> {
-        self.matching(path).next()
-    }
-
-    /// Returns all rules with wildcards that match `path`, by descending priority.
-    pub fn matching<'a>(&'a self, path: &str) -> impl Iterator<Item = &'a Grant> {
-        let splits = self.head_lengths.iter().rev().filter_map(move |&length| path.split_at_checked(length));
-        splits
-            .flat_map(move |(head, rest)| {
-                let candidates =
-                    self.grants_at(head_key(head)).iter().filter(move |united| *united.head == *head);
-                let grants = candidates.map(|united| &united.grant);
-                grants.filter(move |grant| !grant.pattern.is_exact() && grant.pattern.matches_tail(rest))
-            })
-            .filter(move |grant| grant.extends_to(|only| only.matches(path)))
-    }
-}
-
-/// Returns the more specific of the rules for two spellings of a path.
-fn more_specific<'a>(canonical: Option<&'a Grant>, sent: Option<&'a Grant>) -> Option<&'a Grant> {
-    match (canonical, sent) {
-        (Some(canonical), Some(sent)) if sent.outranks(canonical) => Some(sent),
-        (canonical, sent) => canonical.or(sent),
+    /// Whether the caller has a rule that grants everything, which neither projects nor the policy `default` narrow.
+    pub fn is_unlimited(&self) -> bool {
+        self.is_root || self.has_unlimited_rule
     }
 }
 
@@ -387,6 +268,9 @@ impl Compiler<'_> {
             return;
         }
 
+        self.acl.has_denying_rule |= policy.has_denying_rule;
+        self.acl.has_unlimited_rule |= policy.is_unlimited;
+
         // The shared index leaves out policies that expire, so all their grants are added to the caller's own.
         if expires_ms.is_some() {
             let fixed = (0..policy.fixed.len()).map(|at| (Position::new(number, at), policy.grant(at)));
@@ -405,7 +289,13 @@ impl Compiler<'_> {
             if !self.is_in_force(rule.expires_ms) {
                 continue;
             }
-            match Grant::from_rule(&policy.name, only_paths.as_ref(), rule, self.subject) {
+            match Grant::from_rule(
+                &policy.name,
+                only_paths.as_ref(),
+                rule,
+                self.subject,
+                policy.mounts.as_deref(),
+            ) {
                 Ok(given) => grants.extend(given),
                 Err(void) => self.acl.void.push(void),
             }

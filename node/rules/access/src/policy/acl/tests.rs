@@ -1,6 +1,8 @@
 //! Which rule decides, what several say together, and what ends or cannot be: tables, checked
 //! against OpenBao 2.7.2.
 
+use conclave_kernel::Operation;
+
 use crate::policy::Access;
 use crate::policy::template::testing::alice;
 use crate::policy::testing::{access, acl, named, policy};
@@ -312,7 +314,7 @@ fn root_allows_everything_and_stands_alone() {
 #[test]
 fn the_policies_of_every_cluster_say_what_they_should() {
     let default = policy(crate::policy::builtin::DEFAULT_TEXT);
-    let named = Named { name: "default".into(), policy: Arc::new(default), expires_ms: None };
+    let named = Named::new("default", default);
     let acl = Acl::compile(&[named], &alice(), 0).unwrap();
     for (path, expected) in [
         ("auth/token/lookup-self", vec!["read"]),

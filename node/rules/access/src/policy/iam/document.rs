@@ -62,6 +62,17 @@ pub struct Statement {
 }
 
 impl Document {
+    /// Returns the document without the statements that allow, or `None` if it denies nothing.
+    pub(crate) fn only_denials(&self) -> Option<Self> {
+        let statements =
+            Vec::from_iter(self.statements.iter().filter(|one| one.effect == Effect::Deny).cloned());
+        (!statements.is_empty()).then(|| Self {
+            statements,
+            ignored: Vec::new(),
+            names_rotator: self.names_rotator,
+        })
+    }
+
     /// Parses the policy of a caller or of a secret.
     ///
     /// # Errors

@@ -29,9 +29,9 @@ pub struct Profile {
     /// The caller's entity. `None`: it is not known. `Some(None)`: the caller has none.
     pub(super) entity: Option<Option<Arc<Entity>>>,
     pub(super) origin: Origin,
-    /// Whether the caller's token has a single purpose, as a wrapping token does. Statements for everybody
-    /// allow such a token nothing.
-    pub(super) is_restricted: bool,
+    /// Set for a token that has only the rights of its own policies, such as a wrapping token. A resource policy allows
+    /// it something only by this name, which is that of its token role.
+    pub(super) restricted_to: Option<String>,
     /// The caller's names that have had several holders, and the caller's former names. Each comes with the
     /// generations in which its parts belonged to this caller (see `binding.rs`). In a resource policy, the
     /// name means this caller only if the policy is bound to these generations.
@@ -62,8 +62,14 @@ impl Profile {
         self.entity = None;
     }
 
-    pub(crate) fn restrict(&mut self) {
-        self.is_restricted = true;
+    /// See [`Profile::restricted_to`]. `token_role` may be empty.
+    pub(crate) fn restrict(&mut self, token_role: &str) {
+        self.restricted_to = Some(format!("role/{token_role}"));
+    }
+
+    /// Returns the last field of each of the caller's ARNs, such as `user/kim`.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        self.names.iter().flatten().map(|(name, _)| name)
     }
 
     /// Adds a name of the caller. `kind` is `user` or `role`.
@@ -110,7 +116,7 @@ impl Profile {
 
     /// Returns a text that is equal for callers whom no statement can tell apart.
     pub(crate) fn fingerprint(&self) -> String {
-        format!("{:?} {} {}", self.names, self.entity.is_some(), self.is_restricted)
+        format!("{:?} {} {:?}", self.names, self.entity.is_some(), self.restricted_to)
     }
 }
 
@@ -168,9 +174,14 @@ impl Principal {
     pub(super) fn matches(&self, profile: &Profile, own_account: &str, denies: bool) -> Truth {
         let is_own = |account: &String| account == own_account || profile.former_accounts.contains(account);
         match (self, &profile.names) {
-            (Self::Everybody, _) => (denies || !profile.is_restricted).into(),
+            (Self::Everybody, _) => (denies || profile.restricted_to.is_none()).into(),
             (Self::Account(account), _) => (denies && is_own(account)).into(),
             (Self::Named { account, .. }, _) if !is_own(account) => Truth::No,
+            (Self::Named { name, .. }, _)
+                if !denies && profile.restricted_to.as_ref().is_some_and(|own| own != name) =>
+            {
+                Truth::No
+            }
             (Self::Named { .. }, None) => Truth::Maybe,
             (Self::Named { name, .. }, Some(names)) => Truth::any(names.iter().map(|(own, certainty)| {
                 let is_alike = own.to_lowercase() == name.to_lowercase();

@@ -53,6 +53,17 @@ pub struct Rule {
 }
 
 impl Policy {
+    pub fn denying_rules(&self) -> impl Iterator<Item = &Rule> {
+        self.rules.iter().filter(|rule| rule.capabilities.denies())
+    }
+
+    /// Returns the policy without all that it allows, or `None` if it denies nothing.
+    pub fn only_denials(&self) -> Option<Self> {
+        let rules = Vec::from_iter(self.denying_rules().cloned());
+        let document = self.document.as_deref().and_then(Document::only_denials).map(Arc::new);
+        (!rules.is_empty() || document.is_some()).then_some(Self { rules, only_paths: None, document })
+    }
+
     /// Reads a policy.
     ///
     /// # Errors

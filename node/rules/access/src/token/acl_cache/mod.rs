@@ -8,7 +8,8 @@
 //!
 //! While no policy changes, a request checks one revision: that of the policy epoch, a record that is rewritten
 //! whenever any policy changes. After a change, each combination checks the revisions of its own policies once,
-//! and keeps what has not changed.
+//! and keeps what has not changed. Whatever has a rule that denies also checks the revision of the mount table, by
+//! which denials follow their secrets.
 //!
 //! Nothing is cached under an epoch if the view has changed while it was read (`View::is_consistent`). The
 //! caches are limited in bytes. If policies and indexes together outgrow their share, all indexes are
@@ -19,12 +20,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use conclave_faults::{Bug, planted};
-use conclave_kernel::{Barrier, Context, Error, Message, View};
+use conclave_kernel::{Barrier, Context, Error, Message, MountTable, View};
 use conclave_proto::log::Precondition;
 use quick_cache::Equivalent;
 use sha2::{Digest as _, Sha256};
 
 use super::entry::TokenEntry;
+use super::limits::Limits;
 use crate::identity::ResolvedEntity;
 use crate::memory::{ByteCache, Meter, text_bytes};
 use crate::policy::acl::TimedPolicy;
@@ -39,8 +41,8 @@ const REFUSED_MS: u64 = 10_000;
 
 /// Recently used ACLs and policies.
 pub struct AclCache {
-    /// Keyed by the names of the token's own policies and the ID of its entity.
-    callers: ByteCache<(Vec<String>, String), Arc<CallerAcl>>,
+    /// Keyed by the names of the token's own policies, its limits, and the ID of its entity.
+    callers: ByteCache<(Vec<String>, Limits, String), Arc<CallerAcl>>,
     /// Keyed by the hash of the policies' names.
     combinations: ByteCache<[u8; 32], Arc<Combination>>,
     policies: ByteCache<String, Arc<LoadedPolicy>>,
@@ -53,17 +55,72 @@ pub struct AclCache {
 
 /// The borrowed form of a key of `AclCache::callers`, so that a lookup allocates nothing.
 #[derive(Hash)]
-struct CallerKey<'a>(&'a [String], &'a str);
+struct CallerKey<'a>(&'a [String], &'a Limits, &'a str);
 
-impl Equivalent<(Vec<String>, String)> for CallerKey<'_> {
-    fn equivalent(&self, (own, entity): &(Vec<String>, String)) -> bool {
-        self.0 == own && self.1 == entity
+impl Equivalent<(Vec<String>, Limits, String)> for CallerKey<'_> {
+    fn equivalent(&self, (own, limits, entity): &(Vec<String>, Limits, String)) -> bool {
+        self.0 == own && self.1 == limits && self.2 == entity
+    }
+}
+
+/// The revision of the mount table that something was compiled for; `None`: it does not depend on the table.
+#[derive(Clone, Copy)]
+struct MountsRevision(Option<u64>);
+
+impl MountsRevision {
+    fn is_current(self, view: &dyn View, barrier: &Barrier) -> Result<bool, Error> {
+        let Some(revision) = self.0 else { return Ok(true) };
+        Ok(view.stamp(&MountTable::record_key(barrier))?.map_or(0, |stamp| stamp.revision) == revision)
+    }
+}
+
+/// The names of a token's policies, including those of its entity.
+struct Held<'a> {
+    whole: BTreeSet<&'a str>,
+    /// The policies of which only the denials count.
+    denying: BTreeSet<&'a str>,
+}
+
+impl<'a> Held<'a> {
+    /// # Errors
+    /// [`Error::Invalid`]: the policies include `held back`, by which an import blocks a person.
+    fn new(own: &'a [String], limits: &'a Limits, entity: Option<&'a ResolvedEntity>) -> Result<Self, Error> {
+        refuse_held_back(own, entity.map_or(&[], |entity| &entity.policies))?;
+        refuse_held_back(&limits.denying, &[])?;
+        let whole = own.iter().chain(limits.identity_policies(entity)).map(String::as_str).collect();
+        Ok(Self { whole, denying: limits.denying_policies(own, entity) })
+    }
+
+    fn names(&self) -> impl Iterator<Item = &'a str> {
+        self.whole.iter().chain(&self.denying).copied()
+    }
+
+    /// Returns what counts of the policies, which are given in the order of [`Self::names`].
+    fn select(
+        &self,
+        policies: impl IntoIterator<Item = Option<Arc<CompiledPolicy>>>,
+    ) -> Vec<Arc<CompiledPolicy>> {
+        let part = |(at, policy): (usize, Option<Arc<CompiledPolicy>>)| {
+            if at < self.whole.len() { policy } else { policy?.denials.clone() }
+        };
+        policies.into_iter().enumerate().filter_map(part).collect()
+    }
+
+    /// Hashes the names, each with its length, so that no two sets give the same bytes.
+    fn key(&self) -> [u8; 32] {
+        let mut hash = Sha256::new_with_prefix(self.whole.len().to_be_bytes());
+        for name in self.names() {
+            hash.update(name.len().to_be_bytes());
+            hash.update(name);
+        }
+        hash.finalize().into()
     }
 }
 
 struct CallerAcl {
     /// The epoch of all policies: see [`policies::epoch_key`].
     epoch: u64,
+    mounts: MountsRevision,
     /// The resolved entity that the ACL was compiled for, which is compared by its address. The weak pointer keeps
     /// that address from being reused for another revision of the entity.
     resolved: Option<Weak<ResolvedEntity>>,
@@ -94,6 +151,7 @@ impl CallerAcl {
 struct Combination {
     /// The epoch in which all policies had these revisions.
     epoch: u64,
+    mounts: MountsRevision,
     /// One entry for each name, in the order of the names.
     policies: Vec<Arc<LoadedPolicy>>,
     index: Arc<RuleIndex>,
@@ -104,12 +162,14 @@ struct LoadedPolicy {
     key: Vec<u8>,
     /// The revision, or 0 if there is no record.
     revision: u64,
+    mounts: MountsRevision,
     compiled: Option<Arc<CompiledPolicy>>,
 }
 
 impl LoadedPolicy {
-    fn is_current(&self, view: &dyn View) -> Result<bool, Error> {
-        Ok(view.stamp(&self.key)?.map_or(0, |stamp| stamp.revision) == self.revision)
+    fn is_current(&self, view: &dyn View, barrier: &Barrier) -> Result<bool, Error> {
+        let is_same = view.stamp(&self.key)?.map_or(0, |stamp| stamp.revision) == self.revision;
+        Ok(is_same && self.mounts.is_current(view, barrier)?)
     }
 }
 
@@ -128,14 +188,14 @@ impl AclCache {
         }
     }
 
-    /// Returns the ACL for a token's `own` policies and its entity, and the precondition that no policy has
+    /// Returns the ACL for a token's `own` policies, its limits and its entity, and the precondition that no policy has
     /// changed since.
     pub fn acl(
         &self,
         view: &dyn View,
         barrier: &Barrier,
         now_ms: u64,
-        own: &[String],
+        (own, limits): (&[String], &Limits),
         resolved: Option<&Arc<ResolvedEntity>>,
     ) -> Result<(Arc<Acl>, Precondition), Error> {
         let epoch_key = policies::epoch_key();
@@ -145,19 +205,20 @@ impl AclCache {
         // Indexes grow with use, so the memory is also checked when nothing is added.
         self.make_room();
 
-        let key = CallerKey(own, resolved.map_or("", |resolved| &resolved.entity.id));
+        let key = CallerKey(own, limits, resolved.map_or("", |resolved| &resolved.entity.id));
         let jump = view.clock_jump();
         let now_ms = now_ms.saturating_add(jump.ahead_ms);
         if let Some(cached) = self.callers.get(&key)
             && cached.during_clock_jump == jump.is_pending()
             && cached.is_valid(epoch, resolved, now_ms)
+            && cached.mounts.is_current(view, barrier)?
         {
             return Ok((cached.acl()?, precondition));
         }
 
         let entity = resolved.map(Arc::as_ref);
-        let index = self.index(view, barrier, epoch, &held_names(own, entity)?)?;
-        let timed = timed_policies(view, barrier, entity, |name| {
+        let (index, mounts) = self.index(view, barrier, epoch, &Held::new(own, limits, entity)?)?;
+        let timed = timed_policies(view, barrier, limits, entity, |name| {
             Ok(self.policy(view, barrier, name)?.compiled.clone())
         })?;
         let acl = match compile(index, &timed, entity, now_ms) {
@@ -165,9 +226,11 @@ impl AclCache {
             acl => Ok(Arc::new(acl?)),
         };
 
-        let bytes = text_bytes(own) + acl.as_ref().map_or(0, |acl| acl.own_bytes());
+        let bytes = text_bytes(own.iter().chain(&limits.denying).chain(&limits.denied_names))
+            + acl.as_ref().map_or(0, |acl| acl.own_bytes());
         let compiled = Arc::new(CallerAcl {
             epoch,
+            mounts,
             resolved: resolved.map(Arc::downgrade),
             during_clock_jump: jump.is_pending(),
             acl,
@@ -175,33 +238,38 @@ impl AclCache {
         // A view that has changed meanwhile may have shown a new epoch together with an old policy, so cache
         // only what a consistent view has shown.
         if view.is_consistent() {
-            self.callers.insert((own.to_vec(), key.1.to_owned()), Arc::clone(&compiled), bytes);
+            self.callers.insert(
+                (own.to_vec(), limits.clone(), key.2.to_owned()),
+                Arc::clone(&compiled),
+                bytes,
+            );
         }
         Ok((compiled.acl()?, precondition))
     }
 
-    /// Returns the index of the rules of the policies with these names.
+    /// Returns the index of the rules of these policies.
     fn index(
         &self,
         view: &dyn View,
         barrier: &Barrier,
         epoch: u64,
-        names: &BTreeSet<&str>,
-    ) -> Result<Arc<RuleIndex>, Error> {
-        let key = combination_key(names);
+        held: &Held<'_>,
+    ) -> Result<(Arc<RuleIndex>, MountsRevision), Error> {
+        let key = held.key();
         let cached = self.combinations.get(&key);
         if let Some(cached) = &cached
             && cached.epoch == epoch
+            && cached.mounts.is_current(view, barrier)?
         {
-            return Ok(Arc::clone(&cached.index));
+            return Ok((Arc::clone(&cached.index), cached.mounts));
         }
 
         // Some policy has changed, but most likely none or few of these.
-        let mut policies = Vec::with_capacity(names.len());
+        let mut policies = Vec::with_capacity(held.whole.len() + held.denying.len());
         let mut is_unchanged = true;
-        for (at, name) in names.iter().enumerate() {
+        for (at, name) in held.names().enumerate() {
             match cached.as_ref().map(|cached| &cached.policies[at]) {
-                Some(known) if known.is_current(view)? => policies.push(Arc::clone(known)),
+                Some(known) if known.is_current(view, barrier)? => policies.push(Arc::clone(known)),
                 _ => {
                     is_unchanged = false;
                     policies.push(self.policy(view, barrier, name)?);
@@ -212,32 +280,34 @@ impl AclCache {
         let index = match cached {
             Some(cached) if is_unchanged => Arc::clone(&cached.index),
             _ => {
-                let compiled = policies.iter().filter_map(|policy| policy.compiled.clone());
-                Arc::new(RuleIndex::new(compiled.collect(), &self.shared))
+                let compiled = held.select(policies.iter().map(|policy| policy.compiled.clone()));
+                Arc::new(RuleIndex::new(compiled, &self.shared))
             }
         };
+        let mounts = MountsRevision(policies.iter().find_map(|policy| policy.mounts.0));
 
         self.make_room();
         if view.is_consistent() {
             let bytes = size_of_val(&*policies);
-            let combination = Combination { epoch, policies, index: Arc::clone(&index) };
+            let combination = Combination { epoch, mounts, policies, index: Arc::clone(&index) };
             self.combinations.insert(key, Arc::new(combination), bytes);
         }
-        Ok(index)
+        Ok((index, mounts))
     }
 
     /// Returns the policy with this name, and compiles it only if its record has changed.
     fn policy(&self, view: &dyn View, barrier: &Barrier, name: &str) -> Result<Arc<LoadedPolicy>, Error> {
         if let Some(cached) = self.policies.get(name)
-            && cached.is_current(view)?
+            && cached.is_current(view, barrier)?
         {
             return Ok(cached);
         }
 
         let (named, revision) = policies::named_with_revision(view, barrier, name)?;
+        let mounts = MountsRevision(named.as_ref().and_then(|named| Some(named.mounts.as_ref()?.revision())));
         let compiled = named.map(|named| Arc::new(CompiledPolicy::new(&named, &self.shared)));
         let bytes = text_bytes([name]) + compiled.as_ref().map_or(0, |compiled| compiled.bytes());
-        let loaded = Arc::new(LoadedPolicy { key: policies::key(barrier, name), revision, compiled });
+        let loaded = Arc::new(LoadedPolicy { key: policies::key(barrier, name), revision, mounts, compiled });
         self.policies.insert(name.to_owned(), Arc::clone(&loaded), bytes);
         Ok(loaded)
     }
@@ -256,16 +326,6 @@ impl AclCache {
         let with_room = self.shared.bytes() + self.shared_bytes_max / 4;
         self.clear_at_bytes.store(with_room.max(self.shared_bytes_max), Ordering::Relaxed);
     }
-}
-
-/// Hashes the names of policies, each with its length, so that no two sets give the same bytes.
-fn combination_key(names: &BTreeSet<&str>) -> [u8; 32] {
-    let mut hash = Sha256::new();
-    for name in names {
-        hash.update(name.len().to_be_bytes());
-        hash.update(name);
-    }
-    hash.finalize().into()
 }
 
 /// Compiles a token's ACL without the cache. Returns `None` if the token's entity is disabled or deleted.
@@ -290,13 +350,11 @@ pub fn acl_of(
     let load = |name: &str| -> Result<Option<Arc<CompiledPolicy>>, Error> {
         Ok(policies::named(view, barrier, name)?.map(|named| Arc::new(CompiledPolicy::new(&named, &meter))))
     };
-    let mut held = Vec::new();
-    for name in held_names(&entry.policies, resolved.as_ref())? {
-        held.extend(load(name)?);
-    }
-    let timed = timed_policies(view, barrier, resolved.as_ref(), load)?;
+    let held = Held::new(&entry.policies, &entry.limits, resolved.as_ref())?;
+    let policies = held.select(held.names().map(load).collect::<Result<Vec<_>, _>>()?);
+    let timed = timed_policies(view, barrier, &entry.limits, resolved.as_ref(), load)?;
 
-    let index = Arc::new(RuleIndex::new(held, &meter));
+    let index = Arc::new(RuleIndex::new(policies, &meter));
     let now_ms = now_ms.saturating_add(view.clock_jump().ahead_ms);
     Ok(Some(Arc::new(compile(index, &timed, resolved.as_ref(), now_ms)?)))
 }
@@ -338,28 +396,16 @@ fn refuse_held_back(own: &[String], from_entity: &[String]) -> Result<(), Error>
     Ok(())
 }
 
-/// Returns the names of the token's own policies and of those of its entity.
-///
-/// # Errors
-/// [`Error::Invalid`]: the policies include `held back`, by which an import blocks a person.
-fn held_names<'a>(
-    own: &'a [String],
-    resolved: Option<&'a ResolvedEntity>,
-) -> Result<BTreeSet<&'a str>, Error> {
-    let from_entity = resolved.map_or(&[][..], |resolved| &resolved.policies);
-    refuse_held_back(own, from_entity)?;
-    Ok(own.iter().chain(from_entity).map(String::as_str).collect())
-}
-
-/// Loads the policies that an entity has for a limited time. A missing policy is skipped.
+/// Loads the policies that a token has from its entity for a limited time. A missing policy is skipped.
 fn timed_policies(
     view: &dyn View,
     barrier: &Barrier,
+    limits: &Limits,
     resolved: Option<&ResolvedEntity>,
     load: impl Fn(&str) -> Result<Option<Arc<CompiledPolicy>>, Error>,
 ) -> Result<Vec<TimedPolicy>, Error> {
     let mut timed = Vec::new();
-    for access in resolved.iter().flat_map(|resolved| &resolved.timed) {
+    for access in resolved.iter().filter(|_| !limits.has_ceiling()).flat_map(|resolved| &resolved.timed) {
         let access = access.adjust_for_clock_jump(view, barrier)?;
         timed.extend(load(&access.policy)?.map(|policy| (policy, access.ends_ms)));
     }

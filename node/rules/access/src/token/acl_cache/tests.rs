@@ -44,7 +44,7 @@ fn person(id: &str) -> Arc<ResolvedEntity> {
 
 fn acl(cache: &AclCache, view: &dyn View, own: &[&str], who: Option<&Arc<ResolvedEntity>>) -> Arc<Acl> {
     let own: Vec<_> = own.iter().map(|name| (*name).to_owned()).collect();
-    cache.acl(view, &barrier(), NOW_MS, &own, who).unwrap().0
+    cache.acl(view, &barrier(), NOW_MS, (&own, &Limits::default()), who).unwrap().0
 }
 
 fn reads(acl: &Acl, path: &str) -> bool {
@@ -154,11 +154,7 @@ fn a_caller_who_exceeds_the_limit_alone_is_still_compiled_only_once() {
 fn the_rules_of_projects_lock_nobody_out() {
     let rules = Arc::new(policy(&reading("a", 1_000)));
     let compiled = |prefix: &str| {
-        let named = |number: usize| Named {
-            name: format!("{prefix}.{number}.viewer").into(),
-            policy: Arc::clone(&rules),
-            expires_ms: None,
-        };
+        let named = |number: usize| Named::new(&format!("{prefix}.{number}.viewer"), Arc::clone(&rules));
         let all: Vec<_> = (0..=CALLER_RULES_MAX / 1_000).map(named).collect();
         Acl::compile(&all, &Subject::default(), 0)
     };

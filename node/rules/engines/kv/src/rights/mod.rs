@@ -165,6 +165,11 @@ pub(crate) fn may_read<'a>(caller: &Caller, place: impl Into<Place<'a>>, folder:
 }
 
 impl Location<'_> {
+    /// Returns the API path at which the location's values are read.
+    pub(crate) fn data_path(&self) -> String {
+        api_path(self.mount, "data", self.path.as_ref().map_or("", |path| path.as_str()))
+    }
+
     /// Whether a rule or a statement keeps the caller from reading a secret at or below this location. The
     /// location's own path counts even if it has no secret yet.
     pub fn is_any_denied(&self, ctx: &Context<'_>, caller: &Caller) -> Result<bool, Error> {

@@ -1,5 +1,6 @@
 //! The endpoints of KV v2.
 
+use conclave_access::policy::KV_FOLDERS;
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_payload};
@@ -9,24 +10,6 @@ use conclave_kernel::{Operation, Request};
 
 use super::rotation::rotators;
 use super::{config, data, import, metadata, patch, path_to_change, rotation, subkeys, versions};
-
-/// The path segments that can come between a mount's path and a secret's path.
-pub const VERSIONED_FOLDERS: [&str; 14] = [
-    "data",
-    "metadata",
-    "delete",
-    "undelete",
-    "destroy",
-    "subkeys",
-    "detailed-metadata",
-    "import",
-    "rotation",
-    "rotators",
-    "rotate",
-    "confirm-rotation",
-    "consumers",
-    "config",
-];
 
 const ROOT_WARNING: &str = "Non-listing operations on the root of a K/V v2 mount are not supported.";
 
@@ -153,7 +136,7 @@ pub fn wrong_path_warning(request: &Request<'_>) -> Option<String> {
     if folder == "config" {
         return (lists || !path.is_empty()).then(|| invalid_path_warning(request.operation));
     }
-    if !VERSIONED_FOLDERS.contains(&folder) {
+    if !KV_FOLDERS.contains(&folder) {
         return Some(invalid_path_warning(request.operation));
     }
 

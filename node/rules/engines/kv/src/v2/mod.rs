@@ -49,7 +49,7 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 
 pub(crate) use self::authors::Author;
-pub(crate) use self::endpoints::{ENDPOINTS, VERSIONED_FOLDERS, wrong_path_warning};
+pub(crate) use self::endpoints::{ENDPOINTS, wrong_path_warning};
 pub(crate) use self::meta::Meta;
 use self::metadata_fields::CUSTOM_METADATA_KEY_BYTES_MAX;
 pub use self::metadata_fields::CUSTOM_METADATA_KEYS_MAX;

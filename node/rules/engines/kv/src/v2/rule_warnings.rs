@@ -1,8 +1,7 @@
 //! Warns about probable mistakes in policy rules for this engine's mounts.
 
+use conclave_access::policy::KV_FOLDERS;
 use conclave_kernel::backend::PathRule;
-
-use super::VERSIONED_FOLDERS;
 
 /// Implements [`conclave_kernel::backend::Engine::rule_warnings`] for KV v2.
 pub fn check(mount: &str, below: &str, rule: &PathRule<'_>) -> Vec<String> {
@@ -12,8 +11,8 @@ pub fn check(mount: &str, below: &str, rule: &PathRule<'_>) -> Vec<String> {
 
     // The first segment must be a folder of KV v2, or a wildcard that can match one.
     let has_matching_wildcard = first == "+"
-        || (is_glob && rest.is_none() && VERSIONED_FOLDERS.iter().any(|folder| folder.starts_with(first)));
-    if !has_matching_wildcard && !VERSIONED_FOLDERS.contains(&first) && !below.is_empty() {
+        || (is_glob && rest.is_none() && KV_FOLDERS.iter().any(|folder| folder.starts_with(first)));
+    if !has_matching_wildcard && !KV_FOLDERS.contains(&first) && !below.is_empty() {
         warnings.push(format!(
             "{mount} is a KV v2 mount: its secrets are at {mount}data/..., and listed at {mount}metadata/..."
         ));

@@ -108,13 +108,11 @@ pub fn write(
     change.remove_member_entity_ids = leavers.iter().map(|person| person.entity.id.clone()).collect();
     draft.write_group(ctx, Selector::Name(&group), &change.to_body())?;
 
-    let policies = Vec::from_iter(roles.iter().map(|(project, role)| project.role_name(*role)));
-    let policies = Vec::from_iter(policies.iter().map(String::as_str));
     let mut role_check = RoleCheck::default();
     for id in &change.add_member_entity_ids {
         let person = resolve(ctx, &draft, id)?.ok_or(Error::NotFound)?;
         draft.warnings.extend(member::invitation_warning(ctx, actor, &person.entity)?);
-        draft.warnings.extend(role::check(ctx, actor, &mut role_check, person, &policies)?);
+        draft.warnings.extend(role::check(ctx, actor, &mut role_check, person)?);
     }
     for person in &leavers {
         after_leaving(ctx, &mut draft, person, &roles)?;

@@ -40,7 +40,7 @@ pub fn write(
             if Some(role) > member::role_of(&project, &person) {
                 sponsored.push(person.entity.id.clone());
             }
-            draft.warnings.extend(check(ctx, actor, &mut role_check, person, &[&project.role_name(role)])?);
+            draft.warnings.extend(check(ctx, actor, &mut role_check, person)?);
         }
         let sponsors = sponsor::given_by(ctx, actor, &project)?;
         draft.step(ctx, &project.path(), |ctx, _, txn| {
@@ -71,18 +71,16 @@ pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &st
     Ok(draft.finish(Reply::no_content()))
 }
 
-/// Checks that the caller may give a person the roles whose policies are named in `roles`. The refusal or
-/// warning names the person.
+/// Checks that the caller may give a person a role. The refusal or warning names the person.
 pub(super) fn check(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
     role_check: &mut RoleCheck,
     person: ResolvedEntity,
-    roles: &[&str],
 ) -> Result<Option<String>, Error> {
     let name = display_name(&person.entity).to_owned();
     let checked =
-        member::check_program(actor, &person.entity).and_then(|()| role_check.run(ctx, actor, person, roles));
+        member::check_program(actor, &person.entity).and_then(|()| role_check.run(ctx, actor, person));
     match checked {
         Ok(warning) => Ok(warning.map(|warning| format!("{name:?}: {warning}"))),
         Err(Error::Refused(reason)) => {

@@ -12,6 +12,7 @@ use crate::command::common::change;
 use crate::command::common::lock_out::{self, Guard};
 use crate::output::Report;
 use crate::question;
+use crate::renewal;
 use crate::session::Session;
 
 const KEPT: &str = "The token is still stored. To forget it without revoking it: conclave logout -no-revoke";
@@ -39,6 +40,9 @@ pub async fn run(args: Logout, session: &Session) -> Result<Report, Failure> {
                 false => revoke(&session.client_with(Some(token))?, args.yes).await?,
             };
             token_file::remove(path.as_deref())?;
+            if let Some(path) = &path {
+                renewal::note(path, None);
+            }
             let message = not_revoked.map_or_else(
                 || "Success! Revoked and forgot the stored token\n".to_owned(),
                 |reason| format!("Forgot the stored token: {reason}\n"),

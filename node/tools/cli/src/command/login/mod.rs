@@ -14,7 +14,7 @@ mod options;
 
 use clap::Args;
 use conclave_api::auth::UserpassLogin;
-use conclave_client::{Request, Secret};
+use conclave_client::{Answer, Request, Secret};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::login::token_of;
 use conclave_toolkit::platform;
@@ -23,6 +23,7 @@ use conclave_toolkit::{aws_login, platform_login};
 use self::options::Options;
 use super::{logical, trimmed};
 use crate::output::Report;
+use crate::renewal;
 use crate::session::Session;
 use crate::{input, terminal, trust};
 
@@ -98,16 +99,21 @@ pub async fn run(mut login: Login, session: &Session) -> Result<Report, Failure>
     }
     follow_project_file(&mut login, session)?;
 
-    let (token, mut report) = match login.method.as_deref() {
+    let (token, answer) = match login.method.as_deref() {
         None | Some("token") => by_token(&login, session).await?,
         Some(method) => by_method(method, &login, session).await?,
     };
+    let mut report = logical::report(&answer);
     if login.token_only {
         return Ok(Report::text(token.expose().clone()));
     }
 
     let is_overridden = !login.no_store && Session::has_token_in_environment()?;
-    let stored = if login.no_store { Ok(()) } else { session.store_token(token.expose()) };
+    let stored = if login.no_store {
+        Ok(())
+    } else {
+        session.store_token(token.expose(), renewal::lifetime_s(&answer))
+    };
     if login.no_print {
         // A token that is neither printed nor stored would be lost.
         stored?;
@@ -164,7 +170,7 @@ fn follow_project_file(login: &mut Login, session: &Session) -> Result<(), Failu
 }
 
 /// Verifies a token by looking it up.
-async fn by_token(login: &Login, session: &Session) -> Result<(Secret<String>, Report), Failure> {
+async fn by_token(login: &Login, session: &Session) -> Result<(Secret<String>, Answer), Failure> {
     let token = match login.data.as_slice() {
         [] => read_hidden("Token (will be hidden): ", "give - to read the token from standard input")?,
         [token] if token == "-" => input::line(std::io::stdin().lock())?,
@@ -178,7 +184,7 @@ async fn by_token(login: &Login, session: &Session) -> Result<(Secret<String>, R
     let token = Secret::new(token);
     let client = session.lenient_client(Some(token.clone()))?;
     let answer = client.send(Request::get("auth/token/lookup-self")).await?;
-    Ok((token, logical::report(&answer)))
+    Ok((token, answer))
 }
 
 /// Logs in by any method but a token.
@@ -186,7 +192,7 @@ async fn by_method(
     method: &str,
     login: &Login,
     session: &Session,
-) -> Result<(Secret<String>, Report), Failure> {
+) -> Result<(Secret<String>, Answer), Failure> {
     let mut options = Options::read(&login.data)?;
     let passcode = options.text("passcode");
     let mount = options.text("mount").or_else(|| login.path.clone());
@@ -235,7 +241,7 @@ async fn by_method(
     };
 
     let answer = mfa::complete(&client, answer, passcode).await?;
-    Ok((token_of(&answer)?, logical::report(&answer)))
+    Ok((token_of(&answer)?, answer))
 }
 
 fn by_password(method: &str, mount: &str, mut options: Options) -> Result<Request, Failure> {

@@ -16,6 +16,7 @@ use crate::command::common::pages::{cell, items, table_or, time_cell, with_query
 use crate::command::login::{OVERRIDDEN, mfa};
 use crate::output::{Report, table};
 use crate::question;
+use crate::renewal;
 use crate::session::Session;
 use crate::{input, terminal, trust};
 
@@ -342,7 +343,8 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
     let log_in = async {
         let pending = client.send(Request::put(&login_path, json!({ "password": sent["password"] }))).await?;
         let passcode = cell(&sent["passcode"]).split_whitespace().collect();
-        session.store_token(token_of(&mfa::complete(&client, pending, Some(passcode)).await?)?.expose())
+        let answer = mfa::complete(&client, pending, Some(passcode)).await?;
+        session.store_token(token_of(&answer)?.expose(), renewal::lifetime_s(&answer))
     };
     let later = match login_path.strip_prefix("auth/").and_then(|path| path.rsplit_once("/login/")) {
         Some(("userpass", _)) | None => format!("conclave login -method=userpass username={name}"),

@@ -20,6 +20,7 @@ use super::api;
 use super::run::OVERRIDES;
 use crate::command::trimmed;
 use crate::output::Report;
+use crate::renewal;
 use crate::session::Session;
 use crate::trust;
 
@@ -69,7 +70,10 @@ pub async fn run(args: Setup, session: &Session) -> Result<Report, Failure> {
     if let Some(token) = session.token()?
         && !is_from_environment
     {
-        token_file::store_at(&trust::token_path(&cluster)?, token.expose())?;
+        let lifetime_s = session.token_path()?.and_then(|earlier| renewal::noted_lifetime_s(&earlier));
+        let token_path = trust::token_path(&cluster)?;
+        token_file::store_at(&token_path, token.expose())?;
+        renewal::note(&token_path, lifetime_s);
     }
     std::fs::write(&path, text).map_err(|error| Failure::local(format!("cannot write {NAME}: {error}")))?;
 

@@ -1,8 +1,6 @@
 //! The paths that two patterns have in common, and an example of them.
 
-use conclave_kernel::Operation;
-
-use crate::policy::{Acl, Grant, Pattern, Segment, name};
+use super::pattern::{Pattern, Segment};
 
 /// Stands for a wildcard in examples. No rule can name it, since it is a control character.
 const FILLER: &str = "\u{1}";
@@ -17,10 +15,10 @@ enum Part<'a> {
 }
 
 /// A set of paths.
-pub(super) struct PathSet<'a>(Vec<Part<'a>>);
+pub(crate) struct PathSet<'a>(Vec<Part<'a>>);
 
 impl<'a> PathSet<'a> {
-    pub(super) fn new(pattern: &'a Pattern) -> Self {
+    pub(crate) fn new(pattern: &'a Pattern) -> Self {
         let last = pattern.segments().len().saturating_sub(1);
         let part = |(at, segment): (usize, &'a Segment)| match segment {
             Segment::Any => Part::Segment(""),
@@ -30,7 +28,7 @@ impl<'a> PathSet<'a> {
         Self(pattern.segments().iter().enumerate().map(part).collect())
     }
 
-    pub(super) fn intersection(&self, other: &Self) -> Option<Self> {
+    pub(crate) fn intersection(&self, other: &Self) -> Option<Self> {
         let mut parts = Vec::new();
         for (at, (own, theirs)) in self.0.iter().zip(&other.0).enumerate() {
             parts.push(common(*own, *theirs)?);
@@ -48,12 +46,12 @@ impl<'a> PathSet<'a> {
 
     /// Returns an example path from this set. Each wildcard becomes `FILLER`, which no rule can name, so a rule for
     /// only some of these paths does not match the example.
-    pub(super) fn example(&self) -> String {
+    pub(crate) fn example(&self) -> String {
         self.render(FILLER, FILLER)
     }
 
     /// Returns the set as the path of a rule.
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         self.render("+", "*")
     }
 
@@ -65,31 +63,6 @@ impl<'a> PathSet<'a> {
         };
         self.0.iter().map(text).collect::<Vec<_>>().join("/")
     }
-}
-
-/// Returns a pattern of paths that `own` denies, and that a more specific rule of `added` would open. Denials
-/// of the policy `default` do not count, because they are aimed at nobody in particular.
-pub fn lifted_denial(own: &Acl, added: &Acl) -> Option<String> {
-    further_lifted_denial(own, &Acl::default(), added)
-}
-
-/// Like [`lifted_denial`], but ignores the denials that a rule of `accepted` overrides already.
-pub fn further_lifted_denial(own: &Acl, accepted: &Acl, added: &Acl) -> Option<String> {
-    let denies = |grant: &&Grant| {
-        grant.sources.iter().any(|source| source.capabilities.denies() && &*source.policy != name::DEFAULT)
-    };
-    let opened_by = |rules: &Acl, denial: &Grant| {
-        let head = denial.pattern.head();
-        rules.grants_near([head.as_str()]).filter(|grant| !grant.capabilities.denies()).find_map(|grant| {
-            let paths = PathSet::new(&denial.pattern).intersection(&PathSet::new(&grant.pattern))?;
-            let deciding = own.find(&paths.example(), Operation::Read).filter(denies)?;
-            grant.outranks(deciding).then(|| paths.text())
-        })
-    };
-    own.denials().filter(denies).find_map(|denial| {
-        let opened = opened_by(added, denial)?;
-        if opened_by(accepted, denial).is_some() { None } else { Some(opened) }
-    })
 }
 
 fn common<'a>(one: Part<'a>, other: Part<'a>) -> Option<Part<'a>> {
