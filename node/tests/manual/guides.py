@@ -14,7 +14,13 @@ Each page gets an empty folder, one `bash`, and a new cluster, so that no guide 
 A block below a line `<!-- not run: REASON -->` is left out. The first block of a page must be one that is run.
 
 A line `<!-- given: NAME -->` above the first block names a fixture, so that the page needs no setup of its own. The commands of
-`given/NAME.md` then run before the page's, in the same shell.
+`given/NAME.md` then run before the page's, in the same shell. A fixture can name others.
+
+Fixtures and pages run as an invited administrator, and the root token is revoked. A line `<!-- as: WHO -->` changes that for the blocks below it:
+
+- `maintainer` and `developer` are Ann and Bo of the fixture `project`, and `administrator` goes back.
+- `service` has no token, so its commands log in with the credential that the page gives them.
+- `root` is for a whole page that founds its own cluster, or needs root by design. Nobody is invited then.
 
 The pages in `scenarios/` run like guides, but are no part of the manual: they test how features work together.
 """
@@ -50,6 +56,15 @@ MOMENT_S = 30
 PAGES_AT_ONCE = 3
 BLOCK = re.compile(r"^(?P<not_run><!-- not run: [^\n]+ -->\n)?```(?P<language>\w*)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL)
 GIVEN = re.compile(r"^<!-- given: (?P<name>.*) -->$", re.MULTILINE)
+AS = re.compile(r"^<!-- as: (?P<who>.*) -->$", re.MULTILINE)
+AS_ROOT = "<!-- as: root -->"
+# A command fails if no fixture has set its variable.
+BECOME = {
+    "administrator": 'test -n "$ADA" && export VAULT_TOKEN=$ADA',
+    "maintainer": 'test -n "$ANN" && export VAULT_TOKEN=$ANN',
+    "developer": 'test -n "$BO" && export VAULT_TOKEN=$BO',
+    "service": "unset VAULT_TOKEN",
+}
 
 
 class PageError(Exception):
@@ -72,8 +87,26 @@ class Command:
 
 
 def commands(page: str) -> list[Command]:
-    """Returns the commands of the page's fixtures, and then its own, so that a release's record of them needs no fixture."""
-    return fixture_commands(page) + shown_commands(page)
+    """Returns all commands that a page needs, with those of fixtures and changes of person, so that a release's record of them needs nothing else."""
+    is_record = page.startswith("```")
+    if is_record or AS_ROOT in page:
+        if len(AS.findall(page)) > 1:
+            raise PageError("a page for root can name nobody else")
+        return fixture_commands(page) + shown_commands(page)
+
+    founding = [replace(command, line=1) for command in shown_commands((FIXTURES / "administrator.md").read_text())]
+    own = sorted(shown_commands(page) + changes_of_person(page), key=lambda command: command.line)
+    return founding + fixture_commands(page) + own
+
+
+def changes_of_person(page: str) -> list[Command]:
+    found = []
+    for marker in AS.finditer(page):
+        line = page.count("\n", 0, marker.start()) + 1
+        if marker["who"] not in BECOME:
+            raise PageError(f"line {line}: there is no `{marker['who']}`, only: root, {', '.join(BECOME)}")
+        found.append(Command(line, BECOME[marker["who"]]))
+    return found
 
 
 def fixture_commands(page: str) -> list[Command]:
@@ -88,7 +121,7 @@ def fixture_commands(page: str) -> list[Command]:
             raise PageError(f"line {line}: a fixture runs first, so name it above the first block")
 
         fixture = known[given["name"]].read_text()
-        found += [replace(command, line=line) for command in shown_commands(fixture)]
+        found += [replace(command, line=line) for command in fixture_commands(fixture) + shown_commands(fixture)]
     return found
 
 
