@@ -86,7 +86,7 @@ mod tests {
         fs::write(path.join(FILE), "conclave storage 3\n").unwrap();
         assert_eq!(of(path).unwrap(), Some(3));
         assert!(adopt(path, *READ.end()).unwrap());
-        assert_eq!(of(path).unwrap(), Some(10));
+        assert_eq!(of(path).unwrap(), Some(11));
         assert!(!adopt(path, *READ.end()).unwrap());
     }
 
@@ -94,7 +94,7 @@ mod tests {
     fn what_is_not_read_is_refused_with_what_to_do_and_left_alone() {
         let directory = tempfile::tempdir().unwrap();
         for (content, words) in [
-            ("conclave storage 11\n", "later release"),
+            ("conclave storage 12\n", "later release"),
             ("conclave storage 2\n", "conclave storage 2"),
             ("conclave storage 4", "restore"),
             ("", "restore"),

@@ -51,6 +51,9 @@ const CREDENTIALS: Way =
     test("compat", "external::every_type_of_credential_ends_or_is_named_and_stays_ended");
 const OBJECTS: Way = test("compat", "external::every_type_of_object_is_protected_and_comes_back");
 
+const HOLDERS: Way =
+    test("compat", "random_holders_keep_their_denials_and_limits_and_end_with_their_accounts");
+
 const fn test(program: &'static str, name: &'static str) -> Way {
     Way::Test { program, name }
 }
@@ -103,16 +106,8 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::AnswerTakenForLife
         | Bug::SuccessorUnasked
         | Bug::MinQuorumIgnored => members(bug),
-        Bug::CallersShareOneQueue | Bug::QueueUnbounded => vec![test(
-            "cluster",
-            "floods::large_requests_of_one_caller_wait_apart_and_are_refused_at_each_api",
-        )],
-        Bug::MadeUpNamesWin => vec![test(
-            SERVER,
-            "fair::tests::no_flood_from_the_same_address_delays_a_login_by_more_than_a_few_turns",
-        )],
-        Bug::GoneClientsQueued => {
-            vec![test(SERVER, "fair::tests::a_turn_that_is_dropped_at_any_stage_leaves_nothing_behind")]
+        Bug::CallersShareOneQueue | Bug::QueueUnbounded | Bug::MadeUpNamesWin | Bug::GoneClientsQueued => {
+            vec![floods(bug)]
         }
         Bug::FoundedWithoutPorts
         | Bug::OwnEntryIgnored
@@ -132,9 +127,7 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         }
         Bug::DataNotCompared | Bug::LostWritesDeleted => vec![Way::Drill("restores")],
         Bug::LostKeysUnnoticed => vec![test("compat", "no_accepted_change_harms_a_service")],
-        Bug::DenialShed | Bug::CeilingIgnored | Bug::AccountOutlived => {
-            vec![test("compat", "random_holders_keep_their_denials_and_limits_and_end_with_their_accounts")]
-        }
+        Bug::DenialShed | Bug::CeilingIgnored | Bug::AccountOutlived => vec![HOLDERS],
         Bug::MemoryLeaked => vec![Way::Soak],
         Bug::ObjectsUnprotected => vec![OBJECTS],
         Bug::CrlUnguarded
@@ -161,6 +154,19 @@ pub fn ways(bug: Bug) -> Vec<Way> {
         | Bug::ChangeUntold
         | Bug::TrailBegunAnew => rights(bug),
         _ => cluster(bug),
+    }
+}
+
+fn floods(bug: Bug) -> Way {
+    match bug {
+        Bug::MadeUpNamesWin => test(
+            SERVER,
+            "fair::tests::no_flood_from_the_same_address_delays_a_login_by_more_than_a_few_turns",
+        ),
+        Bug::GoneClientsQueued => {
+            test(SERVER, "fair::tests::a_turn_that_is_dropped_at_any_stage_leaves_nothing_behind")
+        }
+        _ => test("cluster", "floods::large_requests_of_one_caller_wait_apart_and_are_refused_at_each_api"),
     }
 }
 

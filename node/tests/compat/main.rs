@@ -29,6 +29,16 @@ fn random_people_get_only_the_access_that_a_model_gives_them() {
 }
 
 #[test]
+fn random_holders_keep_their_denials_and_limits_and_end_with_their_accounts() {
+    Basic.run_on_one_node(&["access_model_holders.py"]);
+}
+
+#[test]
+fn an_invited_administrator_may_use_every_route_that_root_may() {
+    Basic.run_on_one_node(&["administrator_routes.py"]);
+}
+
+#[test]
 fn grants_end_with_their_makers_and_stay_withdrawn() {
     Basic.run(&["team_grants.py"]);
 }

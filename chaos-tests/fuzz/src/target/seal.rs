@@ -129,6 +129,8 @@ fn is_known(input: &[u8]) -> bool {
         let places = [
             (tokens::token_key(&BARRIER, &hash), hash.as_str(), own),
             (BARRIER.key(Kind::TokenShared, [COMMON]), "", common),
+            // The role of the corpus's login.
+            (BARRIER.key(Kind::AppRole, ["1", "ci"]), "ci", &br#"{"params":{}}"#[..]),
         ];
         for (key, path, payload) in places {
             let sealed = BARRIER.seal(&key, path, payload, &mut rng).expect("inputs are short");

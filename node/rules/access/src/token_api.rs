@@ -88,11 +88,18 @@ const UNASKED_ROOT: &str = "The new token would be a root token, since it inheri
 const ENDS_WITH_LOGIN: &str = "The new token would end with your login, earlier than you ask. Add -orphan for a token that \
     outlasts it, or ask for a shorter -ttl";
 
+/// Whether a login comes from a mount with short lifetimes, and ends before a created token would by default.
+fn is_short(login: &TokenEntry, mounts: &MountTable) -> bool {
+    let mount = mounts.resolve(&login.path).map(|(mount, _)| mount);
+    mount.is_some_and(|mount| mount.record.has_short_lifetimes)
+        && login.ttl_ms / 1_000 < mounts.token_mount().effective_default_lease_s()
+}
+
 /// Creates a token, and responds with it.
 fn issue(
     ctx: &mut Context<'_>,
     caller: &Caller<'_>,
-    creation: Creation,
+    mut creation: Creation,
     role: Option<&Stored<Role>>,
     payload: CreatePayload<'_>,
 ) -> Result<Plan, Error> {
@@ -102,6 +109,10 @@ fn issue(
     let names_policies = !creation.policies.is_empty();
     let login = identified.login.as_ref().filter(|login| login.is_persons_login());
     let outlasts_login = login.is_some_and(|login| creation.asks_to_outlast(login.ttl_ms));
+    // A child that claimed to last for weeks would surprise its owner by ending overnight.
+    if let Some(login) = login.filter(|login| role.is_none() && is_short(login, mounts)) {
+        creation.default_child_to(login.ttl_ms);
+    }
     let created = plan_create(ctx, creation, maker)?;
 
     let mut warnings = created.warnings;

@@ -28,11 +28,16 @@ impl Team {
         Self { world, root: token.expose().clone() }
     }
 
-    /// Creates a user, and returns the token of their login.
+    /// Creates a user, and returns the token of their login, which lasts for weeks.
     pub fn person(&mut self, name: &str) -> String {
-        let body = json!({ "password": "long enough to pass" });
-        self.world.write(&format!("userpass/users/{name}"), body.clone()).unwrap();
-        self.world.write(&format!("userpass/login/{name}"), body).unwrap().token().to_owned()
+        let password = "long enough to pass";
+        let user = json!({ "password": password, "token_ttl": "768h" });
+        self.world.write(&format!("userpass/users/{name}"), user).unwrap();
+        self.world
+            .write(&format!("userpass/login/{name}"), json!({ "password": password }))
+            .unwrap()
+            .token()
+            .to_owned()
     }
 
     /// Plans without committing.

@@ -85,6 +85,10 @@ proptest! {
                 let expected = reference::find(&policies, path, operation);
                 prop_assert_eq!(found.is_some(), expected.is_some(), "{:?} {}", operation, path);
                 let (Some(found), Some(expected)) = (found, expected) else { continue };
+                if reference::is_crossed(&policies, path, operation, &expected.pattern) {
+                    prop_assert!(found.capabilities.denies(), "{:?} {}", operation, path);
+                    continue;
+                }
                 prop_assert_eq!(found.pattern.to_string(), expected.pattern, "{:?} {}", operation, path);
                 prop_assert_eq!(found.capabilities, expected.capabilities);
                 let is_allowed = acl.decide(&access(operation, path)).is_ok();

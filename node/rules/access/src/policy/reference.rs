@@ -18,7 +18,27 @@ pub struct Verdict {
     pub constraints: Constraints,
 }
 
-/// The rule that decides about `path`, among policies that have no templates and no expiry.
+/// Whether a denial matches `path`, and the pattern of the most specific rule does not lie wholly inside it.
+pub fn is_crossed(policies: &[Named], path: &str, operation: Operation, most_specific: &str) -> bool {
+    let bare = path.trim_suffix('/');
+    let listed = matches!(operation, Operation::List | Operation::Scan).then(|| format!("{bare}/"));
+    let spellings = listed.as_deref().into_iter().chain([bare, path]);
+    let Some(path) = spellings.into_iter().find(|path| matches(most_specific, path)) else { return false };
+
+    let rules = policies.iter().flat_map(|named| &named.policy.rules);
+    let mut denials = rules.filter(|rule| rule.capabilities.denies()).map(|rule| rule.path.text());
+    denials.any(|denial| matches(denial, path) && !examples(most_specific).all(|one| matches(denial, &one)))
+}
+
+/// Returns paths that `text` matches, with names that no rule has in place of its wildcards.
+fn examples(text: &str) -> impl Iterator<Item = String> {
+    let parts = text.trim_suffix('*').split('/').map(|part| if part == "+" { "z" } else { part });
+    let stem = Vec::from_iter(parts).join("/");
+    let ends = if text.ends_with('*') { &["", "z", "z/z/z/z/z/z"][..] } else { &[""] };
+    ends.iter().map(move |end| format!("{stem}{end}"))
+}
+
+/// The most specific rule for `path`, among policies that have no templates and no expiry.
 pub fn find(policies: &[Named], path: &str, operation: Operation) -> Option<Verdict> {
     let is_list = matches!(operation, Operation::List | Operation::Scan);
     let bare = path.trim_suffix('/');

@@ -153,7 +153,7 @@ struct Comparison<'a, 'c> {
 }
 
 impl Comparison<'_, '_> {
-    /// Says which safeguard of `old` stops applying, as the rest of a sentence.
+    /// Says which safeguard of `old` stops applying, as the end of a message.
     fn loss(&mut self, old: &Arc<ResolvedEntity>, had_second_factor: bool) -> Result<Option<String>, Error> {
         let ctx = self.ctx;
         let same_id = ResolvedEntity::load(ctx.view, ctx.barrier, &old.entity.id)?.map(Arc::new);

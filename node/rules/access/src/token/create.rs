@@ -112,6 +112,13 @@ impl Creation {
         self.period_ms > 0 || self.ttl_ms > time_ms
     }
 
+    /// Gives a child token this lifetime, if the request says nothing about how long it lasts.
+    pub(crate) fn default_child_to(&mut self, ttl_ms: u64) {
+        if !self.no_parent && [self.ttl_ms, self.period_ms, self.explicit_max_ttl_ms] == [0; 3] {
+            self.ttl_ms = ttl_ms;
+        }
+    }
+
     /// Makes the token an orphan, whatever the request says.
     #[must_use]
     pub fn as_orphan(self) -> Self {

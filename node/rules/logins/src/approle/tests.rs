@@ -218,7 +218,7 @@ fn secret_ids_of_a_role_that_is_gone_are_cleared_away() {
         batches += 1;
     }
     assert!(batches > 1, "the job needs several batches");
-    assert_eq!(world.state.len(), before - 2, "the role and the way to it are gone too");
+    assert_eq!(world.state.len(), before, "two records of the deletion replace the role and the way to it");
 }
 
 #[test]

@@ -512,8 +512,7 @@ fn a_token_can_be_renewed_as_long_as_its_role_is_for_its_holder() {
     assert_eq!(renew(&mut world).unwrap_err(), unbound);
     world.delete("aws/role/web").unwrap();
     world.write("aws/role/web", role(WEB)).unwrap();
-    let gone = Error::invalid("the role of this token no longer exists, cannot renew");
-    assert_eq!(renew(&mut world).unwrap_err(), gone, "one of the same name is another");
+    assert!(!world.holds(&token), "one of the same name is another");
 }
 
 /// The transaction of a login after STS was asked.

@@ -426,7 +426,7 @@ fn a_token_is_renewed_by_who_shows_the_key_of_its_login() {
     world.write("cert/config", json!({ "disable_binding": true })).unwrap();
     assert_eq!(renew(&mut world, None), Ok(()));
     world.role("web", json!({ "token_policies": "other" }));
-    assert!(renew(&mut world, None).unwrap_err().contains("policies have changed"));
+    assert_eq!(renew(&mut world, None), Ok(()));
     world.delete("cert/certs/web").unwrap();
     assert!(renew(&mut world, None).unwrap_err().contains("no longer exists"));
 }

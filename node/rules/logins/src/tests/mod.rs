@@ -164,7 +164,7 @@ fn nobody_is_a_token_by_what_tokens_hang_on() {
 fn the_tightest_limit_holds() {
     let hour = 3_600;
     for (mount, user, lasts_s, is_cut) in [
-        (json!({}), json!({}), 768 * hour, false),
+        (json!({}), json!({}), 12 * hour, false),
         (json!({}), json!({ "token_ttl": "900h" }), 768 * hour, true),
         (json!({ "default_lease_ttl": "1h" }), json!({}), hour, false),
         (json!({ "max_lease_ttl": "2h" }), json!({}), 2 * hour, false),

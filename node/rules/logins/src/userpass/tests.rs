@@ -272,19 +272,23 @@ fn what_a_user_cannot_be_is_refused() {
 }
 
 #[test]
-fn a_token_can_be_renewed_while_its_user_is_unchanged() {
+fn a_token_follows_the_policies_of_its_user_and_ends_with_the_user() {
     let mut world = with_bob(json!({ "token_policies": "a" }));
     let token = login(&mut world, "bob", "hunter2").unwrap();
-    let renew = |world: &mut World| {
-        let entry = world.identify(&token).unwrap().entry;
-        world.plan(|ctx| renewal_terms(ctx, &entry))
-    };
-    renew(&mut world).unwrap();
+
     world.write("userpass/users/bob/policies", json!({ "token_policies": "b" })).unwrap();
-    assert_eq!(renew(&mut world).unwrap_err(), Error::invalid("policies have changed, not renewing"));
+    let entry = world.identify(&token).unwrap().entry;
+    assert_eq!(entry.policies, ["b", "default"]);
+    world.plan(|ctx| renewal_terms(ctx, &entry)).unwrap();
+
     world.delete("userpass/users/bob").unwrap();
-    assert_eq!(renew(&mut world).unwrap_err(), Error::invalid("user no longer exists, cannot renew"));
-    assert!(world.holds(&token), "until then it holds");
+    assert!(!world.holds(&token));
+
+    // All of this happens in one millisecond.
+    world.write("userpass/users/bob", json!({ "password": "hunter2" })).unwrap();
+    let of_namesake = login(&mut world, "bob", "hunter2").unwrap();
+    assert!(world.holds(&of_namesake) && !world.holds(&token));
+    assert_ne!(world.identify(&of_namesake).unwrap().entry.entity_id, entry.entity_id);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::{Examples, Finding};
 const LIST_ALL: &str = "conclave read sys/access/differences";
 
 pub(super) fn findings(ctx: &Context<'_>, review: Review<'_>) -> Result<Vec<Finding>, Error> {
-    // Whoever writes a policy after the upgrade gets what they ask for.
+    // A policy that is written after the upgrade surprises nobody.
     let check = review.mounts.account_check;
     let found = differences::find(ctx, review, check.map_or(u64::MAX, |check| check.at_ms))?;
     let examples = |lines: Vec<String>| {

@@ -141,7 +141,10 @@ fn the_later_renewal_counts_wherever_it_was_made() {
 fn imported_tokens_end_with_their_prefix_and_their_mount() {
     let mut cluster = Cluster::new();
     cluster.bring("s.a", json!({}), "");
-    cluster.bring("s.b", json!({ "lease_id": "auth/approle/login/b", "login": { "subject": "ci" } }), "");
+    let login = json!({ "lease_id": "auth/approle/login/b", "login": { "subject": "ci" } });
+    assert_eq!(cluster.import("s.b", login.clone(), ""), Ok(Outcome::Ended), "its role is gone");
+    cluster.world.write("approle/role/ci", json!({})).unwrap();
+    cluster.bring("s.b", login, "");
     cluster.world.commit(|ctx| revoke::plan_below(ctx, "auth/token", true, false)).unwrap();
     assert!(!cluster.world.holds("s.a") && cluster.world.holds("s.b"));
     cluster.world.disable("approle").unwrap();

@@ -243,56 +243,41 @@ fn a_maintainer_cannot_narrow_administrators_by_a_role() {
 }
 
 #[test]
-fn only_an_administrator_lifts_a_deny_by_a_role() {
-    let (mut team, mia) = orders();
-    let (root, ann) = (team.root.clone(), team.person("ann"));
-    let id = team.world.identify(&ann).unwrap().entry.entity_id.clone();
-    write_group(&mut team, "contractors", json!({ "policies": "barred", "member_entity_ids": [id] }));
-    let asked = json!({ "environment": "prod", "reason": "an outage" });
-    for (denied, is_lifted) in [
-        ("secret/data/mail/*", false),
-        ("secret/data/orders/prod/*", false),
-        ("secret/data/orders/prod/app", false),
-        ("secret/data/+/prod/app", true),
-        ("secret/*", true),
-    ] {
-        write_policy(&mut team, "barred", &format!(r#"path "{denied}" {{ capabilities = ["deny"] }}"#));
-        assert_eq!(team.give_role(&mia, "orders", "ann", "maintainer").is_err(), is_lifted, "{denied}");
-        team.give_role(&root, "orders", "ann", "maintainer").unwrap();
-        team.give_role(&mia, "orders", "ann", "viewer").unwrap();
-        let request = team.plan(&ann, |ctx, actor| {
-            ask_for_access(ctx, actor, "orders", Payload::new(asked.as_object().unwrap()))
-        });
-        assert_eq!(request.is_err(), is_lifted, "{denied}");
-    }
-}
-
-#[test]
-fn an_approval_lifts_no_deny_that_was_written_after_the_request() {
+fn neither_a_role_nor_an_approval_lifts_a_deny() {
     let (mut team, mia) = orders();
     let ann = team.member("orders", "ann", "viewer");
     let id = team.world.identify(&ann).unwrap().entry.entity_id.clone();
     write_group(&mut team, "contractors", json!({ "policies": "barred", "member_entity_ids": [id] }));
+    let check_denials = |team: &mut Team| {
+        for (denied, reads) in [
+            ("secret/data/orders/prod/*", false),
+            ("secret/data/orders/prod/app", false),
+            ("secret/data/+/prod/app", false),
+            ("secret/*", false),
+            ("secret/data/mail/*", true),
+        ] {
+            write_policy(team, "barred", &format!(r#"path "{denied}" {{ capabilities = ["deny"] }}"#));
+            assert_eq!(team.may(&ann, Read, "secret/data/orders/prod/app"), reads, "{denied}");
+        }
+    };
+
+    team.give_role(&mia, "orders", "ann", "maintainer").unwrap();
+    check_denials(&mut team);
+
+    team.give_role(&mia, "orders", "ann", "viewer").unwrap();
     let asked = json!({ "environment": "prod", "reason": "an outage" });
     let request = team
         .act(&ann, |ctx, actor| {
             ask_for_access(ctx, actor, "orders", Payload::new(asked.as_object().unwrap()))
         })
         .unwrap();
-    let approve = |team: &mut Team| {
-        team.act(&mia, |ctx, actor| {
-            let verdict = Verdict::Approve(actor.caller.identity.plain_caller());
-            let request = ("orders", request["id"].as_str().unwrap());
-            decide(ctx, actor, request, verdict, Payload::new(&serde_json::Map::new()))
-        })
-    };
-
-    write_policy(&mut team, "barred", r#"path "secret/data/+/prod/app" { capabilities = ["deny"] }"#);
-    assert_refused(approve(&mut team), "no request can lift that");
-
-    write_policy(&mut team, "barred", r#"path "secret/data/mail/*" { capabilities = ["deny"] }"#);
-    approve(&mut team).unwrap();
-    assert!(team.may(&ann, Read, "secret/data/orders/prod/app"));
+    team.act(&mia, |ctx, actor| {
+        let verdict = Verdict::Approve(actor.caller.identity.plain_caller());
+        let request = ("orders", request["id"].as_str().unwrap());
+        decide(ctx, actor, request, verdict, Payload::new(&serde_json::Map::new()))
+    })
+    .unwrap();
+    check_denials(&mut team);
 }
 
 #[test]

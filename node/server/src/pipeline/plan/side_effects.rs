@@ -16,7 +16,7 @@ use super::system::actor;
 use crate::registry::ENGINES;
 
 const UPGRADED: &str = "The API paths of the secrets now have data/ or metadata/ after the mount. Update policies and \
-    API clients now: a rule for a secret's old path no longer matches, and neither does a deny";
+    API clients now: a rule that allows a secret's old path no longer matches";
 const ROOT_ROTATED: &str =
     "No backup has the new credential yet. Save one now: conclave operator snapshot save FILE";
 

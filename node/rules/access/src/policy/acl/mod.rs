@@ -8,6 +8,8 @@
 //! rules that depend on the caller or on the time are the ACL's own.
 
 mod lookup;
+#[cfg(test)]
+mod lookup_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
