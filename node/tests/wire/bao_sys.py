@@ -1,6 +1,14 @@
-"""Runs `bao secrets`, `bao status`, `bao operator` and `bao token` at every node."""
+"""Runs `bao secrets`, `bao status`, `bao operator` and `bao token` at every node, as an invited administrator."""
 
-from wire import NODES, TOKEN, bao, bao_json, check, equal, eventually
+from functools import partial
+
+import wire
+from team_people import invite, join
+from wire import NODES, check, equal, eventually
+
+ADA = join(invite("ada", administrator=True))
+bao = partial(wire.bao, token=ADA)
+bao_json = partial(wire.bao_json, token=ADA)
 
 
 def main():
@@ -72,7 +80,8 @@ def active_members(node):
 
 def tokens(node):
     found = bao_json(node, "token", "lookup")["data"]
-    equal((found["id"], found["policies"], found["expire_time"]), (TOKEN, ["root"], None), "bao token lookup")
+    equal((found["id"], found["policies"], found["meta"]), (ADA, ["default"], {"username": "ada"}), "bao token lookup")
+    check("administrator" in found["identity_policies"] and found["expire_time"], f"a login has its rights through its entity, and ends: {found}")
 
 
 main()

@@ -1,4 +1,7 @@
-"""Everyday tasks from the README, in as few commands: a program's login, a user's second factor, finding out who read a secret."""
+"""Everyday tasks from the README, in as few commands: a program's login, a user's second factor, finding out who read a secret.
+
+It acts as an invited administrator, and needs a cluster of its own.
+"""
 
 import base64
 import hmac
@@ -8,8 +11,13 @@ import struct
 import tempfile
 import time
 import urllib.parse
+from functools import partial
 
-from wire import NODES, check, conclave, equal, eventually
+import wire
+from team_people import invite, join
+from wire import NODES, check, equal, eventually
+
+conclave = partial(wire.conclave, BAO_TOKEN=join(invite("ada", administrator=True)))
 
 
 def code_of(url):
@@ -32,7 +40,6 @@ def program():
 
 
 def colleague():
-    conclave("auth", "enable", "userpass")
     check("No value found" in conclave("auth", "totp", "ann", code=2), "there is no such user")
     conclave("write", "auth/userpass/users/ann", "password=-", "policies=payment", stdin="hunter2\n")
     login = ["login", "-method=userpass", "-no-store", "username=ann", "password=hunter2"]
@@ -55,7 +62,7 @@ def readers():
     eventually(lambda: all(map(os.path.exists, files)), "all nodes keep the log")
     conclave("kv", "get", "secret/payment/api_key", node=2)
     told = json.loads(conclave("audit", "query", "-format=json", "-operation=read", "-since=1h", "secret/payment/api_key", *files))
-    equal([(row["who"], row["path"], row["result"]) for row in told], [("root", "secret/data/payment/api_key", "done")], "who read the secret")
+    equal([(row["who"], row["path"], row["result"]) for row in told], [("userpass-ada", "secret/data/payment/api_key", "done")], "who read the secret")
 
 
 def encrypted_here():

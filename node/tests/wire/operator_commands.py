@@ -1,5 +1,7 @@
 """What operators type, with `bao` and with `conclave`: peers, autopilot, step-down, monitor, debug, and YAML.
 
+The operator is an invited administrator.
+
 Usage: operator_commands.py [PROGRAM...], where each PROGRAM is a further client, such as Vault's.
 """
 
@@ -18,11 +20,11 @@ from pathlib import Path
 from typing import Any
 
 import yaml
+from team_people import invite, join
 from wire import (
     BAO,
     CA_CERT,
     NODES,
-    TOKEN,
     check,
     environment,
     equal,
@@ -35,19 +37,20 @@ THEIRS = [BAO, *sys.argv[1:]]
 TEMPORARY = tempfile.TemporaryDirectory(prefix="conclave-operators-")
 FOLDER = Path(TEMPORARY.name)
 CANARY = "canary-4711"
+ADA = join(invite("ada", administrator=True))
 
 
 def variables(node: int, token: str) -> dict[str, str]:
     return {**environment(NODES[node], token), "VAULT_ADDR": NODES[node]["api_addr"], "VAULT_TOKEN": token, "VAULT_CACERT": CA_CERT}
 
 
-def run(program: str, line: str, code: int = 0, token: str = TOKEN) -> str:
+def run(program: str, line: str, code: int = 0, token: str = ADA) -> str:
     done = subprocess.run([program, *line.split()], env=variables(1, token), cwd=FOLDER, capture_output=True, text=True, timeout=60, check=False)
     equal(done.returncode, code, f"{program} {line}: {done.stdout}{done.stderr}")
     return done.stdout if code == 0 else done.stderr
 
 
-def start(program: str, line: str, token: str = TOKEN, node: int = 1) -> tuple[subprocess.Popen[bytes], Path]:
+def start(program: str, line: str, token: str = ADA, node: int = 1) -> tuple[subprocess.Popen[bytes], Path]:
     """Returns the process, and the file with all its output."""
     with tempfile.NamedTemporaryFile(dir=FOLDER, delete=False) as output:
         process = subprocess.Popen([program, *line.split()], env=variables(node, token), cwd=FOLDER, stdout=output, stderr=output)
@@ -55,7 +58,7 @@ def start(program: str, line: str, token: str = TOKEN, node: int = 1) -> tuple[s
     return process, Path(output.name)
 
 
-def api(method: str, path: str, body: Any = None, token: str | None = TOKEN) -> Any:
+def api(method: str, path: str, body: Any = None, token: str | None = ADA) -> Any:
     return request(NODES[1]["api_addr"], method, f"/v1/{path}", body, token)
 
 
@@ -153,7 +156,7 @@ def debug() -> None:
         check(first["metrics"]["Gauges"] and first["host_info"]["memory"], "metrics and host")
         check("/v1/sys/in-flight-req" in [one["request_path"] for one in first["requests"]["in_flight_requests"].values()], "a request sees itself")
         check(any("answered" in text for name, text in files.items() if name.endswith(".log")), "the log")
-        check(not any(secret in text for text in files.values() for secret in (CANARY, TOKEN)), "no secret, name or token is in a bundle")
+        check(not any(secret in text for text in files.values() for secret in (CANARY, ADA)), "no secret, name or token is in a bundle")
     eventually(lambda: len(api("GET", "sys/in-flight-req").json) == 1, "requests that have ended are not listed")
     equal(stat.S_IMODE((FOLDER / "bundle-0.tar.gz").stat().st_mode), 0o600, "the archive's mode")
     check("exists already" in run(OURS, "debug -output=bundle-0.tar.gz", code=1), "nothing is overwritten")
@@ -165,8 +168,8 @@ def debug() -> None:
 def refusals() -> None:
     """Refused requests change nothing, and their hints can be pasted."""
     equal(api("GET", "sys/auth?purge=perhaps").status, 200, "purge is a parameter of deletions")
-    equal(api("POST", "sys/auth/userpass", {"type": "userpass"}).status, 204, "a login method")
-    equal(api("DELETE", "sys/auth/userpass?purge=perhaps").status, 400, "where it is checked")
+    equal(api("POST", "sys/auth/staff", {"type": "userpass"}).status, 204, "a login method")
+    equal(api("DELETE", "sys/auth/staff?purge=perhaps").status, 400, "where it is checked")
     api("POST", "secret/data/a;b", {"data": {"a": "b"}})
     run(OURS, "protect secret/a;b")
     check(api("DELETE", "secret/metadata/a;b").json["errors"][0].endswith("conclave unprotect 'secret/a;b'"), "the server's hint is quoted")
@@ -176,7 +179,7 @@ def refusals() -> None:
         path = f"secret/data/read-{next(names)}"
         api("POST", path, {"data": {"a": "b"}})
         indexes = [api("GET", path).headers["X-Conclave-Index"]]
-        for token in ("s.unknown", TOKEN):
+        for token in ("s.unknown", ADA):
             api("GET", "sys/secrets/report", token=token)
             indexes.append(api("GET", "sys/mounts").headers["X-Conclave-Index"])
         return indexes[0] == indexes[1] != indexes[2]

@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 from basics import check, equal
-from team_people import invite, join
+from team_people import call, invite, join
 from wire import NODES, environment
 
 FOLDER = tempfile.TemporaryDirectory()
@@ -94,6 +94,7 @@ def friday_automates_and_says_goodbye():
 
 
 ADA = join(invite("ada", administrator=True))
+call("POST", "auth/token/revoke-self")
 sh(ADA, "conclave project create shop")
 LEA = join(invite("lea", ADA, projects="shop", role="maintainer"))
 DAN = join(invite("dan", LEA, projects="shop", role="developer"))
