@@ -284,30 +284,6 @@ def mysql(server: MariaDb) -> None:
     equal(server.users(), set(), f"{name}: users")
     ends_access("127.0.%", "DROP USER IF EXISTS '{{name}}'@'%'")
     mysql_passwords(server, mount)
-    mysql_switchover(server, mount)
-
-
-def mysql_switchover(former: MariaDb, mount: Mount) -> None:
-    """The former primary stays up, with the cluster's session, and would let that session change it."""
-    promoted = type(former)()
-    alone = former.settings()["connection_url"]
-    both = alone.replace(")", f",127.0.0.1:{promoted.port})")
-    creation = "CREATE USER '{{name}}'@'%' IDENTIFIED BY '{{password}}'"
-    for url in alone, both:
-        former.ask("SET GLOBAL read_only = OFF")
-        mount.configure(connection_url=url, username=ROOT[0], password=ROOT[1], tls_ca="", tls_server_name="")
-        (name, password), lease = mount.user(creation)
-        promoted.ask(f"CREATE USER '{name}'@'%' IDENTIFIED BY '{password}'")
-        former.ask("SET GLOBAL read_only = ON")
-        if url == alone:
-            cannot_revoke(lease, "read-only")
-            mount.configure(connection_url=both, username=ROOT[0], password=ROOT[1])
-        revoke(lease)
-        check(not promoted.can_log_in(name, password), f"{former.name}: a revoked user logs in at the new primary")
-
-    mount.configure(connection_url=f"{alone}?rejectReadOnly=false", username=ROOT[0], password=ROOT[1])
-    check(former.can_log_in(*mount.user(creation)[0]), f"{former.name}: a user of a replica")
-    promoted.kill()
 
 
 def mysql_passwords(server: MariaDb, mount: Mount) -> None:

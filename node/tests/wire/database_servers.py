@@ -2,6 +2,7 @@
 
 import atexit
 import contextlib
+import copy
 import os
 import signal
 import subprocess
@@ -88,6 +89,12 @@ class ReplicaSet(MongoDb):
     def client(self, username: str | None = None, password: str | None = None, source: str = "admin") -> pymongo.MongoClient:
         login = {"username": username, "password": password, "authSource": source} if username else {}
         return pymongo.MongoClient("127.0.0.1", self.port, directConnection=True, timeoutMS=TIMEOUT_S * 1_000, **login)
+
+    def second_member(self) -> "ReplicaSet":
+        """Returns a view of the set whose clients connect to the second member."""
+        view = copy.copy(self)
+        view.port = self.second_port
+        return view
 
     def pause_second(self) -> None:
         self.second.send_signal(signal.SIGSTOP)
