@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import NamedTuple
 
-from access_model_names import Names, canonical, name_of
+from access_model_names import Names, name_of
 
 ROOT = "root"
 PROJECTS = ("orders", "side")
@@ -114,8 +114,6 @@ class Bar:
 
     path: str
     form: str
-    # The rules of a project are more specific than one with a wildcard.
-    is_outranked: bool = False
 
 
 @dataclass
@@ -224,12 +222,12 @@ class Model:
         return {name: one for name, one in self.requests.items() if name in self.now.timed and self.role(one.maker, one.secret)}
 
     def is_barred(self, actor: str, secret: str) -> bool:
-        """A deny holds at all names of a secret if it is written for the present name. For a former name, it has no effect."""
+        """A deny holds at all names of a secret until the name that it is written for is released."""
         bar = self.now.bars.get(holder_of(actor))
-        return bar is not None and not bar.is_outranked and bar.path == self.now.names.present(secret)
+        return bar is not None and bar.path in self.now.names.working(secret)
 
     def barred(self) -> set[str]:
-        return {person for person, bar in self.now.bars.items() if self.logs_in(person) and self.is_barred(person, canonical(bar.path))}
+        return {person for person, bar in self.now.bars.items() if self.now.names.works(bar.path)}
 
     def _places(self, holder: str, with_timed: bool) -> set[str]:
         places = {place for place in ENVIRONMENTS if self.role(holder, place) >= (MAINTAINER if place in self.now.production else VIEWER)}
@@ -374,20 +372,21 @@ class Model:
         return verdict(actor == ROOT)
 
     def rename(self, actor: str, place: str) -> Verdict:
-        """To the other of its two names. Nobody's rights change, unless an administrator forces a path out of or into a deny."""
+        """To the other of its two names. Nobody's rights change, unless a deny is written for the new name."""
         barred = self.barred()
         self.now.names.rename(place)
         self.ever_renamed.add(project_of(place))
-        allowed = self._can_name(actor, place) and (actor == ROOT or barred <= self.barred())
-        return verdict(allowed, actor != ROOT and any(name_of(place, bar.path) for bar in self.now.bars.values()))
+        return verdict(self._can_name(actor, place), actor != ROOT and barred != self.barred())
 
     def release(self, actor: str, place: str) -> Verdict:
-        """Only an administrator can break a reference, or free a path whose changes need approval."""
+        """Only an administrator can break a reference, lift a deny, or free a path whose changes need approval."""
         former, names = self.now.names.other(place), self.now.names
         paths = [self.now.versions[name].target_path for secret in (*SECRETS, *PREVIEWS) for name in self.referrers(secret)]
         paths = [path for path in paths if name_of(place, path) == former]
         is_needed = place in self.now.guarded or any(map(names.works, paths))
+        barred = self.barred()
         names.with_former.remove(place)
+        is_needed |= barred != self.barred()
         # An open request may have the name, and so may a reference that is broken already.
         is_open = project_of(place) in self.ever_asked or bool(paths)
         return verdict(self._can_name(actor, place) and (actor == ROOT or not is_needed), is_open)

@@ -232,11 +232,6 @@ class Cluster:
             return None
         return text
 
-    def has_right(self, actor: str, secret: str) -> bool:
-        """Whether a read is allowed, also if the version is destroyed."""
-        headers = {"X-Vault-Token": self.credentials[actor].token}
-        return self.pool.request("GET", f"{ADDRESS}/v1/secret/data/{self.present(secret)}?raw=true", headers=headers).status != 403
-
     def _reference(self, target: str) -> str:
         return f"${{secret/{self.usual(target)}#{self.now.key_of(target)}}}"
 

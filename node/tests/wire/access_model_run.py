@@ -17,7 +17,6 @@ import ast
 import re
 import sys
 from collections import defaultdict
-from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
@@ -47,8 +46,6 @@ from wire import TOKEN
 WAYS_BACK = ("restore", "revert_", "undelete", "import_")
 # These reach a project's secret through a reference.
 FLAT_WAYS = ("google", "azure")
-# A maintainer is refused these steps if they would lift somebody's deny.
-WIDENING = ("set_role", "share", "approve", "outlast", "add_preview")
 GAINS = "Access is gained by"
 
 
@@ -77,7 +74,7 @@ class Trial:
         expected = getattr(after, kind)(*arguments)
         after.drop_previews_of_production()
         actor = actor_of(step)
-        meets_deny = holder_of(actor) in before.now.bars or (actor != ROOT and kind in WIDENING and bool(before.now.bars))
+        meets_deny = holder_of(actor) in before.now.bars
         if kind in ("offboard", "leak"):
             self.check_created(arguments[0])
 
@@ -100,7 +97,6 @@ class Trial:
         earlier = [one for one in self.cluster.credentials if "#" in one] if kind.startswith(WAYS_BACK) else before.valid()
         eventually(lambda: self.previews() == self.model.now.previews, "the previews differ")
         self.check_logins(earlier)
-        self.follow_bars(actor)
         since = datetime.now(UTC).isoformat()
         reads = self.check_reads(earlier, kind.startswith(WAYS_BACK))
         self.check_released_names(before)
@@ -112,7 +108,6 @@ class Trial:
             self.note(report, text)
         if self.model is after:
             self.check_report(step, before, said)
-            self.check_denies(step, before, warnings)
         self.check_services(actor, before, warnings)
         # A preview whose expiry waits would go at a moment that the model does not know.
         if kind == "expire_preview" and self.model is after and arguments[1] in after.now.previews:
@@ -149,14 +144,6 @@ class Trial:
                 if any(not allows(earlier, source) for source in self.model.rights(holder)):
                     self.must_name("who gains", [line for line in lines if GAINS in line], holder)
 
-    def check_denies(self, step: Step, before: Model, warnings: list[str]) -> None:
-        """An administrator is warned of a deny that has no effect, or that a rename takes its effect from."""
-        if step[0] == "bar" and step[2] != self.cluster.present(canonical(step[2])):
-            self.must_name("the warning of a former name", warnings, project_of(canonical(step[2])))
-        if step[0] == "rename":
-            for person in before.barred() - self.model.barred():
-                self.must_name("the warning of a rename", warnings, person)
-
     def check_services(self, actor: str, before: Model, warnings: list[str]) -> None:
         """Every service starts, unless a warning has said otherwise."""
         model = self.model
@@ -181,17 +168,6 @@ class Trial:
                         self.note("start", f"{service.name} does not get {variable}")
                 except Refused as refusal:
                     self.note("start", f"{service.name} does not start: {refusal}")
-
-    def follow_bars(self, actor: str) -> None:
-        """An administrator may let a rule outrank a deny with a wildcard, so the cluster says whether one does. Nobody else may."""
-        bars = self.model.now.bars
-        for credential in self.model.valid():
-            person = holder_of(credential)
-            if (bar := bars.get(person)) and bar.form == "wildcard":
-                is_outranked = self.cluster.has_right(credential, canonical(bar.path))
-                if is_outranked and actor != ROOT and person in self.model.barred():
-                    self.note("deny", f"a maintainer has lifted the deny of {bar.path} for {person}")
-                bars[person] = replace(bar, is_outranked=is_outranked)
 
     def follow_import(self, overwrite: bool, only: str) -> None:
         now = self.model.now

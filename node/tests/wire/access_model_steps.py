@@ -67,37 +67,39 @@ TOUR = [
     ("back_up", 18),
     ("rename_key", "bob#1", "side/prod/app", "other", 19),
     ("restore", 18, False),
-    # One deny has a former name, and a maintainer tries to lift another.
+    # A deny for a former name holds against a role, and one with a wildcard against a share. A maintainer cannot release the name.
     ("bar", "cyd", "side/dev/app", "folder"),
     ("set_role", ROOT, "orders", "dan", "viewer"),
     ("bar", "dan", "side-renamed/dev/app", "wildcard"),
     ("share", "ann#1", "direct", "", "orders/dev", "side/dev/app"),
+    ("rename", "ann#1", "side/dev"),
+    ("release", "ann#1", "side/dev"),
     ("unbar", "cyd"),
     ("unbar", "dan"),
     # A preview has a service of its own, and another service needs it.
-    ("add_service", "ann#1", "side/pr", "app27"),
-    ("write", "tia#1", "direct", "side/pr/app", "v28.", ""),
-    ("write", "bob#1", "direct", "side/dev/app", "v29.", "side/pr/app"),
+    ("add_service", "ann#1", "side/pr", "app29"),
+    ("write", "tia#1", "direct", "side/pr/app", "v30.", ""),
+    ("write", "bob#1", "direct", "side/dev/app", "v31.", "side/pr/app"),
     ("expire_preview", "cyd#1", "side"),
     # A value outlasts its preview and its author.
-    ("promote", "bob#1", "side/pr/app", "side/prod/app", 31),
+    ("promote", "bob#1", "side/pr/app", "side/prod/app", 33),
     ("remove_preview", "bob#1", "side"),
     ("offboard", "tia", False),
     # A rollback does not bring a released name back.
     ("release", ROOT, "side"),
     ("revert_project", "rollback", 18, "orders"),
-    ("rename_key", ROOT, "orders/dev/app", "a=b", 36),
+    ("rename_key", ROOT, "orders/dev/app", "a=b", 38),
     # A new service lacks its key. The undo of a restore brings that service back, and timed access too.
-    ("add_service", "bob#1", "orders/dev", "app37"),
-    ("ask", "cyd#1", "side/prod", "r38", False),
-    ("approve", "ann#1", "r38"),
+    ("add_service", "bob#1", "orders/dev", "app39"),
+    ("ask", "cyd#1", "side/prod", "r40", False),
+    ("approve", "ann#1", "r40"),
     ("restore", 18, False),
     ("restore", REPLACED, False),
     # A restore brings that service back in the place of another, which lacks the key too.
-    ("back_up", 42),
-    ("remove_service", ROOT, "orders/dev", "app37"),
-    ("add_service", ROOT, "orders/dev", "app44"),
-    ("restore", 42, True),
+    ("back_up", 44),
+    ("remove_service", ROOT, "orders/dev", "app39"),
+    ("add_service", ROOT, "orders/dev", "app46"),
+    ("restore", 44, True),
 ]
 SHAREABLE = (*SECRETS, *(secret + KEY for secret in SECRETS))
 SERVICES_MAX = 3
@@ -146,9 +148,7 @@ def bars(model: Model) -> Iterator[Step]:
         if person in now.bars or len(now.bars) < BARS_MAX:
             for secret in now.versions:
                 if "/" in secret:
-                    # A deny with a wildcard matters only until a rule of a project outranks it.
-                    forms = ("secret", "folder", "statement") if secret in model.rights(person) else ("secret", "wildcard", "wildcard")
-                    yield from product(["bar"], [person], now.names.working(secret), forms)
+                    yield from product(["bar"], [person], now.names.working(secret), ("secret", "folder", "wildcard", "statement"))
 
 
 def grants(model: Model, number: int) -> Iterator[Step]:
