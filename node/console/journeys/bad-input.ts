@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { button, CANARY, field, fill, follow, inspect, type Journey, press, save, see, submit, turnTo, visit } from "./browser.ts";
-import { api, put, request, ROOT, stored } from "./cluster.ts";
-import { logIn } from "./seed.ts";
+import { api, cluster, put, request, stored } from "./cluster.ts";
+import { keeper, logIn } from "./seed.ts";
 
 const MARKUP = `<img src=x onerror=alert(1)><b>"'&amp; %2F?#`;
 
@@ -11,7 +11,7 @@ async function markup(): Promise<void> {
   await put(`odd/${MARKUP}`, { [MARKUP]: `${MARKUP}${CANARY}` });
   await api("POST", `secret/metadata/odd/${MARKUP}`, { custom_metadata: { label: MARKUP } });
   await api("POST", "sys/policies/acl/odd", { policy: `# </textarea>${MARKUP}\npath "<img src=x>" { capabilities = ["read"] }` });
-  const page = await visit("/ui/secrets/secret/odd/", ROOT);
+  const page = await visit("/ui/secrets/secret/odd/", cluster.administrator);
   const staysText = async (text: string) => {
     await see(page, text);
     assert.equal(await page.locator("img, b").count(), 0);
@@ -46,7 +46,7 @@ async function digits(): Promise<void> {
     '"pi":3.14159265358979323846',
   ];
   await api("POST", "secret/data/odd/numbers", `{"data":{${kept.join()},"other":"1"}}`);
-  const page = await visit("/ui/secrets/secret/odd/numbers", ROOT);
+  const page = await visit("/ui/secrets/secret/odd/numbers", await keeper());
   await press(page, "Show big");
   await see(page, "12345678901234567890123");
   await follow(page, "Edit");
@@ -62,7 +62,7 @@ async function twoEditors(): Promise<void> {
   await put("shop/both", { first: "0", second: "0", contested: "0" });
   const [one, other] = [
     await visit("/ui/secrets/secret/shop/both?tab=edit", await logIn("ann")),
-    await visit("/ui/secrets/secret/shop/both?tab=edit", ROOT),
+    await visit("/ui/secrets/secret/shop/both?tab=edit", await keeper()),
   ];
   await fill(one, { "Value of first": "one", "Value of contested": "one" });
   await fill(other, { "Value of second": "other", "Value of contested": "other" });

@@ -7,7 +7,7 @@ import { createRequire } from "node:module";
 import { join } from "node:path";
 import type axe from "axe-core";
 import { type Browser, type BrowserContext, chromium, type Locator, type Page } from "playwright-core";
-import { cluster, ROOT } from "./cluster.ts";
+import { cluster } from "./cluster.ts";
 import { options } from "./options.ts";
 
 export type Journey = [name: string, run: () => Promise<void>];
@@ -25,7 +25,7 @@ let context: BrowserContext;
 const used: Page[] = [];
 const faults: string[] = [];
 
-const hasToken = (text: string) => text.includes(ROOT) || /\bs\.\w{20}/.test(text);
+const hasToken = (text: string) => /\bs\.\w{20}/.test(text);
 
 export async function startBrowser(): Promise<void> {
   const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();

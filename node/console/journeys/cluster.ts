@@ -12,13 +12,13 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { startProxy } from "../scripts/proxy.js";
 import { options } from "./options.ts";
+import { passcode } from "./passcode.ts";
 
 export type Node = { id: string; api_addr: string; pid: number };
 
-export const ROOT = "root-token-of-the-journeys";
 export const folder = mkdtempSync(join(tmpdir(), "conclave-console-"));
-/** `node` serves the browser, at `origin`. */
-export const cluster = { nodes: [] as Node[], node: { id: "", api_addr: "", pid: 0 }, origin: "" };
+/** `node` serves the browser, at `origin`. `administrator` is the login token of Alma, whom the founder has invited. */
+export const cluster = { nodes: [] as Node[], node: { id: "", api_addr: "", pid: 0 }, origin: "", administrator: "" };
 
 const endings: (() => unknown)[] = [() => rmSync(folder, { recursive: true, force: true, maxRetries: 5 })];
 let portsGiven = 0;
@@ -64,7 +64,7 @@ export async function eventually<T>(work: () => Promise<T>): Promise<T> {
   }
 }
 
-export function request(method: string, path: string, body?: object | string, token = ROOT): Promise<Response> {
+export function request(method: string, path: string, body?: object | string, token = cluster.administrator): Promise<Response> {
   const url = `${cluster.node.api_addr}/v1/${path.split("/").map(encodeURIComponent).join("/")}`;
   return fetch(url, {
     method,
@@ -73,7 +73,7 @@ export function request(method: string, path: string, body?: object | string, to
   });
 }
 
-export async function api<T = Record<string, string>>(method: string, path: string, body?: object | string, token = ROOT) {
+export async function api<T = Record<string, string>>(method: string, path: string, body?: object | string, token = cluster.administrator) {
   const response = await request(method, path, body, token);
   const text = await response.text();
   assert(response.ok, `${method} ${path}: ${response.status} ${text}`);
@@ -82,7 +82,7 @@ export async function api<T = Record<string, string>>(method: string, path: stri
 
 export const put = (name: string, data: object) => api("POST", `secret/data/${name}`, { data });
 export const stored = async (name: string) => (await api<{ data: Record<string, unknown> }>("GET", `secret/data/${name}`)).data.data;
-export const statusOf = async (path: string, token = ROOT) => (await request("GET", path, undefined, token)).status;
+export const statusOf = async (path: string, token = cluster.administrator) => (await request("GET", path, undefined, token)).status;
 
 /** `rules` has the capabilities for each path, with spaces between them. */
 export async function tokenWith(name: string, rules: Record<string, string>, more = {}): Promise<string> {
@@ -123,19 +123,41 @@ export async function startNode(name: string, ...more: string[]): Promise<string
   return `http://${listen}`;
 }
 
-export function startDev(name: string, ...more: string[]): { nodes: Node[]; stop: () => void } {
+/** Does what the manual asks of a founder: invites an administrator, and revokes the root token. Returns the token of her login. */
+async function handOver(node: Node, rootToken: string): Promise<string> {
+  const post = async (path: string, body: object, token = "") => {
+    const sent = { method: "POST", headers: { "X-Vault-Token": token }, body: JSON.stringify(body) };
+    const response = await fetch(`${node.api_addr}/v1/${path}`, sent);
+    const text = await response.text();
+    assert(response.ok, `POST ${path}: ${response.status} ${text}`);
+    return JSON.parse(text || "{}");
+  };
+  const [password, secret] = ["long enough to pass", "A".repeat(32)];
+  const [{ code }] = (await post("sys/invitations", { names: "alma", administrator: true }, rootToken)).data.invitations;
+  await post("sys/invitation/accept", { code, password, totp_secret: secret, passcode: passcode(secret) });
+  await post("auth/token/revoke-self", {}, rootToken);
+
+  const { mfa_request_id, mfa_constraints } = (await post("auth/userpass/login/alma", { password })).auth.mfa_requirement;
+  const rules = Object.values<{ any: [{ id: string }] }>(mfa_constraints);
+  const mfa_payload = Object.fromEntries(rules.map((rule) => [rule.any[0].id, [passcode(secret)]]));
+  return (await post("sys/mfa/validate", { mfa_request_id, mfa_payload })).auth.client_token;
+}
+
+export async function startDev(name: string, ...more: string[]): Promise<{ nodes: Node[]; administrator: string; stop: () => void }> {
   const dir = join(folder, name);
-  execFileSync(options.program, ["dev", "--no-tls", "--detach", "--dir", dir, "--root-token", ROOT, ...more]);
+  execFileSync(options.program, ["dev", "--no-tls", "--detach", "--dir", dir, ...more]);
   const stop = () => {
     endings.splice(endings.indexOf(stop), 1);
     execFileSync(options.program, ["dev", "--stop", dir]);
   };
   endings.push(stop);
-  return { nodes: JSON.parse(readFileSync(join(dir, "cluster.json"), "utf8")).nodes, stop };
+  const { nodes, root_token } = JSON.parse(readFileSync(join(dir, "cluster.json"), "utf8"));
+  return { nodes, administrator: await handOver(nodes[0], root_token), stop };
 }
 
 export async function startCluster(): Promise<void> {
-  cluster.nodes = startDev("cluster", "--nodes", options.nodes, "--base-port", String(options.basePort)).nodes;
-  assert(cluster.nodes[0]);
-  await serveFrom(cluster.nodes[0]);
+  const { nodes, administrator } = await startDev("cluster", "--nodes", options.nodes, "--base-port", String(options.basePort));
+  Object.assign(cluster, { nodes, administrator });
+  assert(nodes[0]);
+  await serveFrom(nodes[0]);
 }

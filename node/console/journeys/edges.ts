@@ -3,7 +3,8 @@
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 import { button, clipboard, field, fill, follow, type Journey, press, save, see, submit, turnTo, visit } from "./browser.ts";
-import { api, eventually, put, ROOT, statusOf, stored, tokenWith } from "./cluster.ts";
+import { api, cluster, eventually, put, statusOf, stored, tokenWith } from "./cluster.ts";
+import { keeper } from "./seed.ts";
 
 async function choose(page: Page, item: string): Promise<void> {
   await press(page, "More actions");
@@ -14,7 +15,7 @@ async function oddNames(): Promise<void> {
   const labels = { "cost center": "a b", "a=b": "c " };
   await Promise.all([put("edge/db", { is: "plain" }), put("edge/db ", { is: "spaced" })]);
   await api("POST", "secret/metadata/edge/db ", { custom_metadata: labels });
-  const page = await visit("/ui/secrets/secret/edge/db%20", ROOT);
+  const page = await visit("/ui/secrets/secret/edge/db%20", cluster.administrator);
   await choose(page, "Labels…");
   const lines = field(page, "One name=value on each line");
   await lines.fill(`${await lines.inputValue()}o=team #1`);
@@ -37,7 +38,7 @@ async function oddNames(): Promise<void> {
 }
 
 async function vanishing(): Promise<void> {
-  const page = await visit("/ui/trash", ROOT);
+  const page = await visit("/ui/secrets/secret/", await keeper());
   const edit = async (name: string) => {
     await put(`edge/${name}`, { [name]: "0", kept: "0" });
     await turnTo(page, `/ui/secrets/secret/edge/${name}?tab=edit`);
@@ -119,7 +120,7 @@ async function dataOnly(): Promise<void> {
 async function changingSides(): Promise<void> {
   await Promise.all(["one/db", "two/db", "one/gone", "two/gone"].map((name) => put(`sides/${name}`, { a: `in ${name}` })));
   await api("DELETE", "secret/data/sides/two/gone");
-  const page = await visit("/ui/compare?path=secret/sides/one/&path=secret/sides/two/", ROOT);
+  const page = await visit("/ui/compare?path=secret/sides/one/&path=secret/sides/two/", await keeper());
   await page.getByRole("link", { name: "deleted: secret/sides/two/gone" }).waitFor();
   await press(page, "Show the values of db");
   await see(page, "in two/db");

@@ -5,8 +5,8 @@ import { createSign, generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { CANARY, clipboard, field, fill, follow, inspect, type Journey, press, see, visit } from "./browser.ts";
-import { api, cluster, eventually, freePort, originOf, put, ROOT, startNode, statusOf, stored } from "./cluster.ts";
-import { passcode } from "./people.ts";
+import { api, cluster, eventually, freePort, originOf, put, startNode, statusOf, stored } from "./cluster.ts";
+import { passcode } from "./passcode.ts";
 import { addUser, logIn, PASSWORD } from "./seed.ts";
 
 async function newCluster(): Promise<void> {
@@ -189,7 +189,7 @@ async function endedToken(): Promise<void> {
 }
 
 async function bookmarks(): Promise<void> {
-  const page = await visit("/ui/", ROOT);
+  const page = await visit("/ui/", cluster.administrator);
   const targets = {
     "secrets/secret/show/shop/staging/mail": "secrets/secret/shop/staging/mail",
     "secrets/secret/kv/shop%2Fproduction%2Fdatabase/details?version=1": "secrets/secret/shop/production/database?version=1",

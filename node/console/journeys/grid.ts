@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import type { Page } from "playwright-core";
 import { fromEnv } from "../app/lib/fields.ts";
 import { button, CANARY, choose, field, follow, inspect, type Journey, press, see, submit, turnTo, visit } from "./browser.ts";
-import { api, put, ROOT, stored } from "./cluster.ts";
+import { api, cluster, put, stored } from "./cluster.ts";
 import { cell, closed } from "./keys.ts";
 import { member } from "./seed.ts";
 
@@ -138,7 +138,7 @@ async function wholeColumns(): Promise<void> {
 
 async function invitationToTeam(): Promise<void> {
   await api("POST", "sys/teams/mapping", {});
-  const page = await visit("/ui/teams/mapping", ROOT);
+  const page = await visit("/ui/teams/mapping", cluster.administrator);
   await press(page, "Invite people");
   await submit(page, "Invite", { "User names": "noor" });
   await submit(page, "Show the link for noor");

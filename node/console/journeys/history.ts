@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { field, follow, inspect, type Journey, press, see, submit, visit } from "./browser.ts";
-import { api, request, ROOT } from "./cluster.ts";
+import { api, cluster, request } from "./cluster.ts";
 
 const POLICY = "sys/policies/acl/billing";
 const rule = (capability: string) => `path "secret/data/billing/*" {\n  capabilities = ["${capability}"]\n}\n`;
@@ -13,10 +13,10 @@ async function undo(): Promise<void> {
   await api("POST", "transit/keys/billing/config", { deletion_allowed: true });
   await api("DELETE", "transit/keys/billing");
 
-  const page = await visit("/ui/access/policies/billing", ROOT);
+  const page = await visit("/ui/access/policies/billing", cluster.administrator);
   await follow(page, "History of billing");
   await see(page.locator("ins"), "delete");
-  await see(page, "by root");
+  await see(page, /by .*alma/);
   await inspect(page, "history");
   await press(page, "Roll back to version 1");
   await see(page.getByRole("dialog").locator("ins"), "read");

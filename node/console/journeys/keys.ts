@@ -7,7 +7,7 @@ import { convertVariables, withReferences } from "../app/lib/env-references.ts";
 import { fromEnv, fromFile, fromFiles } from "../app/lib/fields.ts";
 import { fromFlatYaml } from "../app/lib/yaml.ts";
 import { button, CANARY, choose, field, fill, inspect, type Journey, press, see, submit, turnTo, visit } from "./browser.ts";
-import { api, put, ROOT, statusOf, stored } from "./cluster.ts";
+import { api, put, statusOf, stored } from "./cluster.ts";
 import { chooseFiles } from "./projects.ts";
 import { member } from "./seed.ts";
 
@@ -220,7 +220,7 @@ async function clientEncrypted(): Promise<void> {
   await api("POST", "sys/projects/cards", {});
   await put("cards/dev/app", { PIN: "1" });
   await put("cards/prod/app", { conclave_encrypted: "1", transit_key: "transit/cards", data_key: "vault:v1:YQ==", ciphertext: "YQ==" });
-  const page = await visit("/ui/projects/cards", ROOT);
+  const page = await visit("/ui/projects/cards", await member("cards", "cleo", "maintainer"));
   await see(cell(page, "PIN", "prod"), "client-encrypted");
   assert.equal(await button(page, / in prod$/).count(), 0);
   await chooseFiles(page, { ".env.prod": "PIN=2" });
@@ -238,7 +238,7 @@ export async function largeGrid(): Promise<Page> {
   const names = Array.from({ length: 1000 }, (_, at) => `SETTING_${String(at).padStart(3, "0")}`);
   for (const one of environments)
     await put(`monolith/${one}/app`, Object.fromEntries(names.map((name) => [name, `${one}-${name}-${CANARY}`])));
-  return visit("/ui/projects/monolith", ROOT);
+  return visit("/ui/projects/monolith", await member("monolith", "milo", "maintainer"));
 }
 
 async function large(): Promise<void> {

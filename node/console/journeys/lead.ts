@@ -8,7 +8,7 @@ import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { CANARY, clipboard, field, fill, follow, inspect, type Journey, press, see, submit, visit } from "./browser.ts";
 import { api, cluster, eventually, folder, serveFrom, startNode, statusOf } from "./cluster.ts";
-import { passcode } from "./people.ts";
+import { passcode } from "./passcode.ts";
 import { chooseFiles } from "./projects.ts";
 import { PASSWORD } from "./seed.ts";
 

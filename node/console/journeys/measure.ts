@@ -2,7 +2,7 @@
 
 import type { Locator, Page } from "playwright-core";
 import { button, field, type Journey, see, visit } from "./browser.ts";
-import { put, ROOT } from "./cluster.ts";
+import { cluster, put } from "./cluster.ts";
 import { largeGrid } from "./keys.ts";
 
 const SECRETS = 100_000;
@@ -26,7 +26,7 @@ async function shownAfterMs(page: Page, text: string): Promise<number> {
 }
 
 async function loading(): Promise<void> {
-  const page = await visit("/ui/secrets/secret/shop/staging/", ROOT);
+  const page = await visit("/ui/secrets/secret/shop/staging/", cluster.administrator);
   const browser = await page.context().newCDPSession(page);
   for (const isCached of [false, true]) {
     const times = [];
@@ -74,7 +74,7 @@ async function largeFolder(): Promise<void> {
     while (next < SECRETS) await put(`large/key-${String(next++).padStart(6, "0")}`, { value: "x" });
   };
   await Promise.all(Array.from({ length: WRITERS }, writer));
-  const page = await visit("/ui/secrets/secret/large/", ROOT);
+  const page = await visit("/ui/secrets/secret/large/", cluster.administrator);
   await see(page, "100,000 entries");
   summary("the first names of 100,000 are shown", [await shownAfterMs(page, "key-000001")]);
   summary("all of them are there", [await shownAfterMs(page, "100,000 entries")]);

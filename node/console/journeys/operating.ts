@@ -32,7 +32,6 @@ import {
   leader,
   originOf,
   put,
-  ROOT,
   serveFrom,
   startDev,
   statusOf,
@@ -50,7 +49,7 @@ async function findPolicy(page: Page, name: string): Promise<void> {
 }
 
 async function people(): Promise<void> {
-  const page = await visit("/ui/access", ROOT);
+  const page = await visit("/ui/access", cluster.administrator);
   await press(page, "New user");
   await submit(page, "Create", { Username: "eve", Password: PASSWORD, Policies: "support" });
   await see(page.getByRole("row", { name: "eve" }), "support");
@@ -88,7 +87,7 @@ async function people(): Promise<void> {
 const hasFocus = (element: Locator) => element.and(element.page().locator(":focus")).waitFor();
 
 async function policy(): Promise<void> {
-  const page = await visit("/ui/access/policies", ROOT);
+  const page = await visit("/ui/access/policies", cluster.administrator);
   await press(page, "New policy");
   await submit(page, "Write it", { Name: "Shop, RW" });
   await see(page, "Choose a name such as");
@@ -134,7 +133,7 @@ async function policy(): Promise<void> {
 
 async function keys(): Promise<void> {
   await api("POST", "transit/keys/tenants", { derived: true });
-  const page = await visit("/ui/credentials/transit", ROOT);
+  const page = await visit("/ui/credentials/transit", cluster.administrator);
   await press(page, "Encrypt with tenants");
   await submit(page, "Encrypt", { Text: "a", Context: "b" });
   const derived = { ciphertext: await page.getByRole("dialog").locator("pre").innerText(), context: btoa("b") };
@@ -173,7 +172,7 @@ async function certificates(): Promise<void> {
   await api("POST", "pki/roles/web", { allowed_domains: "example.com", allow_subdomains: true, key_type: "ec", ttl: "72h" });
   for (const [name, ttl] of Object.entries({ mail: "5h", api: "400h" }))
     await api("POST", "pki/issue/web", { common_name: `${name}.example.com`, ttl });
-  const page = await visit("/ui/credentials/certificates", ROOT);
+  const page = await visit("/ui/credentials/certificates", cluster.administrator);
   await see(page, /does not renew itself/);
   await press(page, "Get a certificate from pki/");
   await submit(page, "Issue", { Name: "shop.example.com", "Alternative names": "www.example.com" });
@@ -224,7 +223,7 @@ async function database(): Promise<void> {
   await eventually(() => api("POST", "database/config/cache", connection));
   await api("POST", "database/roles/reader", { db_name: "cache", default_ttl: "72h", creation_statements: '["~*", "+@read"]' });
   await api("POST", "database/static-roles/web", { db_name: "cache", username: "web", rotation_period: "24h" });
-  const page = await visit("/ui/credentials/databases", ROOT);
+  const page = await visit("/ui/credentials/databases", cluster.administrator);
   await button(page, "Get the password of web").waitFor();
   await inspect(page, "databases");
   await press(page, "More for web");
@@ -245,7 +244,9 @@ async function database(): Promise<void> {
 }
 
 async function overview(): Promise<void> {
-  const page = await visit("/ui/cluster", ROOT);
+  const outsider = await logIn("ben");
+  for (let tries = 0; tries < 10; tries++) assert.equal(await statusOf("sys/audit", outsider), 403);
+  const page = await visit("/ui/cluster", cluster.administrator);
   await see(page, "3 of 3 nodes serving");
   await see(page, /^[\d.]+ per second$/);
   await inspect(page, "nodes");
@@ -253,7 +254,7 @@ async function overview(): Promise<void> {
   await submit(page, "Create a join token");
   await see(page, /conclave join --addr \S+ --token cj1/);
   await submit(page, "Done");
-  for (const [tab, text] of Object.entries({ Doctor: "No backups are scheduled", Alerts: "A root token was used" })) {
+  for (const [tab, text] of Object.entries({ Doctor: "No backups are scheduled", Alerts: "Many requests of a client were refused" })) {
     await follow(page, tab);
     await see(page, text);
     await inspect(page, tab.toLowerCase());
@@ -274,7 +275,7 @@ async function overview(): Promise<void> {
 }
 
 async function explorer(): Promise<void> {
-  const page = await visit("/ui/api", ROOT);
+  const page = await visit("/ui/api", cluster.administrator);
   await fill(page, { "Find an endpoint": "approle role" });
   await follow(page, "auth/{mount}/role/{name}");
   await see(page, /^approle, [^:]+: [^:]+$/);
@@ -304,7 +305,13 @@ async function explorer(): Promise<void> {
   await see(page, "The response has the status 200");
   await inspect(page, "api");
   assert.deepEqual(await stored(name), data);
-  const env = { PATH: process.env.PATH, HOME: folder, VAULT_ADDR: cluster.node.api_addr, VAULT_TOKEN: ROOT, PROGRAM: options.program };
+  const env = {
+    PATH: process.env.PATH,
+    HOME: folder,
+    VAULT_ADDR: cluster.node.api_addr,
+    VAULT_TOKEN: cluster.administrator,
+    PROGRAM: options.program,
+  };
   await api("DELETE", `secret/metadata/${name}`);
   assert.equal(await statusOf(`secret/data/${name}`), 404);
   execFileSync("sh", ["-c", `conclave() { "$PROGRAM" "$@"; }\n${await page.locator("pre").last().innerText()}`], { env, stdio: "pipe" });
@@ -314,7 +321,7 @@ async function explorer(): Promise<void> {
 async function withoutMajority(): Promise<void> {
   await put("work/old", { a: `old-${CANARY}` });
   const others = cluster.nodes.filter((node) => node !== cluster.node);
-  const page = await visit("/ui/secrets/secret/work/old", ROOT);
+  const page = await visit("/ui/secrets/secret/work/old", cluster.administrator);
   await see(page, /^Edit$/);
   for (const { pid } of others) process.kill(pid, "SIGSTOP");
   try {
@@ -332,7 +339,7 @@ async function withoutMajority(): Promise<void> {
     const second = await visit("/ui/invite");
     await follow(second, "Go to the login");
     await see(second, "only a token can log in");
-    await fill(second, { Token: ROOT });
+    await fill(second, { Token: cluster.administrator });
     await press(second, "Log in");
     await follow(second, "Cluster");
     await see(second, "0 of 3 nodes serving");
@@ -348,7 +355,9 @@ async function withoutMajority(): Promise<void> {
 async function outages(): Promise<void> {
   // Two nodes have just been stopped. One of them is enough for the console to go on, but this needs both.
   for (const { api_addr } of cluster.nodes)
-    await eventually(async () => assert((await fetch(`${api_addr}/v1/sys/mounts`, { headers: { "X-Vault-Token": ROOT } })).ok));
+    await eventually(async () =>
+      assert((await fetch(`${api_addr}/v1/sys/mounts`, { headers: { "X-Vault-Token": cluster.administrator } })).ok),
+    );
   await put("work/outage", { a: "0" });
   const first = await eventually(leader);
   const [own, third] = cluster.nodes.filter((node) => node !== first);
@@ -356,7 +365,7 @@ async function outages(): Promise<void> {
   await serveFrom(own);
   const approve = await prepareApproval();
   const promote = await preparePromotion();
-  const page = await visit("/ui/secrets/secret/work/outage?tab=edit", ROOT);
+  const page = await visit("/ui/secrets/secret/work/outage?tab=edit", cluster.administrator);
   await fill(page, { "Value of a": `one-${CANARY}` });
   process.kill(first.pid, "SIGKILL");
   await Promise.all([approve(), promote(), save(page).then(() => see(page, "Saved as version 2"))]);
@@ -394,17 +403,17 @@ async function outages(): Promise<void> {
 }
 
 async function sites(): Promise<void> {
-  const { nodes, stop } = startDev("sites", "--base-port=0", "--zones=east,west,west", "--non-voters=west");
+  const { nodes, administrator, stop } = await startDev("sites", "--base-port=0", "--zones=east,west,west", "--non-voters=west");
   const [first, , last] = nodes;
   assert(first && last);
-  const page = await visit("/ui/cluster", ROOT, await originOf(first.api_addr));
+  const page = await visit("/ui/cluster", administrator, await originOf(first.api_addr));
   const row = page.getByRole("row", { name: last.id });
   await see(page, "stops without east");
   await see(page.locator(".zones > div", { hasText: "west" }), last.id);
   await see(row, "non-voter");
   await see(row, "none");
   process.kill(last.pid, "SIGKILL");
-  await fetch(`${first.api_addr}/v1/auth/token/create`, { method: "POST", headers: { "X-Vault-Token": ROOT } });
+  await fetch(`${first.api_addr}/v1/auth/token/create`, { method: "POST", headers: { "X-Vault-Token": administrator } });
   await see(row, /\d+ entr(y|ies), \d+ s/);
   await inspect(page, "sites");
   await page.goto(new URL("/v1/sys/seal-status", page.url()).href);

@@ -1,22 +1,11 @@
 //! An invited person's account, and an operator's users, groups and roles.
 
 import assert from "node:assert/strict";
-import { createHmac } from "node:crypto";
 import type { Page } from "playwright-core";
 import { field, fill, follow, inspect, type Journey, press, see, submit, turnTo, visit } from "./browser.ts";
-import { api, request, ROOT, statusOf } from "./cluster.ts";
+import { api, cluster, request, statusOf } from "./cluster.ts";
+import { passcode } from "./passcode.ts";
 import { logIn, PASSWORD } from "./seed.ts";
-
-/** A code works once, so a second one at the same time must be that of the next period. */
-export function passcode(secret: string, periodsAhead = 0): string {
-  const bits = secret.replace(/./g, (sign) => "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567".indexOf(sign).toString(2).padStart(5, "0"));
-  const counter = Buffer.alloc(8);
-  counter.writeUInt32BE(Math.floor(Date.now() / 30_000) + periodsAhead, 4);
-  const mac = createHmac("sha1", Buffer.from((bits.match(/.{8}/g) ?? []).map((byte) => parseInt(byte, 2))))
-    .update(counter)
-    .digest();
-  return String((mac.readUInt32BE(mac.readUInt8(19) & 15) & 0x7fffffff) % 1e6).padStart(6, "0");
-}
 
 async function reveal(page: Page, name: string): Promise<string> {
   await press(page, `Show ${name}`);
@@ -82,7 +71,7 @@ async function lostPhone(): Promise<void> {
   const old = await logIn("rex");
   await api("POST", "secret/data/kiln/dev/app", { data: { KEY: "of rex" } }, old);
   await api("POST", "sys/projects/kiln/services/dev/oven", {}, old);
-  const page = await visit("/ui/access/of/rex", ROOT);
+  const page = await visit("/ui/access/of/rex", cluster.administrator);
   await press(page, "Reset login");
   await submit(page, "Reset");
   await see(page, "stays valid");
@@ -107,7 +96,7 @@ async function lostPhone(): Promise<void> {
 }
 
 async function directory(): Promise<void> {
-  const page = await visit("/ui/access", ROOT);
+  const page = await visit("/ui/access", cluster.administrator);
   const mail = "secret/data/shop/staging/mail";
   await press(page, "New user");
   await submit(page, "Create", { Username: "uma@example.com", Password: PASSWORD, Policies: "supp" });

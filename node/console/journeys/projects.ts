@@ -5,7 +5,7 @@ import type { Page } from "playwright-core";
 import CASES from "../../tools/scan/src/file_name.json" with { type: "json" };
 import { environmentOfFile, environmentsOfFiles, isTemplate, misfitOf, saysProduction } from "../app/lib/file-names.ts";
 import { button, CANARY, choose, field, fill, follow, inspect, type Journey, press, see, submit, turnTo, visit } from "./browser.ts";
-import { api, put, ROOT, statusOf, stored } from "./cluster.ts";
+import { api, cluster, put, statusOf, stored } from "./cluster.ts";
 import { addUser, logIn, member } from "./seed.ts";
 
 export async function chooseFiles(page: Page, files: Record<string, string | Buffer>): Promise<void> {
@@ -108,18 +108,18 @@ async function maintainer(): Promise<void> {
   await put("depot/prod/app", { DATABASE_HOST: "db.prod", SESSION_KEY: CANARY, TIMEOUT: "10s" });
   await put("depot/staging", { "<b>own</b>": 1 });
   await api("POST", "sys/auth/directory", { type: "ldap" });
-  const root = await visit("/ui/", ROOT);
-  await press(root, "New project");
-  await submit(root, "Create", { Names: "fine, {{a*}}" });
-  await see(root, "{{a*}}: ");
+  const administrator = await visit("/ui/", cluster.administrator);
+  await press(administrator, "New project");
+  await submit(administrator, "Create", { Names: "fine, {{a*}}" });
+  await see(administrator, "{{a*}}: ");
   assert.notEqual(await statusOf("sys/projects/fine"), 200);
-  await submit(root, "Cancel");
-  await press(root, "Adopt folders");
-  await field(root, "depot").check();
-  await see(root.getByRole("dialog"), "staging");
-  await inspect(root, "adopt");
-  await submit(root, "Adopt");
-  await see(root, "Adopted 1 project");
+  await submit(administrator, "Cancel");
+  await press(administrator, "Adopt folders");
+  await field(administrator, "depot").check();
+  await see(administrator.getByRole("dialog"), "staging");
+  await inspect(administrator, "adopt");
+  await submit(administrator, "Adopt");
+  await see(administrator, "Adopted 1 project");
 
   const page = await visit("/ui/projects/depot", await member("depot", "mila", "maintainer"));
   await promoting(page);
@@ -165,7 +165,7 @@ async function maintainer(): Promise<void> {
 export async function preparePromotion(): Promise<() => Promise<void>> {
   await api("POST", "sys/projects/ferry", {});
   for (const name of ["app", "db"]) await put(`ferry/staging/${name}`, { KEY: CANARY });
-  const page = await visit("/ui/projects/ferry", ROOT);
+  const page = await visit("/ui/projects/ferry", await member("ferry", "finn", "maintainer"));
   await press(page, "Promote to prod");
   await see(page, "2 keys differ");
   return async () => {

@@ -2,11 +2,12 @@
 
 import assert from "node:assert/strict";
 import { CANARY, field, fill, follow, inspect, type Journey, press, save, see, submit, turnTo, visit } from "./browser.ts";
-import { put, ROOT, stored } from "./cluster.ts";
+import { put, stored } from "./cluster.ts";
+import { keeper } from "./seed.ts";
 
 async function referring(): Promise<void> {
   await Promise.all([put("common/smtp", { password: `first-${CANARY}` }), put("mailer", { host: "a" })]);
-  const page = await visit("/ui/secrets/secret/mailer?tab=edit", ROOT);
+  const page = await visit("/ui/secrets/secret/mailer?tab=edit", await keeper());
   await press(page, "Add a reference");
   await submit(page, "Add", { Secret: "secret/common/smtp", "Its field": "password" });
   await save(page);

@@ -3,11 +3,11 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { fill, follow, type Journey, press, save, see, submit, turnTo, visit } from "./browser.ts";
-import { api, put, ROOT, statusOf, stored, tokenWith } from "./cluster.ts";
+import { api, cluster, put, statusOf, stored, tokenWith } from "./cluster.ts";
 
 async function granting(): Promise<void> {
   await Promise.all(["cart/dev", "cart/prod", "feed/dev/app"].map((name) => put(`apps/${name}`, { a: name })));
-  const page = await visit("/ui/access/policies/all-dev", ROOT);
+  const page = await visit("/ui/access/policies/all-dev", cluster.administrator);
   await press(page, "Grant secrets");
   await page.getByLabel("They may").selectOption("write");
   await submit(page, "Add the rules", { "Secret or folder": "secret/apps/+/dev" });

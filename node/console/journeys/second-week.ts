@@ -7,7 +7,7 @@ import { join } from "node:path";
 import type { Page } from "playwright-core";
 import type { ProjectDetails } from "../app/lib/api-types.ts";
 import { button, CANARY, choose, field, fill, follow, inspect, type Journey, press, see, submit, turnTo, visit } from "./browser.ts";
-import { api, cluster, eventually, folder, launch, put, request, ROOT, statusOf, stored } from "./cluster.ts";
+import { api, cluster, eventually, folder, launch, put, request, statusOf, stored } from "./cluster.ts";
 import { startProvider } from "./entry.ts";
 import { options } from "./options.ts";
 import { addUser, logIn, member } from "./seed.ts";
@@ -82,13 +82,13 @@ async function renamesAndRotation(): Promise<void> {
   await see(page, "formerly prod");
   await checkService("post/live/app");
 
-  const root = await visit("/ui/projects/post/settings", ROOT);
-  await press(root, "More actions");
-  await press(root, "Rename the project…");
-  await submit(root, "Rename", { "New name": "courier" });
-  await root.waitForURL("**/projects/courier/settings");
-  await see(root, "Former names");
-  await inspect(root, "renamed");
+  const administrator = await visit("/ui/projects/post/settings", cluster.administrator);
+  await press(administrator, "More actions");
+  await press(administrator, "Rename the project…");
+  await submit(administrator, "Rename", { "New name": "courier" });
+  await administrator.waitForURL("**/projects/courier/settings");
+  await see(administrator, "Former names");
+  await inspect(administrator, "renamed");
   await checkService("courier/live/app");
 
   await page.bringToFront();
@@ -153,7 +153,7 @@ async function teams(): Promise<void> {
   for (const name of ["tom", "tia"]) await addUser(name, "");
   const token = await logIn("tom");
   const statuses = () => Promise.all(projects.map((name) => statusOf(`secret/data/${name}/dev/app`, token)));
-  const page = await visit("/ui/teams", ROOT);
+  const page = await visit("/ui/teams", cluster.administrator);
   await press(page, "New team");
   await submit(page, "Create", { Name: "finance", "User names": "tom" });
   await press(page, "Add to projects");
@@ -196,7 +196,7 @@ async function teams(): Promise<void> {
 async function servicesAndShares(): Promise<void> {
   await api("POST", "sys/projects/kiosk", { environments: ["dev", "prod"] });
   await put("vendor/stripe", { STRIPE_KEY: CANARY, ADMIN_KEY: `admin-${CANARY}` });
-  const page = await visit("/ui/projects/kiosk/services", ROOT);
+  const page = await visit("/ui/projects/kiosk/services", cluster.administrator);
   await press(page, "Add a service");
   await submit(page, "GitLab CI");
   await fill(page, { Name: "deploy", "GitLab project ID": "42", "GitLab address": await startProvider() });

@@ -17,11 +17,11 @@ import {
   turnTo,
   visit,
 } from "./browser.ts";
-import { api, eventually, freePort, put, ROOT, statusOf, stored } from "./cluster.ts";
-import { logIn } from "./seed.ts";
+import { api, cluster, eventually, freePort, put, statusOf, stored } from "./cluster.ts";
+import { keeper, logIn } from "./seed.ts";
 
 async function reading(): Promise<void> {
-  const page = await visit("/ui/secrets/secret/shop/production/", ROOT);
+  const page = await visit("/ui/secrets/secret/shop/production/", cluster.administrator);
   let reads = 0;
   page.on("request", (request) => (reads += Number(request.url().includes("/v1/secret/data/"))));
   await see(page, "owner: payments");
@@ -52,7 +52,7 @@ async function reading(): Promise<void> {
 }
 
 async function writing(): Promise<void> {
-  const page = await visit("/ui/secrets/secret/work/", ROOT);
+  const page = await visit("/ui/secrets/secret/work/", await keeper());
   await see(page, "Add the first one");
   const file = await page.evaluateHandle((text) => {
     const transfer = new DataTransfer();
@@ -72,7 +72,7 @@ async function writing(): Promise<void> {
   await press(page, ".env");
   await fill(page, { "Fields as .env": `TOKEN=second-${CANARY}\nURL=https://api.example\nREGION=eu` });
   page.once("dialog", (asked) => asked.dismiss());
-  await follow(page, "Trash");
+  await follow(page, "Compare");
   await press(page, "Review and save");
   await field(page.getByRole("dialog"), "Show values").check();
   await see(page, "3 fields differ");
@@ -89,7 +89,7 @@ async function writing(): Promise<void> {
 
 async function tidying(): Promise<void> {
   await put("tidy/old/a", { a: CANARY });
-  const page = await visit("/ui/secrets/secret/tidy/old/", ROOT);
+  const page = await visit("/ui/secrets/secret/tidy/old/", cluster.administrator);
   const choose = async (item: string) => {
     await page.locator(".menu button", { hasText: item }).waitFor({ state: "attached" });
     await press(page, "More actions");
@@ -146,7 +146,7 @@ async function sharing(): Promise<void> {
 }
 
 async function comparing(): Promise<void> {
-  const page = await visit("/ui/compare?path=secret/shop/staging/", ROOT);
+  const page = await visit("/ui/compare?path=secret/shop/staging/", await logIn("ann"));
   await fill(page, { "Folder or secret to add": "secret/shop/production" });
   await press(page, "Add");
   await see(page, "4 secrets: 1 missing somewhere, 2 different");
@@ -161,7 +161,7 @@ async function comparing(): Promise<void> {
 
 async function rotating(): Promise<void> {
   await put("work/rotated", { password: CANARY });
-  const page = await visit("/ui/secrets/secret/work/rotated?tab=rotation", ROOT);
+  const page = await visit("/ui/secrets/secret/work/rotated?tab=rotation", cluster.administrator);
   await press(page, "Set up a rotation");
   // No rotation is due in this journey.
   await submit(page, "Set up", { Webhook: `http://127.0.0.1:${await freePort()}/` });
@@ -178,7 +178,7 @@ async function rotating(): Promise<void> {
 /** The names come from a stand-in: writing so many secrets would take longer than all journeys. */
 async function largeFolder(): Promise<void> {
   const names = Array.from({ length: 100_000 }, (_, at) => `key-${String(at).padStart(6, "0")}`);
-  const page = await visit("/ui/trash", ROOT);
+  const page = await visit("/ui/trash", cluster.administrator);
   await page.route("**/v1/secret/metadata/large/?*", (route) => {
     const query = new URL(route.request().url()).searchParams;
     const first = names.indexOf(query.get("after") ?? "") + 1;

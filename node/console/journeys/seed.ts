@@ -11,6 +11,9 @@ export async function logIn(name: string): Promise<string> {
   return (await api("POST", `auth/userpass/login/${name}`, { password: PASSWORD }, "")).auth.client_token;
 }
 
+/** Returns the token of a person who works with all secrets of `secret/`, and administers nothing. */
+export const keeper = (): Promise<string> => logIn("kim");
+
 export async function addUser(name: string, policies: string): Promise<void> {
   await api("POST", `auth/userpass/users/${name}`, { password: PASSWORD, token_policies: policies });
 }
@@ -24,7 +27,7 @@ export async function member(project: string, name: string, role: string): Promi
 
 export async function seed(): Promise<void> {
   await api("POST", "sys/audit/file", { type: "file", options: { file_path: "audit.log" } });
-  for (const type of ["userpass", "approle"]) await api("POST", `sys/auth/${type}`, { type });
+  await api("POST", "sys/auth/approle", { type: "approle" });
   for (const type of ["transit", "totp", "database"]) await api("POST", `sys/mounts/${type}`, { type });
   const policies = {
     support:
@@ -35,11 +38,13 @@ export async function seed(): Promise<void> {
       rule("secret/data/shop/*", "read", "create", "update") +
       rule("secret/metadata/shop/*", "list", "read") +
       rule("secret/subkeys/shop/*", "read"),
+    keeper: rule("secret/*", "create", "read", "update", "patch", "delete", "list"),
   };
   for (const [name, policy] of Object.entries(policies)) await api("POST", `sys/policies/acl/${name}`, { policy });
   await Promise.all([
     addUser("ann", "shop"),
     addUser("ben", "support"),
+    addUser("kim", "keeper"),
     api("POST", "auth/approle/role/orders", { token_policies: "shop" }),
   ]);
   const { auth } = await api("POST", "auth/userpass/login/ann", { password: PASSWORD }, "");

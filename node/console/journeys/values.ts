@@ -3,11 +3,12 @@
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 import { button, CANARY, field, fill, follow, type Journey, press, save, see, submit, turnTo, visit } from "./browser.ts";
-import { api, cluster, put, ROOT, stored, tokenWith } from "./cluster.ts";
+import { api, cluster, put, stored, tokenWith } from "./cluster.ts";
+import { keeper } from "./seed.ts";
 
 /** A request of a cloud's client that needs no signature. */
 async function cloud(method: string, path: string, body?: object): Promise<{ payload: { data: string } }> {
-  const headers = { Authorization: `Bearer ${ROOT}`, "Content-Type": "application/json" };
+  const headers = { Authorization: `Bearer ${cluster.administrator}`, "Content-Type": "application/json" };
   const response = await fetch(cluster.node.api_addr + path, { method, headers, ...(body && { body: JSON.stringify(body) }) });
   assert(response.ok, `${path}: ${response.status}`);
   return response.json();
@@ -52,7 +53,7 @@ async function hiddenSide(): Promise<void> {
 
 async function pasting(): Promise<void> {
   await put("pasted", { OLD: CANARY, CUT: `cut-${CANARY}` });
-  const page = await visit("/ui/secrets/secret/pasted?tab=edit", ROOT);
+  const page = await visit("/ui/secrets/secret/pasted?tab=edit", await keeper());
   for (const [from, key, to] of [
     ["OLD", "c", "NEW"],
     ["CUT", "x", "MOVED"],
@@ -95,7 +96,7 @@ async function forms(): Promise<void> {
   const bytes = async () => (await cloud("GET", `${secret}/versions/latest:access`)).payload.data;
   await api("POST", "secret/metadata/blob", { max_versions: 10 });
   for (const data of ["AP8Q/g==", btoa("AP8Q/g==")]) await cloud("POST", `${secret}:addVersion`, { payload: { data } });
-  const page = await visit("/ui/secrets/secret/blob?tab=versions", ROOT);
+  const page = await visit("/ui/secrets/secret/blob?tab=versions", await keeper());
   await see(page.getByRole("row", { name: "AWSPREVIOUS" }), "binary, shown in Base64");
   await press(page, "Roll back to version 1");
   await submit(page, "Roll back");
@@ -130,7 +131,7 @@ async function forms(): Promise<void> {
 async function labelling(): Promise<void> {
   const path = "secret/metadata/labelled";
   await api("POST", path, { custom_metadata: { gone: "0", both: "0" } });
-  const page = await visit("/ui/secrets/secret/labelled", ROOT);
+  const page = await visit("/ui/secrets/secret/labelled", await keeper());
   await press(page, "More actions");
   await press(page, "Labels…");
   await fill(page, { "One name=value on each line": "tier=1\nboth=mine" });
