@@ -288,6 +288,11 @@ fn a_real_kubernetes_takes_the_labels_of_pods() {
 }
 
 #[test]
+fn revocations_and_rotations_follow_the_switchover_of_each_database() {
+    Extended.run(&["database_switchovers.py"]);
+}
+
+#[test]
 fn access_to_mysql_and_to_a_replica_set_of_mongodb_ends_with_its_lease() {
     Extended.run(&["database_access.py mysql replicas", "strained_databases.py mysql"]);
 }

@@ -89,7 +89,7 @@ fn database_users_go_with_a_token_that_ends_early() {
 
 #[test]
 fn access_to_a_database_ends_with_its_lease_and_passwords_are_tried() {
-    External.run(&["database_access.py postgresql mariadb redis"]);
+    External.run(&["database_access.py postgresql mariadb redis", "database_switchovers.py mariadb"]);
 }
 
 #[test]

@@ -69,10 +69,10 @@ impl Redis {
         Ok(session)
     }
 
-    /// Returns whether the server says that it is a replica. One that does not allow the question counts as none.
+    /// Returns whether the server says that it is a replica. Unlike `ROLE`, `HELLO` needs no permission.
     async fn is_at_replica(&mut self) -> bool {
-        let Ok(Value::Array(role)) = self.send(&["ROLE"]).await else { return false };
-        matches!(role.first(), Some(Value::BulkString(name)) if name == b"slave")
+        let Ok(Value::Array(facts)) = self.send(&["HELLO", "2"]).await else { return false };
+        facts.contains(&Value::BulkString(b"replica".to_vec()))
     }
 
     async fn send(&mut self, words: &[&str]) -> Result<Value, RedisError> {

@@ -223,7 +223,11 @@ impl Pool {
             self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
         match self.connect_in_time(system, Login::Trial).await {
             Ok(_) | Err(LoginError { verdict: Verdict::Accepted, .. }) => Ok(()),
-            Err(error) => Err(login_failure(error)),
+            Err(error) => {
+                // The password may have been set through a session with a server that was replaced.
+                self.idle.lock().clear();
+                Err(login_failure(error))
+            }
         }
     }
 
@@ -231,9 +235,11 @@ impl Pool {
         let _permit =
             self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
         let mut idle = match self.take_idle().await {
-            // Only a new login proves that the settings work.
-            Some(idle) if !matches!(task, Task::LogIn) => idle,
-            _ => self.connect().await.map_err(login_failure)?,
+            Some(idle) if !self.needs_new_session(task) => idle,
+            replaced => {
+                drop(replaced);
+                self.connect().await.map_err(login_failure)?
+            }
         };
 
         match task {
@@ -271,6 +277,18 @@ impl Pool {
         idle.used = Instant::now();
         self.idle.lock().push(idle);
         Ok(users)
+    }
+
+    fn needs_new_session(&self, task: Task<'_>) -> bool {
+        match task {
+            // Only a new login proves that the settings work.
+            Task::LogIn => true,
+            // A server that was replaced may not know it, and would confirm what its successor never learns.
+            Task::Revoke(..) | Task::SetPassword(_) => {
+                matches!(self.system.protocol, Protocol::PostgreSql | Protocol::MySql | Protocol::Redis)
+            }
+            Task::Run(_) | Task::RunHashed { .. } | Task::Call(..) => false,
+        }
     }
 
     /// Returns the session that was used last, unless it must be replaced.

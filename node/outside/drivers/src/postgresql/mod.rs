@@ -18,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
 use self::channel::Channels;
-use self::settings::Settings;
+use self::settings::{Settings, WRITABLE};
 use crate::bounded::{Allowance, Bounded};
 use crate::executor::ChangeError;
 use crate::login::{Login, LoginError, Verdict, log_in_at_first_host};
@@ -100,7 +100,7 @@ impl PostgreSql {
 
         let clock =
             ServerClock::read(&query_value(&client, "SELECT extract(epoch FROM clock_timestamp())").await?)?;
-        if let Some(target) = settings.target
+        if let Some(target) = settings.target.or((login != Login::Trial).then_some(WRITABLE))
             && query_value(&client, target.question).await? != target.answer
         {
             return Err(target.complaint.into());

@@ -153,12 +153,16 @@ fn tls_mode(mode: &str, is_direct: bool) -> Result<(SslMode, Check), String> {
     })
 }
 
+/// What a server must be unless the URL says otherwise. A standby may not have a user yet, and would confirm that they are gone.
+pub const WRITABLE: Target =
+    Target { question: IS_READ_ONLY, answer: "off", complaint: "the database does not allow writes" };
+
 /// Parses `target_session_attrs`.
 fn target(wanted: &str) -> Result<Option<Target>, String> {
     let (question, answer, complaint) = match wanted {
         // Users cannot be created at a standby, so `prefer-standby` does not look for one.
         "any" | "prefer-standby" => return Ok(None),
-        "read-write" => (IS_READ_ONLY, "off", "the database does not allow writes"),
+        "read-write" => return Ok(Some(WRITABLE)),
         "read-only" => (IS_READ_ONLY, "on", "the database is not read only"),
         "primary" => (IS_STANDBY, "f", "the server is a standby"),
         "standby" => (IS_STANDBY, "t", "the server is not a standby"),
