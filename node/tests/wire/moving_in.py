@@ -85,9 +85,25 @@ def everything():
         last = json.loads(import_report(*line, "-overwrite", node=1, CONCLAVE_FROM_TOKEN=openbao.token))
         equal(last["taken"]["secrets"], 4, f"all are overwritten: {last}")
         equal(here("GET", "old/data/team0/s3")["data"]["data"], {"n": "there"}, "the other server's secret")
+        logins_wait_for_their_second_factor(old, lambda: import_report(*line, node=1, CONCLAVE_FROM_TOKEN=openbao.token))
         whole = conclave("import", "vault", f"-from={NODES[2]['api_addr']}", f"-from-ca-cert={CA_CERT}", code=1, CONCLAVE_FROM_TOKEN=TOKEN)
         check("belong to the same cluster" in whole, f"a cluster is not copied onto itself: {whole}")
     check("CONCLAVE_FROM_TOKEN" in conclave("import", "vault", "-from=http://127.0.0.1:1", code=1), "a missing token is named")
+
+
+def logins_wait_for_their_second_factor(old, run_import):
+    def enforce(ask):
+        method = ask("POST", "identity/mfa/method/totp", {"issuer": "us"})["data"]["method_id"]
+        ask("POST", "identity/mfa/login-enforcement/jobs", {"mfa_method_ids": [method], "auth_method_types": ["approle"]})
+
+    enforce(old)
+    old("POST", "auth/approle/role/job", {"token_policies": "readers"})
+    run_import()
+    here("GET", "auth/approle/role/job", status=(404,))
+
+    enforce(here)
+    run_import()
+    here("GET", "auth/approle/role/job")
 
 
 def here(method, path, body=None, status=(200, 204)):

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::gaps::{self, Gaps};
 use crate::importer::{DIFFERS, Importer, Outcome, names};
 use crate::json::{differing, is_empty, lenient, object, set_members, texts};
+use crate::mfa::{ENFORCEMENTS, lacks_enforcement};
 use crate::mounts::Mount;
 use crate::remainder::{self, NotImported};
 use crate::responses::Policy;
@@ -72,7 +73,6 @@ const ALL: [MethodPaths; 9] = [
         ],
     },
 ];
-const ENFORCEMENTS: &str = "identity/mfa/login-enforcement";
 
 /// Secret settings that responses omit. Each pair has a visible field whose presence implies the secret, and
 /// the secret's own field.
@@ -160,6 +160,10 @@ pub async fn import(importer: &mut Importer, mount: &Mount) -> Result<(), Failur
     if mount.kind == "cert" {
         let has_all_crls = import_crls(importer, mount).await?;
         has_gap |= !has_all_crls && importer.is_stored();
+    }
+
+    if !importer.is_stored() && importer.selection.selects(ENFORCEMENTS) {
+        has_gap |= lacks_enforcement(importer, mount).await?;
     }
 
     let (count, sound) = import_entries(importer, mount, paths.entries[0], has_gap).await?;
@@ -401,7 +405,7 @@ async fn import_directory(
     if let Some(source) = source {
         if has_gap || lacks_policy(&importer.gaps, &source) {
             report_withheld(importer, mount, &path);
-        } else if lacks_enforcements(importer).await? {
+        } else if lacks_enforcement(importer, mount).await? {
             importer.skip(format!(
                 "{path}: its logins may need a second factor there: write the enforcements here, or import from a snapshot"
             ));
@@ -413,18 +417,6 @@ async fn import_directory(
     // The mount stays closed, which later steps must know.
     importer.gaps.accessors.insert(mount.accessor.clone());
     Ok(())
-}
-
-/// Whether the source may have MFA enforcements that the target lacks. MFA is not imported from a running
-/// server, which does not return the secrets of devices.
-async fn lacks_enforcements(importer: &mut Importer) -> Result<bool, Failure> {
-    let (from, to) = importer.servers();
-    let source = names(&from, ENFORCEMENTS).await;
-    let target = names(&to, ENFORCEMENTS).await.unwrap_or_default();
-
-    let is_unknown = source.is_err();
-    let source = importer.or_skip(ENFORCEMENTS, source)?;
-    Ok(is_unknown || source.iter().any(|name| !target.contains(name)))
 }
 
 /// Whether these are the settings of a mount that nobody has set up.

@@ -1,5 +1,6 @@
 //! Imports login MFA from storage: TOTP methods, the secrets of devices, and enforcements. A login that needs
-//! a second factor at the source never goes without one at the target.
+//! a second factor at the source never goes without one at the target. A running server does not return the secrets of
+//! devices, so its logins wait until their enforcements are written at the target.
 
 use conclave_client::Request;
 use conclave_schema::Response;
@@ -8,12 +9,24 @@ use serde_json::{Value, json};
 
 use crate::batches::{Batches, Item};
 use crate::ids::Ids;
-use crate::importer::{Importer, Outcome};
+use crate::importer::{Importer, Outcome, names};
 use crate::json::{lenient, texts};
+use crate::mounts::Mount;
 use crate::removal::Removal;
 use crate::routed::{Routed, was_brought};
 use crate::stored::mfa::{Enforcement, Method, SEEDS, Totp, enforcements, methods};
 use crate::stored::{Folder, identity};
+
+pub const ENFORCEMENTS: &str = "identity/mfa/login-enforcement";
+
+/// The logins to which an enforcement applies, as a running server shows them.
+#[derive(Response)]
+struct Selected {
+    auth_method_accessors: Vec<String>,
+    auth_method_types: Vec<String>,
+    identity_group_ids: Vec<String>,
+    identity_entity_ids: Vec<String>,
+}
 
 /// The stored secret of a TOTP device.
 #[derive(Response)]
@@ -62,6 +75,28 @@ pub async fn import(importer: &mut Importer, ids: &Ids) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Whether the source has an enforcement that may apply to the logins at `mount`, and the target has none of that name.
+pub async fn lacks_enforcement(importer: &mut Importer, mount: &Mount) -> Result<bool, Failure> {
+    let (from, to) = importer.servers();
+    let source = names(&from, ENFORCEMENTS).await;
+    let target = names(&to, ENFORCEMENTS).await.unwrap_or_default();
+    if source.is_err() {
+        return importer.or_skip(ENFORCEMENTS, source).map(|_| true);
+    }
+
+    for name in source.into_iter().flatten().filter(|name| !target.contains(name)) {
+        let path = format!("{ENFORCEMENTS}/{name}");
+        let Some(selected) = importer.read_source_as::<Selected>(&path).await? else { return Ok(true) };
+        if selected.auth_method_types.contains(&mount.kind)
+            || selected.auth_method_accessors.contains(&mount.accessor)
+            || !(selected.identity_group_ids.is_empty() && selected.identity_entity_ids.is_empty())
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the IDs of the methods that an enforcement gets at the target: its TOTP methods. Any one method

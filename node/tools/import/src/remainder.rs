@@ -21,7 +21,7 @@ pub const TOKENS: &str = "tokens cannot be read, nor their cubbyholes and wrappe
     tokens that were made by hand are created again with conclave token create";
 const SAME_WAY: &str = "read them there, and write them to the same path here";
 const MFA: &str = "the secrets of devices cannot be read: set up login MFA again here, and enrol its users. Until then, \
-                   logins need no second factor";
+                   the logins that need it are not imported";
 const PLUGINS: &str = "this server runs no plugins: keep using the other server for their mounts";
 const SENTINEL: &str =
     "this server has no Sentinel policies, so they restrict nothing here: write ACL policies instead";
