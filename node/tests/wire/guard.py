@@ -185,6 +185,8 @@ def a_route_without_a_dry_run_changes_nothing():
         ("DELETE", "secret/metadata/tried?dry_run=true", None),
         ("POST", "secret/data/tried", {"data": {"X": "1"}, "options": {"dry_run": True}}),
         ("POST", "sys/policies/acl/tried", {"policy": "# none", "dry_run": True}),
+        ("DELETE", "secret/metadata/tried?dry_run", None),
+        ("POST", "sys/policies/acl/tried", {"policy": "# none", "dry-run": True}),
         ("POST", "sys/seal", {"dry_run": True}),
         ("POST", "sys/step-down?dry_run=true", None),
         ("POST", "auth/approle/login", {"role_id": "web", "secret_id": "tried", "dry_run": True}),

@@ -64,6 +64,12 @@ pub fn matches<'a>(
             all.insert(format!("{}{login}", mount.own_path()), Match::Login(mount, login));
         }
     }
+
+    // A name means the living person, rather than a deleted namesake.
+    let is_deleted = |one: &Match<'_>| matches!(one, Match::Entity(entity) if entity.has_lost_account());
+    if !all.values().all(is_deleted) {
+        all.retain(|_, one| !is_deleted(one));
+    }
     Ok(all)
 }
 
@@ -134,10 +140,15 @@ pub fn handle(
     Ok(Plan { txn, reply })
 }
 
+/// Whether `typed` is the name that lists show for a deleted user, which [`find`] may not know.
+pub fn is_deleted_user(entity: &Entity, typed: &str) -> bool {
+    entity.has_lost_account() && display_name(entity).eq_ignore_ascii_case(typed)
+}
+
 /// Returns the name to show for an entity. An entity that a login has created has a random name, so the name
 /// of its first alias is shown instead.
 pub fn display_name(entity: &Entity) -> &str {
-    match entity.aliases.first() {
+    match entity.aliases.first().or(entity.detached.first()) {
         Some(alias) if entity.name.starts_with("entity_") => &alias.name,
         _ => &entity.name,
     }

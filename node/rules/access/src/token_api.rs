@@ -249,6 +249,13 @@ fn renew_found(
     let (held, params) =
         caller.methods.may_renew(ctx, &found.entry, caller.certificates, caller.responses)?;
 
+    let role = &found.entry.role;
+    if !role.is_empty() && role::load(ctx.view, ctx.barrier, role)?.is_none() {
+        return Err(
+            Error::invalid(format!("original token role {role:?} could not be found, not renewing")).into()
+        );
+    }
+
     let mut found = found.clone();
     let entry = Arc::make_mut(&mut found.entry);
     if let Some(params) = params {

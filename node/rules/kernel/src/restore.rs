@@ -70,6 +70,8 @@ pub struct Difference<'a> {
     pub mount: Option<&'a Mount>,
     pub restored: Option<&'a Record>,
     pub present: Option<&'a Record>,
+    /// Whether `present` is not in use, because an earlier restore has removed it.
+    pub is_rolled_back: bool,
     /// The deleted object as JSON, if the record held an object that went to the trash after the backup was
     /// made.
     pub trashed: Option<&'a [u8]>,

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use conclave_access::policy::{Acl, Caller};
 use conclave_access::review::Review;
-use conclave_access::review::gains::{Baseline, SecretChange, gains_at_secrets};
+use conclave_access::review::gains::{Baseline, Gains, SecretChange, gains_at_secrets};
 use conclave_access::review::preview::{Keys, Preview, Writes};
 use conclave_access::review::who::Probe;
 use conclave_kernel::backend::{Kept, RecordTypes, Replay};
@@ -83,7 +83,7 @@ impl Gate<'_> {
 
         let before = Preview::new(ctx.view, &[], written.as_ref());
         let after = Preview::new(ctx.view, &txn.writes, written.as_ref());
-        report.warnings.extend(self.report(ctx, &before, &after)?);
+        report.warnings.extend(self.report(ctx, &before, &after)?.warnings);
         Ok(report)
     }
 
@@ -98,12 +98,7 @@ impl Gate<'_> {
     }
 
     /// Returns warnings about who gains access when the state goes from `before` to `after`.
-    pub fn report(
-        &self,
-        ctx: &mut Context<'_>,
-        before: &dyn View,
-        after: &dyn View,
-    ) -> Result<Vec<String>, Error> {
+    pub fn report(&self, ctx: &mut Context<'_>, before: &dyn View, after: &dyn View) -> Result<Gains, Error> {
         let table = MountTable::load(after, ctx.barrier)?;
         let baseline = Baseline::of(&on_view(ctx, before), self.review)?;
         let mut report = baseline.gains(
@@ -130,9 +125,9 @@ impl Gate<'_> {
         }
 
         let more = logins.len().saturating_sub(LOGINS_MAX);
-        report.extend(logins.into_iter().take(LOGINS_MAX));
+        report.warnings.extend(logins.into_iter().take(LOGINS_MAX));
         if more > 0 {
-            report.push(format!("{more} more users, roles and settings of login methods change"));
+            report.warnings.push(format!("{more} more users, roles and settings of login methods change"));
         }
         Ok(report)
     }

@@ -12,18 +12,21 @@ use super::route::{Planner, Route};
 use crate::failure::Failure;
 
 const DRY_RUN: &str = "dry_run";
+/// No route takes this spelling, so a request with it is never carried out.
+const DASHED: &str = "dry-run";
 
 pub(super) fn unsupported() -> Failure {
     Failure::invalid("this request has no dry run, so nothing is changed: remove dry_run to make the change")
 }
 
 pub(super) fn is_in_query(call: &Call) -> bool {
-    call.query.first(DRY_RUN).is_some_and(|text| is_on(&text.into()))
+    let mut given = [DRY_RUN, DASHED].into_iter().filter_map(|name| call.query.first(name));
+    given.any(|text| text.is_empty() || is_on(&text.into()))
 }
 
 /// Whether a body says `dry_run`, itself or in its `options`.
 pub(super) fn is_in_body(body: &Map<String, Value>) -> bool {
-    [body.get(DRY_RUN), body.get("options").and_then(|options| options.get(DRY_RUN))]
+    [body.get(DRY_RUN), body.get(DASHED), body.get("options").and_then(|options| options.get(DRY_RUN))]
         .into_iter()
         .flatten()
         .any(is_on)
@@ -35,15 +38,19 @@ fn is_on(value: &Value) -> bool {
 
 /// Refuses a dry run that `route` would carry out for real, without the guard seeing it first.
 pub(super) fn check(route: &Route, call: &Call) -> Result<(), Failure> {
-    let is_guarded = matches!(route.planner(), Some(Planner::Engine | Planner::Permitted(..)));
-    if is_guarded || !call.changes() || route.pattern.ends_with("dry-run") {
+    // A wrapping token is used up even by a request that the guard refuses.
+    let is_guarded = matches!(route.planner(), Some(Planner::Engine | Planner::Permitted(..)))
+        && !route.pattern.starts_with("sys/wrapping/");
+    if is_guarded || !call.changes() || route.pattern.ends_with(DASHED) {
         return Ok(());
     }
 
-    // The caller is not known yet, so only a body that has the word is parsed.
-    let has_word = || memchr::memmem::find(&call.body, DRY_RUN.as_bytes()).is_some();
+    // The caller is not known yet, so only a body that may have the word is parsed.
+    let has_word = || memchr::memmem::find(&call.body, b"\"dry").is_some();
     let ignores_body = || !matches!(route.body, Body::Any) && !route.body.fields().has(DRY_RUN);
-    if (is_in_query(call) && !route.parameters.has(DRY_RUN))
+    let takes_query =
+        route.parameters.has(DRY_RUN) && call.query.first(DRY_RUN).is_some_and(|text| !text.is_empty());
+    if (is_in_query(call) && !takes_query)
         || (has_word() && ignores_body() && call.json().is_ok_and(is_in_body))
     {
         return Err(unsupported());

@@ -44,6 +44,9 @@ pub struct Entity {
     /// The aliases of the entity's deleted users. No login finds the entity by them: see [`super::users`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub detached: Vec<Alias>,
+    /// The policies that those users had. They give no rights, and only tell an offboarding what the person could read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub detached_policies: Vec<String>,
     /// The groups that the entity is a direct member of, sorted. Some may have been deleted already.
     #[serde(default)]
     pub group_ids: Vec<String>,
@@ -124,6 +127,11 @@ pub struct Group {
 }
 
 impl Entity {
+    /// Whether the user who was the entity's last login is deleted.
+    pub fn has_lost_account(&self) -> bool {
+        self.aliases.is_empty() && !self.detached.is_empty()
+    }
+
     pub fn new(id: String, name: String, now_ms: u64) -> Self {
         Self {
             version: VERSION,
@@ -135,6 +143,7 @@ impl Entity {
             disabled: false,
             aliases: Vec::new(),
             detached: Vec::new(),
+            detached_policies: Vec::new(),
             group_ids: Vec::new(),
             timed_ids: Vec::new(),
             merged_ids: Vec::new(),

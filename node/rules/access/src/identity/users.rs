@@ -6,12 +6,25 @@
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Harm, HarmKind, Mount, MountTable, stored};
 use conclave_proto::log::Txn;
+use serde::Deserialize;
 
 use super::record::{Alias, Entity};
 use super::{alias, entity, name, offboard, store};
 
 /// For this long, an alias without a user counts as prepared for one: Terraform creates the two in any order.
 const PREPARED_MS: u64 = 3_600_000;
+
+/// What matters here of a user's record.
+#[derive(Deserialize)]
+struct User {
+    params: Params,
+}
+
+#[derive(Deserialize)]
+struct Params {
+    #[serde(default)]
+    policies: Vec<String>,
+}
 
 /// Why a transaction creates users.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,7 +56,16 @@ pub fn follow(
         let Some(mount) = mounts.iter().find(|mount| mount.uuid() == uuid) else { continue };
 
         match arrival {
-            _ if present.is_some() => detach(ctx, txn, mount, user)?,
+            _ if present.is_some() => {
+                let deleted = stored::load::<User>(ctx.view, ctx.barrier, &write.key, 0)?;
+                detach(
+                    ctx,
+                    txn,
+                    mount,
+                    user,
+                    deleted.map(|found| found.value.params.policies).unwrap_or_default(),
+                )?;
+            }
             Arrival::New => harms.extend(harm_of_namesake(ctx, mount, user)?),
             Arrival::Restored => attach(ctx, txn, mount, user)?,
             Arrival::Imported => {}
@@ -56,7 +78,13 @@ fn is_alias_of(alias: &Alias, mount: &Mount, user: &str) -> bool {
     alias.mount_accessor == mount.accessor() && name::normal(&alias.name) == name::normal(user)
 }
 
-fn detach(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, user: &str) -> Result<(), Error> {
+fn detach(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    mount: &Mount,
+    user: &str,
+    policies: Vec<String>,
+) -> Result<(), Error> {
     let Some(owner) = store::entity_by_alias(ctx, mount.accessor(), user)? else {
         offboard::require_no_entity(ctx, txn, mount.accessor(), user);
         return Ok(());
@@ -70,6 +98,7 @@ fn detach(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, user: &str) -> Re
     let mut after = Entity { updated_ms: ctx.now_ms, ..owner.value.clone() };
     after.detached.retain(|earlier| earlier.mount_accessor != mount.accessor());
     after.detached.extend(after.aliases.extract_if(.., |alias| is_alias_of(alias, mount, user)));
+    after.detached_policies = policies;
     // With a person's last login end their other credentials, such as access keys and open invitations.
     if after.aliases.is_empty() {
         after.not_before_ms = Some(after.not_before_ms.unwrap_or_default().max(ctx.now_ms) + 1);

@@ -28,10 +28,11 @@ pub const KV_FOLDERS: [&str; 14] = [
 /// Returns patterns for the present API paths of the secrets that `denial` names in another way.
 pub(crate) fn present_spellings(denial: &Pattern, mounts: &MountTable) -> Vec<Pattern> {
     let mut all = vec![denial.clone()];
-    if let Some((mount, _)) = mounts.resolve(&denial.head()).filter(|(mount, _)| mount.is_versioned()) {
-        for secrets in denial.relative_to(mount.path()).iter().filter(|rest| lacks_folder(rest)) {
+    for mount in mounts.iter().filter(|mount| mount.is_versioned()) {
+        for secrets in denial.relative_to(mount.path()).iter().filter(|rest| may_lack_folder(rest)) {
             // `data/` is spelled out too, so that an allow of the same secrets is equal to the denial, and not inside it.
-            all.extend(["data", "+"].map(|folder| secrets.inside(folder).inside(mount.path())));
+            let spellings = ["data", "+"].map(|folder| secrets.inside(folder).inside(mount.path()));
+            all.extend(spellings.into_iter().filter(|spelling| !denial.covers(spelling)));
         }
     }
 
@@ -48,9 +49,11 @@ pub(crate) fn present_spellings(denial: &Pattern, mounts: &MountTable) -> Vec<Pa
     all.split_off(1)
 }
 
-/// Whether a pattern, which is relative to a KV v2 mount, begins with a name that is none of the [`KV_FOLDERS`].
-fn lacks_folder(rest: &Pattern) -> bool {
+/// Whether a pattern, which is relative to a KV v2 mount, begins with a name that is none of the [`KV_FOLDERS`]. A `+`
+/// may stand for either.
+fn may_lack_folder(rest: &Pattern) -> bool {
     match rest.segments() {
+        [Segment::Any, ..] => true,
         [Segment::Literal(start)] if rest.is_glob() => {
             !KV_FOLDERS.iter().any(|folder| folder.starts_with(&**start))
         }
@@ -92,14 +95,16 @@ mod tests {
                 "secret/data/shop/production/*",
                 &["secret/data/store/production/*", "secret/data/store/prod/*"],
             ),
-            ("secret/+/+/production/*", &["secret/+/store/prod/*"]),
+            ("secret/data/+/production/*", &["secret/data/store/prod/*"]),
+            ("secret/+/hr/*", &["secret/data/+/hr/*", "secret/+/+/hr/*"]),
+            ("+/admin", &["secret/data/admin", "secret/+/admin"]),
             ("secret/data/sh*", &["secret/data/store", "secret/data/store/*"]),
             ("secret/data/store/*", &[]),
             ("secret/data/s*", &[]),
             ("secret/*", &[]),
             ("secret/de*", &[]),
             ("secret/config", &[]),
-            ("secret/+/hr/*", &[]),
+            ("secret/+/*", &[]),
             ("*", &[]),
             ("old/hr/*", &[]),
         ] {

@@ -147,6 +147,13 @@ pub(crate) fn denying(ctx: &Context<'_>) -> Result<BTreeMap<String, (Policy, u64
     Ok(found)
 }
 
+/// Whether any policy denies something, by a rule or by a statement.
+pub fn any_denies(ctx: &Context<'_>) -> Result<bool, Error> {
+    let texts = texts(ctx.view, ctx.barrier, ctx.now_ms)?;
+    let candidates = texts.values().filter(|text| text.contains("deny") || text.contains("Deny"));
+    Ok(candidates.filter_map(|text| Policy::parse(text).ok()).any(|policy| policy.only_denials().is_some()))
+}
+
 /// Returns the texts of all policies that can be written, by name.
 pub(crate) fn texts(
     view: &dyn View,

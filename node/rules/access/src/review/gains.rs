@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use conclave_kernel::cloud_apis::CloudApis;
-use conclave_kernel::{Context, Error, View};
+use conclave_kernel::{Context, Error, Harm, HarmKind, View};
 
 use super::Review;
 use super::dry_run::change_at;
@@ -25,6 +25,14 @@ const PATHS_MAX: usize = 3;
 pub struct Baseline {
     principals: HashMap<String, Principal>,
     texts: BTreeMap<String, String>,
+}
+
+/// Who has more rights in one state than in another.
+#[derive(Default)]
+pub struct Gains {
+    pub warnings: Vec<String>,
+    /// One for each principal that is allowed what it was denied.
+    pub lifted_denials: Vec<Harm>,
 }
 
 /// How the rules of a principal change.
@@ -56,7 +64,7 @@ impl Baseline {
         ctx: &Context<'_>,
         review: Review<'_>,
         with_new: bool,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<Gains, Error> {
         let texts = policy_texts(ctx)?;
         let names = texts.keys().chain(self.texts.keys()).map(String::as_str);
         let changed: BTreeSet<&str> =
@@ -67,6 +75,7 @@ impl Baseline {
         let mut policies = PolicySet::default();
         let mut rule_changes = Memo::new();
         let mut warnings = BTreeSet::new();
+        let mut lifted_denials = Vec::new();
         let mut uncompared = 0_u64;
 
         let mut compare = |after: Principal| {
@@ -116,6 +125,10 @@ impl Baseline {
             }
 
             if let Some(rights) = gained {
+                if lifts_denial || has_statement_beyond(&old, &new, Effect::Deny) {
+                    let text = format!("A deny stops applying to {}", describe(&after));
+                    lifted_denials.push(Harm::new(HarmKind::LiftedSafeguard, text));
+                }
                 warnings.insert(format!("Access is gained by {}: {rights}", describe(&after)));
             }
             Ok(())
@@ -135,7 +148,7 @@ impl Baseline {
                 "Users, roles, groups and entities that you may not list may gain access too".to_owned(),
             );
         }
-        Ok(warnings)
+        Ok(Gains { warnings, lifted_denials })
     }
 }
 

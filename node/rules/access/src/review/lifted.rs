@@ -10,16 +10,16 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Context, Error, Harm, HarmKind, Mount, MountTable, Operation};
 use conclave_proto::log::Txn;
 
+use super::Review;
 use super::policy_set::PolicySet;
 use super::preview::Preview;
 use super::principal::{Principal, Subjects};
-use super::{Review, reading_policy};
 use crate::identity::{self, Alias, ResolvedEntity};
 use crate::mfa;
 use crate::person::{display_name, has_user};
 use crate::policy::iam::Effect;
 use crate::policy::{
-    Acl, Grant, KV_FOLDERS, PathSet, Pattern, Policy, Segment, name, present_spellings, store,
+    Acl, Grant, KV_FOLDERS, PathSet, Pattern, Policy, Right, Segment, name, present_spellings, store,
 };
 use crate::token::Method;
 
@@ -75,6 +75,9 @@ pub fn by_mounts(ctx: &Context<'_>, review: Review<'_>, txn: &Txn) -> Result<Vec
 
 /// Describes each policy that denies paths below `from` which it will not deny below `to`. Only the paths that `moves`
 /// accepts count.
+///
+/// # Errors
+/// The caller may not write such a policy, and so may not lift its denial by force either.
 fn uncovered(
     ctx: &Context<'_>,
     acl: &Acl,
@@ -91,14 +94,13 @@ fn uncovered(
             continue;
         };
 
-        let text = match acl.holds(&reading_policy(&name)) {
-            true => format!(
-                "A deny of the policy {name} stops applying. First let that policy deny \"{open}\" too"
-            ),
-            false => {
-                "A deny stops applying. Ask an administrator to extend it to the new path first".to_owned()
-            }
-        };
+        if !acl.holds(&Right::new(Operation::Write, format!("sys/policies/acl/{name}"))) {
+            return Err(Error::refused(
+                "a deny would stop applying: ask an administrator to extend it to the new path first",
+            ));
+        }
+        let text =
+            format!("A deny of the policy {name} stops applying. First let that policy deny \"{open}\" too");
         harms.push(Harm::new(HarmKind::LiftedSafeguard, text));
     }
     harms.truncate(HARMS_MAX);

@@ -146,11 +146,12 @@ pub fn administers<'p>(acl: &Acl, policies: impl Iterator<Item = &'p str>) -> bo
     policies.chain(["_"]).flat_map(paths).any(|path| acl.could(&Right::new(Operation::Write, path)))
 }
 
-/// Whether a token can stay valid without limit. The token of a login cannot, because it is not renewed once
-/// its user or role has changed.
+/// Whether a token can stay valid without limit, for writing policies. The token of a login cannot, because it ends with
+/// its user or role. That of an access key serves only the clouds' APIs.
 fn lasts(token: &LiveToken) -> bool {
     let is_periodic = token.entry.period_ms > 0 && token.entry.explicit_max_ttl_ms == 0;
-    token.lineage.login.is_none() && token.entry.uses_left == 0 && (token.expires_at_ms == 0 || is_periodic)
+    let is_own = token.lineage.login.is_none() && token.entry.path != live::ACCESS_KEY_PATH;
+    is_own && token.entry.uses_left == 0 && (token.expires_at_ms == 0 || is_periodic)
 }
 
 /// Finds a lasting administrator among these records, or among all, and returns the keys of the records that

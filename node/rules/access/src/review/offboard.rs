@@ -8,6 +8,7 @@
 //! later steps. The entity is deleted last, so that a repeated request still finds it after an interruption.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use conclave_api::review::PersonSummary;
 use conclave_kernel::backend::endpoint;
@@ -205,6 +206,11 @@ impl<'a> Person<'a> {
             let own = Principal::from_entity(ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?);
             if let Some(identity) = &own.identity {
                 principals.extend(self.review.logins_of(ctx, identity, warnings)?);
+                if !identity.entity.detached.is_empty() {
+                    let own_policies = identity.entity.detached_policies.clone();
+                    let user = Principal::new(PrincipalKind::User, own.name.clone(), own_policies);
+                    principals.push(Principal { identity: Some(Arc::clone(identity)), ..user });
+                }
             }
             principals.push(own);
         }

@@ -15,6 +15,8 @@ use crate::policy::name;
 
 const TEMPLATED_DENIAL: &str = "a policy denies you a path by your identity, and a token without that identity would \
     lose the denial: create a child token, without an entity alias";
+const OF_ENTITY: &str = ", and those of your entity or groups do not count: ask an administrator for a token role that \
+    allows them";
 
 /// Whose entity a new token has.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -147,8 +149,10 @@ impl Grant<'_> {
         if policies.contains(name::ROOT) && !self.maker.entry.is_root() {
             return Err(Error::invalid("root tokens may not be created without parent token being root"));
         }
-        if !may_grant_any && !policies.iter().all(|policy| own.contains(policy.as_str())) {
-            return Err(Error::invalid("child policies must be subset of parent"));
+        if !may_grant_any && let Some(other) = policies.iter().find(|policy| !own.contains(policy.as_str())) {
+            let is_of_entity = self.maker.identity_policies().contains(other);
+            let advice = if is_of_entity { OF_ENTITY } else { "" };
+            return Err(Error::invalid(format!("child policies must be subset of parent{advice}")));
         }
 
         let role_refuses = self.role.is_some_and(|role| role.no_default_policy);

@@ -91,6 +91,9 @@ impl<'a, 'c> Builder<'a, 'c> {
         }
         for (kind, name) in entry.limits.denied_names.iter().filter_map(|name| name.split_once('/')) {
             self.profile.add_name(kind, name, false);
+            if self.has_bindings && kind == "user" {
+                self.add_later_names_of_maker(name)?;
+            }
         }
 
         if !lineage.token_role.is_empty() {
@@ -102,6 +105,16 @@ impl<'a, 'c> Builder<'a, 'c> {
         let Some(login) = &lineage.login else { return Ok(()) };
         let mount = self.mounts.iter().find(|mount| mount.uuid() == login.mount_uuid);
         self.add_login(mount, &login.subject, login.method.has_roles())
+    }
+
+    /// If `id` is that of an entity, lets denials match all its names: it may have been renamed since it made the token.
+    fn add_later_names_of_maker(&mut self, id: &str) -> Result<(), Error> {
+        let Some(maker) = ResolvedEntity::load(self.ctx.view, self.ctx.barrier, id)? else { return Ok(()) };
+        let former = binding::former_names(self.ctx, &maker.entity.id)?.into_iter().map(|(name, _)| name);
+        for name in former.chain([maker.entity.name, maker.entity.id]) {
+            self.profile.add_name("user", &name, false);
+        }
+        Ok(())
     }
 
     pub fn add_token_role(&mut self, name: &str) -> Result<(), Error> {

@@ -294,6 +294,14 @@ pub fn list(
             // Statements must not reveal the subfolders of a folder that a rule denies.
             return Ok(is_by_rule || rights::may_name(caller, Place::new(mount, &location.join("-")?, None)));
         }
+        // A scan must not show what a rule keeps the caller from listing.
+        if let Some((subfolder, _)) = name.rsplit_once('/') {
+            let listed = format!("{}/{subfolder}/", request.full_path.trim_suffix('/'));
+            if caller.acl().find(&listed, Operation::List).is_some_and(|rule| rule.capabilities.denies()) {
+                return Ok(false);
+            }
+        }
+
         ctx.view.spend(1)?;
         let path = location.join(name)?;
         let found = Secret::find(ctx, mount, path.clone())?;

@@ -88,6 +88,11 @@ fn merge(ctx: &mut Context<'_>, txn: &mut Txn, difference: &mut Difference<'_>) 
             difference.put(ctx, txn, &user)?;
             difference.count(Outcome::StaysEnded, "passwords", 1);
         }
+        // The user was deleted, and an earlier restore has removed their namesake.
+        Some(_) if difference.is_rolled_back => {
+            txn.delete(difference.key.to_vec());
+            difference.count(Outcome::StaysEnded, USERS, 1);
+        }
         // The user was deleted after the backup. A new user with the same name must not get the old user's
         // policies.
         namesake => {

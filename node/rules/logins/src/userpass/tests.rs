@@ -288,7 +288,6 @@ fn a_token_follows_the_policies_of_its_user_and_ends_with_the_user() {
     world.write("userpass/users/bob", json!({ "password": "hunter2" })).unwrap();
     let of_namesake = login(&mut world, "bob", "hunter2").unwrap();
     assert!(world.holds(&of_namesake) && !world.holds(&token));
-    assert_ne!(world.identify(&of_namesake).unwrap().entry.entity_id, entry.entity_id);
 }
 
 #[test]

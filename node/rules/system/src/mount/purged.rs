@@ -200,6 +200,7 @@ pub fn merge_batch(
             present: present.as_ref(),
             present_view: &present_view,
             is_present_newer: is_kept,
+            is_rolled_back: false,
             trashed: None,
             counts: Vec::new(),
             warnings: Vec::new(),

@@ -332,7 +332,7 @@ impl Merger {
             if !self.loosened.is_empty()
                 && let Some(probes_of) = self.probes_of
             {
-                report.extend(gate.report_secrets(
+                report.warnings.extend(gate.report_secrets(
                     &mut on_view(ctx, &restored),
                     &self.loosened,
                     probes_of,
@@ -345,7 +345,11 @@ impl Merger {
             Err(Error::Corrupt(_)) => {
                 vec!["Who gains access is not known: a record cannot be read".to_owned()]
             }
-            report => report?,
+            report => {
+                let gains = report?;
+                self.report.harms = gains.lifted_denials;
+                gains.warnings
+            }
         });
 
         warnings.into_iter().for_each(|warning| self.report.warn(warning));

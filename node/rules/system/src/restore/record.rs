@@ -161,6 +161,7 @@ impl Merger {
             mount: range.mount,
             restored: pair.restored.as_ref(),
             present: pair.present.as_ref().or(with_content),
+            is_rolled_back: pair.present.is_none() && with_content.is_some(),
             present_view: &WithRolledBack(present.view),
             trashed: trashed.as_deref().map(Vec::as_slice),
             is_present_newer,

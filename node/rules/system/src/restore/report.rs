@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_api::cluster::backup::MergeReport;
+use conclave_kernel::Harm;
 use conclave_kernel::restore::{Difference, Outcome};
 
 const WARNINGS_MAX: usize = 200;
@@ -18,6 +19,7 @@ pub struct Report {
     /// Descriptions of what is kept so that an administrator remains.
     pub for_administrator: BTreeSet<String>,
     pub warnings: Vec<String>,
+    pub harms: Vec<Harm>,
 }
 
 impl Report {

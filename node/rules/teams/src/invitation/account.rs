@@ -66,13 +66,17 @@ pub fn plan(
 }
 
 fn require_free(ctx: &Context<'_>, mounts: &MountTable, name: &str) -> Result<(), Error> {
-    if person::matches(ctx, mounts, name)?.is_empty() {
-        return Ok(());
-    }
-    Err(Error::invalid(format!(
-        "somebody has the name {name} already. If that is the same person, add them as a member without an invitation. \
-         Otherwise, choose another name"
-    )))
+    let Some((id, found)) = person::matches(ctx, mounts, name)?.pop_first() else { return Ok(()) };
+    Err(Error::invalid(match found {
+        person::Match::Entity(entity) if entity.has_lost_account() => format!(
+            "a deleted user has the name {name}. An administrator can restore that user from the trash, or free the name \
+             with: conclave delete identity/entity/id/{id}"
+        ),
+        _ => format!(
+            "somebody has the name {name} already. If that is the same person, add them as a member without an invitation. \
+             Otherwise, choose another name"
+        ),
+    }))
 }
 
 /// Returns a reason why this unused name alone might give its holder rights, or `None` if there is no such

@@ -125,11 +125,20 @@ fn by_id(ctx: &Context<'_>, project: &Project, id: &str) -> Result<Option<Member
 }
 
 fn by_name(ctx: &Context<'_>, mounts: &MountTable, project: &Project, name: &str) -> Result<Member, Error> {
-    let found = match person::find(ctx, mounts, name)? {
-        Match::Entity(entity) => by_id(ctx, project, &entity.id)?,
-        Match::Login(..) => None,
-    };
-    found.ok_or_else(|| Error::invalid(format!("{name:?} is not a member of {}", project.name)))
+    let living = person::find(ctx, mounts, name);
+    if let Ok(Match::Entity(entity)) = &living
+        && let Some(member) = by_id(ctx, project, &entity.id)?
+    {
+        return Ok(member);
+    }
+
+    let deleted =
+        all(ctx, project)?.into_iter().find(|one| person::is_deleted_user(&one.person.entity, name));
+    deleted.ok_or_else(|| {
+        living
+            .err()
+            .unwrap_or_else(|| Error::invalid(format!("{name:?} is not a member of {}", project.name)))
+    })
 }
 
 /// Returns the login mount at which a group is known, with its trailing slash, and the group's name there.
@@ -178,7 +187,7 @@ impl Member {
             name: display_name(entity).to_owned(),
             entity_id: entity.id.clone(),
             role: self.role.into(),
-            disabled: entity.disabled,
+            disabled: entity.disabled || entity.has_lost_account(),
             sponsors,
             via: self.via.as_ref().map(|group| origin(mounts, group).concat()),
         })

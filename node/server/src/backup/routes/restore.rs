@@ -11,10 +11,11 @@
 //! restore has brought its keys already.
 
 use std::fs::File;
-use std::io::BufReader;
+use std::io::{BufReader, Seek as _};
+use std::path::Path;
 use std::sync::Arc;
 
-use conclave_access::policy::Right;
+use conclave_access::policy::{Right, store};
 use conclave_api::cluster::backup::{
     KeptStateDeletion, RestoreDryRunQuery, RestoreOptions, RestoreQuery, RestoreReport,
 };
@@ -123,17 +124,21 @@ pub async fn restore(
         job.warnings.push(warning);
     }
 
+    // The prediction takes about as long as the restore, so it is made only where a deny could be lost.
+    let is_guarded = !(is_forced || call.headers.is_forced || mode.is_exact) && job.has_denials();
+    let mut predicted = None;
+    if is_own && (mode.is_dry_run || is_guarded) {
+        let predict = || job.predict_backup(&file, data_dir);
+        predicted = Some(
+            long_read::run(&cluster.queues, Resource::LongReads, queue_caller(cluster, call), predict)
+                .await?,
+        );
+    }
+
     let report = if mode.is_dry_run {
-        let predict = || {
-            if !is_own {
-                return job.finish(None);
-            }
-            let scratch = tempfile::tempfile_in(data_dir).map_err(Failure::internal)?;
-            let backup = Excerpt::collect(scratch, |keep| backup::read(BufReader::new(file), keep).map(drop));
-            job.predict(&backup.map_err(unreadable)?)
-        };
-        long_read::run(&cluster.queues, Resource::LongReads, queue_caller(cluster, call), predict).await?
+        job.finish(predicted)?
     } else {
+        plan::admit(predicted.map(|report| report.harms).unwrap_or_default(), false)?;
         job.spawn(Source::Backup { file, contents: Box::new(contents), is_own }).await?
     };
 
@@ -168,7 +173,10 @@ pub async fn undo(
 
     let report = if job.mode.is_dry_run {
         let predict = || cluster.view_slot(job.marker.slot.other(), |view| job.predict(view));
-        long_read::run(&cluster.queues, Resource::LongReads, queue_caller(cluster, call), predict).await?
+        job.finish(Some(
+            long_read::run(&cluster.queues, Resource::LongReads, queue_caller(cluster, call), predict)
+                .await?,
+        ))?
     } else {
         job.spawn(Source::Kept { revision: kept.revision }).await?
     };
@@ -348,11 +356,11 @@ impl Job {
         Ok(count.revision <= meta.index && differs)
     }
 
-    fn merger(&self, restored: &dyn View) -> Result<Merger, Failure> {
+    fn merger(&self, restored: &dyn View, mode: Mode) -> Result<Merger, Failure> {
         let unsealed = newest_keys(&self.cluster)?;
         let caller = Some(self.caller.clone());
         let now_ms = self.cluster.optimistic_now(|_, now_ms| now_ms);
-        let new = |ctx: &mut Context<'_>| Merger::new(ctx, RECORD_TYPES, METHODS, self.mode, caller);
+        let new = |ctx: &mut Context<'_>| Merger::new(ctx, RECORD_TYPES, METHODS, mode, caller);
         Ok(self
             .cluster
             .plan_on(restored, now_ms, &unsealed.barrier, new)?
@@ -360,13 +368,27 @@ impl Job {
             .with_restored_names(conclave_teams::project::moved::plan_restored_names))
     }
 
-    /// Runs the merge without committing it, for a dry run. Blocks the thread.
-    fn predict(&self, restored: &dyn View) -> Result<RestoreReport, Failure> {
-        let mut merger = self.merger(restored)?;
+    /// Whether any policy denies something. Damage counts as none, because it may be the reason for the restore.
+    fn has_denials(&self) -> bool {
+        let Ok(unsealed) = newest_keys(&self.cluster) else { return false };
+        self.cluster.plan(&unsealed, |ctx| store::any_denies(ctx)).unwrap_or(false)
+    }
+
+    /// Runs the merge without committing it. Blocks the thread.
+    fn predict(&self, restored: &dyn View) -> Result<Report, Failure> {
+        let mut merger = self.merger(restored, Mode { is_dry_run: true, ..self.mode })?;
         while !merger.is_done() {
             next_batch(&self.cluster, restored, &mut merger)?;
         }
-        self.finish(Some(merger.report))
+        Ok(merger.report)
+    }
+
+    /// Like [`Self::predict`], for an uploaded file, which is then rewound.
+    fn predict_backup(&self, mut file: &File, data_dir: &Path) -> Result<Report, Failure> {
+        let scratch = tempfile::tempfile_in(data_dir).map_err(Failure::internal)?;
+        let backup = Excerpt::collect(scratch, |keep| backup::read(BufReader::new(file), keep).map(drop));
+        file.rewind().map_err(Failure::internal)?;
+        self.predict(&backup.map_err(unreadable)?)
     }
 
     /// Runs the job in a task of its own, so that a restore does not stop halfway if the client or a proxy
@@ -441,7 +463,8 @@ impl Job {
             return Ok(None);
         }
 
-        let mut merger = run_blocking(|| self.cluster.view_slot(staging.target(), |view| self.merger(view)))?;
+        let mut merger =
+            run_blocking(|| self.cluster.view_slot(staging.target(), |view| self.merger(view, self.mode)))?;
         staging.merge_and_switch(&mut merger, &self.lineage, is_foreign).await?;
         Ok(Some(merger.report))
     }
@@ -459,6 +482,9 @@ impl Job {
         };
 
         let mut report = merged.unwrap_or_default();
+        let is_refusable = self.mode.is_dry_run && !self.mode.is_exact && !self.mode.is_undo;
+        let harms = report.harms.iter().filter(|_| is_refusable);
+        report.warnings.extend(harms.map(|harm| format!("{}, so the restore needs -force", harm.text)));
         report.warnings.splice(..0, self.warnings.iter().map(ToString::to_string));
         Ok(RestoreReport {
             merge: report.described(),

@@ -77,7 +77,8 @@ impl Decision<'_> {
                     .into()
             } else if matches!(self.call.operation, Operation::List | Operation::Scan)
                 && mount.is_kv()
-                && caller.identity.plain_caller().is_judged(mount.record.has_resource_policies)
+                && (caller.identity.plain_caller().is_judged(mount.record.has_resource_policies)
+                    || (self.call.operation == Operation::Scan && caller.identity.acl().has_denying_rule()))
             {
                 let rights = self.caller(ctx, caller, table)?;
                 let list = |ctx: &mut Context<'_>, request: &Request<'_>| {

@@ -31,9 +31,15 @@ fn a_denial_wins_against_the_rules_of_a_project_however_it_is_spelled() {
     let role = (PROJECT, "secret/data/shop/dev/*", "read");
     let reads = |acl: Acl| allows(&acl, Read, "secret/data/shop/dev/app");
     assert!(reads(compile(&[role, ("bar", "secret/data/shop/prod/*", "deny")])));
-    for denial in
-        ["*", "secret/*", "secret/+/+/dev/*", "secret/shop/*", "secret/data/old/dev/app", "secret/old/*"]
-    {
+    for denial in [
+        "*",
+        "secret/*",
+        "secret/+/+/dev/*",
+        "secret/+/dev/*",
+        "secret/shop/*",
+        "secret/data/old/dev/app",
+        "secret/old/*",
+    ] {
         assert!(!reads(compile(&[role, ("bar", denial, "deny")])), "{denial}");
     }
 }

@@ -238,6 +238,10 @@ impl Acl {
         !self.attached.is_empty()
     }
 
+    pub fn has_denying_rule(&self) -> bool {
+        self.has_denying_rule
+    }
+
     /// Whether the caller has a rule that grants everything, which neither projects nor the policy `default` narrow.
     pub fn is_unlimited(&self) -> bool {
         self.is_root || self.has_unlimited_rule

@@ -67,9 +67,9 @@ impl Profile {
         self.restricted_to = Some(format!("role/{token_role}"));
     }
 
-    /// Returns the last field of each of the caller's ARNs, such as `user/kim`.
+    /// Returns the last field of each of the caller's present and former ARNs, such as `user/kim`.
     pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
-        self.names.iter().flatten().map(|(name, _)| name)
+        self.names.iter().flatten().map(|(name, _)| name).chain(self.claims.iter().map(|(name, _)| name))
     }
 
     /// Adds a name of the caller. `kind` is `user` or `role`.

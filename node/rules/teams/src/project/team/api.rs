@@ -50,7 +50,7 @@ fn show(ctx: &Context<'_>, actor: &Actor<'_>, team: &Team) -> Result<TeamDetails
         members.push(TeamMember {
             name: display_name(&entity).to_owned(),
             entity_id,
-            disabled: entity.disabled,
+            disabled: entity.disabled || entity.has_lost_account(),
         });
     }
     members.sort_by_cached_key(|one| one.name.to_lowercase());
@@ -128,9 +128,20 @@ pub fn write(
 /// Finds a person who is to leave a team. Fails if they are not a direct member of it.
 fn leaver(ctx: &Context<'_>, actor: &Actor<'_>, team: &str, typed: &str) -> Result<ResolvedEntity, Error> {
     let id = Team::named(ctx, team)?.group.id;
-    find(ctx, actor, typed)?.filter(|person| person.direct_group_ids.contains(&id)).ok_or_else(|| {
+    let unknown = match find(ctx, actor, typed) {
+        Ok(Some(person)) if person.direct_group_ids.contains(&id) => return Ok(person),
+        other => other.err(),
+    };
+
+    for member_id in identity::member_ids(ctx, &id, MEMBERS_MAX)? {
+        let member = ResolvedEntity::load(ctx.view, ctx.barrier, &member_id)?;
+        if let Some(deleted) = member.filter(|one| person::is_deleted_user(&one.entity, typed)) {
+            return Ok(deleted);
+        }
+    }
+    Err(unknown.unwrap_or_else(|| {
         Error::invalid(format!("{typed:?} is not in the team {team}: 'conclave team list' shows its members"))
-    })
+    }))
 }
 
 /// Finds a person's entity. Returns `None` if the person has a login, but no entity yet.

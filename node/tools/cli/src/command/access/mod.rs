@@ -22,8 +22,7 @@ use crate::command::common::pages::{Pages, cell, counted, table_or, time_cell};
 use crate::input;
 use crate::output::{Report, table};
 
-const BATCH_TOKENS: &str = "Batch tokens are not stored, so they are not listed. Each keeps its policies until it expires, \
-    even if its user or role has changed.";
+const BATCH_TOKENS: &str = "Batch tokens are not stored, so they are not listed.";
 
 #[derive(Subcommand)]
 pub enum Access {

@@ -23,7 +23,7 @@ pub struct Explain {
     #[arg(long, value_name = "OPERATION", default_value = "read")]
     operation: String,
     /// Check the token with this accessor instead of the current token (needs sudo)
-    #[arg(long)]
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     accessor: Option<String>,
     /// Data of the request, for rules that restrict parameters: key=value, key=@file, key=-, @file or -
     #[arg(value_name = "DATA")]

@@ -99,7 +99,7 @@ pub struct Undo {
 pub struct Restore {
     /// Also accept a backup of another cluster, whose keys then replace this cluster's;
     /// revocations, rotations and backups are then on hold until "operator activate".
-    /// With -only, restore the part although the server refuses that as harmful
+    /// Also restore what the server refuses as harmful, such as a backup that lifts a deny
     #[arg(long)]
     force: bool,
     /// Bring back only this secret, folder, mount, policy, role, group, connection, key or issuer
