@@ -34,6 +34,11 @@ fn random_holders_keep_their_denials_and_limits_and_end_with_their_accounts() {
 }
 
 #[test]
+fn denials_hold_in_scans_and_restores_and_logins_last_as_they_say() {
+    Basic.run_on_one_node(&["access_rules.py"]);
+}
+
+#[test]
 fn an_invited_administrator_may_use_every_route_that_root_may() {
     Basic.run_on_one_node(&["administrator_routes.py"]);
 }

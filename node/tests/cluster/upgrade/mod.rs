@@ -4,6 +4,7 @@
 //! `CONCLAVE_FROM` names the earlier program. All tests but those of `together` need release 0.6.0 or later.
 //! `CONCLAVE_MIXED_S` is how long a cluster stays half upgraded.
 
+mod access;
 mod elections;
 mod load;
 mod together;

@@ -12,7 +12,7 @@ fn policy(folder: &str) -> Value {
     json!({ "policy": format!(r#"path "secret/data/{folder}/*" {{ capabilities = ["read"] }}"#) })
 }
 
-async fn post(cluster: &Cluster, node: usize, path: &str, body: Value) -> Value {
+pub(super) async fn post(cluster: &Cluster, node: usize, path: &str, body: Value) -> Value {
     let answer = cluster.call(node, "POST", path, body).await;
     assert!(answer.status < 300, "{path}: {}", answer.text);
     serde_json::from_str(&answer.text).unwrap_or_default()
