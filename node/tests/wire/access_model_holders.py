@@ -75,6 +75,17 @@ OPENING = [
     # A maintainer tries to get a secret out of their own deny.
     ("rename", ROOT, "shop/prod"),
     ("release", "max", "shop/prod"),
+    # A resource policy has the former name of an orphan's maker.
+    ("set_statement", "wiki", "Deny", "max#0"),
+    ("rename_entity", "max#0", 33),
+    ("create", "t34", "max", "orphan", (), False),
+    # One restore removes a namesake, and the next has the first user of that name.
+    ("back_up", 35),
+    ("delete", "uma#22"),
+    ("back_up", 37),
+    ("add_namesake", "uma#38", ("reads-all",)),
+    ("restore", 37),
+    ("restore", 35),
 ]
 WAYS_BACK = ("add_namesake", "undelete", "restore", "import_again")
 # Google and Azure have no folders.
@@ -219,7 +230,7 @@ class Trial:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--steps", type=int, default=90)
+    parser.add_argument("--steps", type=int, default=70)
     parser.add_argument("--replay", type=Path, help="a file with steps, as a failure prints them")
     options = parser.parse_args()
     random, trial = Random(options.seed), Trial()

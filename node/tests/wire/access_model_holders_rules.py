@@ -42,9 +42,9 @@ class Token:
     named: tuple[str, ...] = ()
     # Whether `sudo` or a token role has chosen its policies.
     is_delegated: bool = False
-    # The secrets that its maker may have been denied when it was made, and those that the maker surely was.
+    # The secrets that its maker may have been denied when it was made, and the denials that the maker surely had.
     maybe_kept: frozenset[str] = frozenset()
-    kept: frozenset[str] = frozenset()
+    kept: frozenset[tuple[str, str]] = frozenset()
     # The policies that a login began with.
     first: tuple[str, ...] = ()
 
@@ -72,6 +72,8 @@ class Model:
         self.backups: dict[int, tuple[State, list[str]]] = {}
         self.tokens: dict[str, Token] = {}
         self.deleted: set[str] = set()
+        # The policies that each account has had at some time.
+        self.ever_held = {account: set(policies) for account, policies in self.now.policies.items()}
         self.trash: dict[str, str] = {}
         # The tokens that nobody has unwrapped yet.
         self.wrapped: set[str] = set()
@@ -120,7 +122,7 @@ class Model:
             return set(self.now.policies.get(token.account, ()))
         if token.is_delegated or token.kind == "orphan":
             return set(token.named)
-        return self.all_policies(token.maker) & set(token.named) if token.named else self.own_policies(token.maker)
+        return self.own_policies(token.maker) & set(token.named) if token.named else self.own_policies(token.maker)
 
     def all_policies(self, name: str) -> set[str]:
         return self.own_policies(name) | (set() if self.has_ceiling(name) else self.identity_policies(self.entity(name)))
@@ -131,17 +133,26 @@ class Model:
     def granted(self, name: str) -> set[str]:
         return covered(GRANTS, self.all_policies(name)) | (set() if self.has_ceiling(name) else self._by_statement("Allow", name))
 
-    def denied(self, name: str) -> set[str]:
-        token = self.tokens[name]
-        secrets = covered(DENIES, self.own_policies(name) | self.identity_policies(self.entity(name))) | self._by_statement("Deny", name)
+    def denials(self, name: str) -> set[tuple[str, str]]:
+        """Returns each policy that denies the token a secret, with that secret."""
+        token, policies = self.tokens[name], self.own_policies(name) | self.identity_policies(self.entity(name))
+        found = {(policy, secret) for policy in policies for secret in DENIES.get(policy, ())}
+        found |= {("resource policy", secret) for secret in self._by_statement("Deny", name)}
         if not token.maker or token.is_delegated:
-            return secrets
-        return secrets | (self.denied(token.maker) & token.kept if token.kind == "orphan" else self.denied(token.maker))
+            return found
+        return found | (self.denials(token.maker) & token.kept if token.kind == "orphan" else self.denials(token.maker))
+
+    def denied(self, name: str) -> set[str]:
+        return {secret for _, secret in self.denials(name)}
 
     def maybe_denied(self, name: str) -> set[str]:
         """The manual leaves open whether a token keeps a denial that its maker has lost, and whether an orphan or a delegated token gets a later one."""
         token, login = self.tokens[name], self.lineage(name)[-1]
         secrets = self.denied(name) | covered(DENIES, set(token.named))
+        # A resource policy's Deny also applies to a namesake, if it has the account's name.
+        for secret, (effect, entity) in self.now.statements.items():
+            if effect == "Deny" and entity != self.entity(name) and holder_of(entity) == holder_of(self.entity(name)):
+                secrets.add(secret)
         if not login.maker:
             secrets |= covered(DENIES, set(self.now.policies.get(login.account, ())) - set(login.first))
         if not token.maker or token.is_delegated:
@@ -156,8 +167,16 @@ class Model:
             return "a deny holds"
         return "" if secret in self.granted(name) else "none of its policies grants that"
 
+    def maybe_lost(self, name: str) -> set[str]:
+        """The manual leaves open whether a delegated token keeps a policy that its account also had, and has lost."""
+        if not any(token.is_delegated for token in self.lineage(name)):
+            return set()
+        account = self.tokens[name].account
+        lost = self.ever_held.get(account, set()) - set(self.now.policies.get(account, ()))
+        return self.granted(name) - covered(GRANTS, self.own_policies(name) - lost)
+
     def must_read(self, name: str, secret: str) -> bool:
-        return not self.forbids(name, secret) and secret not in self.maybe_denied(name)
+        return not self.forbids(name, secret) and secret not in self.maybe_denied(name) | self.maybe_lost(name)
 
     def may_stay_behind(self, name: str) -> bool:
         """An import leaves out a token whose account or entity differs here, or that a restore has removed."""
@@ -184,11 +203,10 @@ class Model:
             found = verdict(set(named) <= set(DEPLOY_POLICIES))
             named = named or DEPLOY_POLICIES
         else:
-            # The manual does not say whether a maker can name a policy of their entity.
-            found = verdict(has_sudo or set(named) <= self.all_policies(maker), not has_sudo and not set(named) <= self.own_policies(maker))
+            found = verdict(has_sudo or set(named) <= self.own_policies(maker))
         if kind == "orphan" and not named:
             named = tuple(sorted(self.own_policies(maker)))
-        denials = frozenset(self.maybe_denied(maker)), frozenset(self.denied(maker))
+        denials = frozenset(self.maybe_denied(maker)), frozenset(self.denials(maker))
         self._add(name, Token(self.tokens[maker].account, kind, maker, named, is_delegated, *denials), is_wrapped)
         return found if self.works(maker) and not self.is_batch(maker) else Verdict.REFUSE
 
@@ -214,6 +232,7 @@ class Model:
         return Verdict.ACCEPT
 
     def set_policies(self, account: str, policies: tuple[str, ...]) -> Verdict:
+        self.ever_held.setdefault(account, set()).update(self.now.policies[account], policies)
         self.now.policies[account] = policies
         return Verdict.ACCEPT
 
