@@ -154,13 +154,11 @@ async fn a_person_loses_everything_at_all_nodes_and_the_next_of_that_name_inheri
     let new = parsed(&operator.run(node, login).await.expect(0).text)["auth"].take();
     assert!(new["policies"] == json!(["default"]) && new["entity_id"] != logins[0]["entity_id"], "{new}");
 
-    // Deleting a user ends no token, and says so. Offboarding still finds them.
-    let deleted = as_root("delete auth/userpass/users/ann").await;
-    let warning = "1 token is still valid: conclave token revoke -user=ann -mount=userpass";
-    assert!(deleted.complaint.contains(warning), "{}", deleted.complaint);
-    as_root("identity offboard ann").await;
+    // Deleting a user ends their tokens, with the leases. Offboarding still finds the person.
+    as_root("delete auth/userpass/users/ann").await;
     assert_eq!(known_at(&cluster, &ann).await, 0);
     eventually("the last lease ends", async || users.lock().is_empty()).await;
+    as_root("identity offboard ann").await;
 }
 
 #[tokio::test]
@@ -316,16 +314,9 @@ async fn the_tokens_of_one_service_are_listed_counted_and_revoked() {
     operator.run_as_root(node, "token revoke -role=orders -self").await.expect(1);
     let none = operator.run_as_root(node, "token revoke -role=paymnet").await.expect(2);
     assert!(!none.text.contains("Success") && none.complaint.contains("No token matches"), "{}", none.text);
-    for (path, warning) in [
-        ("auth/approle/role/payment", format!("{} tokens are still valid", payment.len())),
-        (
-            "auth/token/roles/payment",
-            "1 token is still valid: conclave token revoke -role=payment -mount=token".into(),
-        ),
-    ] {
-        let deleted = as_root(&format!("delete {path}")).await;
-        assert!(deleted.complaint.contains(&warning), "{}", deleted.complaint);
-    }
+    let deleted = as_root("delete auth/token/roles/payment").await;
+    let warning = "1 token is still valid: conclave token revoke -role=payment -mount=token";
+    assert!(deleted.complaint.contains(warning), "{}", deleted.complaint);
     let revoked = as_root("token revoke -role=payment -mount=approle").await;
     assert_eq!(revoked.text, format!("Success! Revoked {} tokens\n", payment.len()));
     for token in payment.iter().rev().step_by(20) {

@@ -252,7 +252,7 @@ def accounts_are_recovered_and_ended() -> None:
         TOKENS["ann"] = log_in("ann", passcode(OTHER_SEED), password=password)
         equal(findings("second-factor-removed"), [], "the findings after the reset")
     with access_changes(losers=("ann",)):
-        follow(run("delete auth/userpass/users/ann"), "token revoke")
+        run("delete auth/userpass/users/ann")
         run("token lookup", "ann", 2)
 
 

@@ -105,19 +105,19 @@ def a_refusal_replaces_the_token_only_if_that_helps() -> None:
     equal((service.text("serial"), service.text("sink")), (serial, token), "what a restart with a forbidden path has left")
 
     service.set_role(token_policies="pki,a")
-    service.until(lambda: service.text("a") == "a" and service.text("serial") != serial, "a running agent does not get a new policy")
-    check(not is_revoked(serial), "the old token's lease has ended at once")
+    service.until(lambda: service.text("a") == "a", "a running agent does not get a new policy")
     service.set_role(token_policies="pki,a,b")
     service.until(lambda: request(f"http://{address}", "GET", "/v1/secret/data/b", token=None).status == 200, "nor does its proxy")
-    equal(service.logins(), 4, "logins: the first, one in vain, and one for each policy")
+    equal((service.text("serial"), service.text("sink")), (serial, token), "the lease and the token with the new policies")
+    equal(service.logins(), 2, "logins: the first, and one in vain")
 
 
 def a_failing_login_leaves_the_token() -> None:
     service = Service("spent", token_policies="a", secret_id_num_uses=1)
     service.run_watching(0, "a")
-    service.set_role(token_policies="a,b")
-    service.run_watching(0, "a")
+    service.run_watching(2, "a", "b")
     check("a new login fails" in service.text("log"), service.text("log"))
+    service.run_watching(0, "a")
 
 
 def a_cached_login_is_not_revoked() -> None:
@@ -142,13 +142,10 @@ def a_certificate_is_replaced_with_its_token() -> None:
     first = serial()
     service.stop()
 
-    # The old tokens outlast the test, so only the change of the token can cause these replacements.
-    service.start_agent({"pem": PEM, "a": value_of("a")})
+    # The old token outlasts the test, so only the change of the token can cause this replacement.
+    service.start_agent({"pem": PEM})
     service.until(lambda: serial() != first, "a restart keeps the certificate of an earlier token")
-    second = serial()
-    service.set_role(token_policies="pki,a")
-    service.until(lambda: serial() != second, "a new token keeps the certificate of the earlier one")
-    check(not any(map(is_revoked, (first, second, serial()))), "a certificate was replaced only after its revocation")
+    check(not any(map(is_revoked, (first, serial()))), "a certificate was replaced only after its revocation")
 
 
 def a_batch_token_has_one_lease() -> None:

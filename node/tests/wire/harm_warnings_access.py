@@ -97,7 +97,7 @@ def second_factors_and_merges() -> None:
     merge = f"write identity/entity/merge to_entity_id={target} from_entity_ids="
     warns(merge + run("write -field=id identity/entity name=plain").stdout)
     run(f"write identity/entity/id/{ann} policies=mfa disabled=true")
-    warns(merge + ann, "was locked out", "anything: mfa.", "second factor")
+    warns(merge.replace("write", "write -force") + ann, "is locked out", "apply to it: mfa.")
 
 
 def password_change(token: str) -> None:

@@ -48,7 +48,7 @@ def import_lease(lease_id: str, internal: dict[str, Any], token: str = "") -> No
 def mounts() -> None:
     run("secrets enable -path=old kv")
     quiet("secrets move old plain")
-    warns("kv enable-versioning plain", "neither does a deny")
+    warns("kv enable-versioning plain", "no longer matches")
     quiet("kv enable-versioning plain")
     run("project create shop -mount=plain")
     warns("secrets move plain teams", "old path: shop")

@@ -428,8 +428,8 @@ def principals_are_bound_to_their_holders() -> None:
         api("POST", f"identity/entity/id/{entity}", {"name": f"{caller.name}-renamed"})
     conclave("auth", "move", "-force", "auth/staff", "auth/people")
     api("PUT", "sys/policies/acl/a-denial", {"policy": document(statement("Deny", "*", f"{ARN}bound-*"))})
-    warnings = request(LEADER, "POST", "/v1/sys/config/cloud-apis", {"aws_account_id": "999999999999"}).json["warnings"]
-    check("(Deny) of the policy a-denial no longer matches" in warnings[0], f"{warnings}")
+    warnings = request(LEADER, "POST", "/v1/sys/config/cloud-apis", {"aws_account_id": "999999999999"}, headers={"X-Conclave-Force": "true"}).json["warnings"]
+    check("(Deny) of the policy a-denial no longer matches" in str(warnings), f"{warnings}")
     tokens = [intern.token, by_condition.token, log_in("lee", "people"), log_in("kim", "people")]
     equal([reads(token) for token in tokens], [False, False, False, True], "after renames, a move and a new account")
     check("missing-resource" in json.dumps(api("GET", "sys/doctor")), "doctor names the ARNs of the old account")

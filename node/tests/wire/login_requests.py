@@ -128,6 +128,7 @@ LOGIN_DIFFERENT = {
                     "an old name of secret_id_bound_cidrs; OpenBao writes that one and reads another, which is always empty"),
     f'POST {UP}/login/Carl {{"password": "x"}}': "a batch token has no period: refused, where OpenBao forgets the period",
     f'POST {UP}/users/long {{"password": "{LONG}"}}': "argon2id takes longer passwords than bcrypt",
+    "GET /v1/sys/mounts/auth/same-up/tune": "people's logins last 12 hours by default",
     f"GET {UP}/users/bob/policies": "the error message alone",
     f'POST {AP}/role/r/secret-id-accessor/lookup {{"secret_id_accessor": "none"}}': "no error message repeats what was sent",
     f"GET {AP}/role/r/bind-secret-id": "as Vault has it",

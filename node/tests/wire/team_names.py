@@ -13,7 +13,7 @@ from typing import Any
 from agent_runs import Run
 from basics import check, equal, eventually, free_port
 from plain_clouds import aws, azure, google
-from team_calls import NODE, member, read, refused, run, send, write, write_unshared
+from team_calls import FORCE, NODE, member, read, refused, run, send, write, write_unshared
 from wire import NODES, conclave, request
 
 # All names of one folder, the present name last.
@@ -31,7 +31,7 @@ def statement(effect: str, name: str) -> str:
 
 def write_policy(text: str) -> str:
     """Returns the warnings."""
-    return " ".join(send("POST", "sys/policies/acl/extra", {"policy": text}).get("warnings") or [])
+    return " ".join(send("POST", "sys/policies/acl/extra", {"policy": text}, headers=FORCE).get("warnings") or [])
 
 
 def token_with(*policies: str) -> str:
@@ -55,9 +55,9 @@ def prepare() -> None:
 def questions_are_answered_as_requests_are() -> None:
     token = token_with("project.shop.maintainer", "extra")
     for policy, is_allowed in (
-        (rule("secret/data/shop/prod/*", "deny"), True),
-        (rule("secret/+/store/prod/app", "deny"), True),
-        (rule("secret/data/+/prod/*", "deny"), True),
+        (rule("secret/data/shop/prod/*", "deny"), False),
+        (rule("secret/+/store/prod/app", "deny"), False),
+        (rule("secret/data/+/prod/*", "deny"), False),
         (statement("Deny", "shop/live/*"), True),
         (statement("Deny", "*/prod/app-??????"), True),
         (rule("secret/data/store/live/*", "deny"), False),
@@ -74,6 +74,9 @@ def questions_are_answered_as_requests_are() -> None:
                 "read" in send("POST", "sys/capabilities-self", {"path": path}, token)["capabilities"],
             ]
             equal(answers, [is_allowed] * len(answers), f"{folder} under {policy}")
+
+    idle = request(NODE, "POST", "/v1/sys/policies/acl/extra", {"policy": statement("Deny", "shop/live/*")})
+    equal(idle.headers["X-Conclave-Error"], "lifted_safeguard", "a statement that denies a former name, without force")
 
     # Rules for the routes that are followed by a secret or a project also hold by every name.
     for route, ending in ("sys/secrets/references/secret/{}", "/app"), ("sys/projects/{}", ""):

@@ -50,7 +50,7 @@ def all_that_was_lost_ends(home: str) -> None:
     login = join(invite("ann", projects="raft"))
     call("POST", "sys/policies/acl/tokens", policy='path "auth/token/create*" { capabilities = ["update"] }')
     call("POST", "identity/entity/name/ann", policies="tokens")
-    tokens = [login] + [call("POST", "auth/token/create", login, type=kind, policies=["default"])["client_token"] for kind in ("service", "batch")]
+    tokens = [login] + [call("POST", "auth/token/create", login, type=kind)["client_token"] for kind in ("service", "batch")]
     call("POST", "auth/userpass/users/ann", token_type="batch")
     tokens.append(log_in("ann", passcode(SEED, 1)))
     key = call("POST", "sys/access-keys", entity="ann")

@@ -185,13 +185,13 @@ def no_new_rule_lifts_a_denial() -> None:
 
     send("POST", "auth/userpass/users/till-viewer/policies", {"token_policies": "no-hr"})
     viewer = send("POST", "auth/userpass/login/till-viewer", {"password": "a long password"})["auth"]["client_token"]
-    for line in "share till/dev secret/hr/staging/app", "update till -add-environments=audit -production=prod", "preview create till/pr-1":
-        refused(f"project {line}", "only an administrator", boss)
-    equal(read("hr/staging/app", viewer), 403, "the denied viewer")
-    for line in "share till/prod secret/hr/staging/app", "share till/dev secret/hr/staging/app#KEY", "preview create till/trial":
+    for line in "share till/dev secret/hr/staging/app", "update till -add-environments=audit", "preview create till/pr-1":
         run(f"project {line}", boss)
-    said = warnings(send("POST", "sys/projects/till/shared/dev", {"path": "secret/hr/staging/app"}))
-    check("is denied" in said, f"an administrator's warning: {said}")
+    run("project update till -production=prod")
+    write("till/audit/app", KEY="findings")
+    write("till/pr-1/app", KEY="draft")
+    for secret in "hr/staging/app", "till/audit/app", "till/pr-1/app":
+        equal(read(secret, viewer), 403, f"what the denied viewer gets for {secret}")
 
 
 def a_value_keeps_its_author() -> None:

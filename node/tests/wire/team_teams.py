@@ -82,8 +82,9 @@ def the_rules_for_members_hold() -> None:
     call("PUT", "sys/policies/acl/barred", policy='path "secret/*" { capabilities = ["deny"] }')
     barred = user("barred", "barred")
     run("team add others barred")
-    check('"barred" is in the team' in run("team grant others cart", MIA, 2) and not reads(barred, "cart/dev"), "a maintainer lifts a denial")
-    check("lifts that" in warnings_of("team add backend barred"), "the administrator's warning")
+    run("team grant others cart", MIA)
+    run("team add backend barred")
+    check(not reads(barred, "cart/dev"), "a team's role lifts a denial")
 
 
 def removals_outlast_a_restore(backup: str) -> None:

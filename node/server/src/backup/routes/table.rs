@@ -1,6 +1,6 @@
 //! Backups: downloads, restores and schedules.
 
-use conclave_api::cluster::backup::{PartRestoreQuery, RestoreDryRunQuery, RestoreQuery};
+use conclave_api::cluster::backup::{PartRestoreQuery, RestoreDryRunQuery, RestoreOptions, RestoreQuery};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{Field, text};
 use conclave_system::backup_schedule::{Schedule, api};
@@ -29,7 +29,8 @@ pub(crate) const ROUTES: &[Route] = &[
     route(Sys, &[Read], UNDO, "Read until when the last restore can be undone.")
         .on(&|ctx, _| super::read_kept_state(ctx)),
     route(Sys, &[Write], UNDO, "Bring back the state that the last restore replaced.")
-        .local_with_payload(&|_, cluster, call, _, payload| Box::pin(super::undo(cluster, call, payload))),
+        .local_with_payload(&|_, cluster, call, _, payload| Box::pin(super::undo(cluster, call, payload)))
+        .parameters(&[RestoreOptions::FIELDS]),
     route(Sys, &[Delete], UNDO, "Delete the state that the last restore replaced.")
         .on(&|ctx, _| super::drop_kept_state(ctx))
         .sudo(),

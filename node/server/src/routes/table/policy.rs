@@ -9,6 +9,7 @@ use conclave_access::policy::terms::TermsRequest;
 use conclave_access::rights;
 use conclave_api::policy::{AclPolicy, AclPolicyRequest, PolicyVersionQuery, ResultantAcl};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_schema::Payload;
@@ -126,7 +127,12 @@ fn write_legacy(
 fn write_in_form(ctx: &mut Context<'_>, request: &Permitted<'_>, form: Form) -> Result<Plan, Error> {
     let &Permitted { mounts, captured, fields, .. } = request;
     let mut plan = api::write(ctx, form, captured, fields, &|rule| rule_warnings(mounts, rule))?;
-    request.lint(ctx, api::written(form, fields), &mut plan.reply)?;
+    let policy = api::written(form, fields);
+    if let Some(document) = policy.as_ref().and_then(|policy| policy.document.as_ref()) {
+        let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+        plan.reply.harms.extend(document.idle_denials(&settings, mounts));
+    }
+    request.lint(ctx, policy, &mut plan.reply)?;
     Ok(plan)
 }
 

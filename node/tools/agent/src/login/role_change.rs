@@ -1,11 +1,11 @@
-//! Replaces a valid token if the policies of its role have changed since the login.
+//! Replaces a valid token if a new login would get other policies. Conclave's own tokens follow their role, so that
+//! concerns other servers, and the groups of LDAP and GitHub.
 //!
 //! A new token means new leases, and so restarts of applications. The role is therefore checked only at the
 //! agent's start, and after a refusal.
 //!
-//! The old token and its leases last until their TTL ends, and stay in use if the new login fails. With Vault
-//! or OpenBao as the server, with LDAP, or without the policy `default`, a change cannot be seen. The agent
-//! then logs in once if a token from before its start is refused a request.
+//! The old token and its leases last until their TTL ends, and stay in use if the new login fails. A lookup
+//! does not show such a change. So the agent logs in once if a token from before its start is refused a request.
 
 use conclave_api::token::TokenLookup;
 use conclave_client::{Client, Request};

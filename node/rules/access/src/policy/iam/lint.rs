@@ -1,7 +1,7 @@
 //! Finds statements that are valid, and do not do what their author probably meant.
 
 use conclave_kernel::cloud_apis::CloudApis;
-use conclave_kernel::{Mount, MountTable};
+use conclave_kernel::{Harm, HarmKind, Mount, MountTable};
 
 use super::action::Actions;
 use super::condition::Condition;
@@ -67,6 +67,28 @@ impl Document {
             }
         }
         warnings
+    }
+
+    /// Returns a harm for each renamed folder that the document denies only by a former name.
+    pub fn idle_denials(&self, settings: &CloudApis, mounts: &MountTable) -> Vec<Harm> {
+        let denying =
+            self.statements.iter().filter(|one| one.effect == Effect::Deny && !one.excludes_resources);
+        let resources = Vec::from_iter(denying.flat_map(|statement| &statement.resources));
+        let missed =
+            |resource: &ArnPattern| mounts.iter().find_map(|mount| missed_rename(resource, settings, mount));
+        let is_named = |present: &str| {
+            let name = present.rsplit('/').next().unwrap_or(present);
+            resources.iter().any(|other| missed(other).is_none() && other.written.contains(name))
+        };
+
+        let idle = resources
+            .iter()
+            .filter_map(|resource| missed(resource))
+            .filter(|(_, present)| !is_named(present));
+        let text = |(former, present)| {
+            format!("The Deny has no effect, because {former} was renamed to {present}: name that")
+        };
+        idle.map(|renamed| Harm::new(HarmKind::LiftedSafeguard, text(renamed))).collect()
     }
 
     /// Checks the document as the policy of the secret with this ARN, or of any secret if `arn` is `None`.
