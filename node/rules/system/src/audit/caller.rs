@@ -7,6 +7,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use conclave_access::identity::ResolvedEntity;
+use conclave_access::policy::name;
 use conclave_access::token::{TokenEntry, TokenKind};
 use conclave_kernel::time::time_text;
 use quick_cache::sync::Cache;
@@ -17,6 +18,8 @@ use super::write::{member, member_if_any, object, raw, text};
 
 /// Maximum number of cached callers.
 const CALLERS_MAX: usize = 1024;
+/// The most policies of projects that a record names. A person in many projects would otherwise fill the log with them.
+const GENERATED_MAX: usize = 4;
 const MS_PER_S: u64 = 1000;
 
 /// The caller of a request with a valid token.
@@ -99,11 +102,10 @@ impl CallerFields {
 
         member("display_name", &entry.display_name, &mut before);
         let identity_policies = entry.limits.identity_policies(caller.resolved.map(Arc::as_ref));
-        let all: BTreeSet<&String> = entry.policies.iter().chain(identity_policies).collect();
-        member("policies", &all, &mut before);
+        member("policies", &listed(entry.policies.iter().chain(identity_policies)), &mut before);
         member("token_policies", &entry.policies, &mut before);
         if !identity_policies.is_empty() {
-            member("identity_policies", &identity_policies.iter().collect::<BTreeSet<_>>(), &mut before);
+            member("identity_policies", &listed(identity_policies), &mut before);
         }
 
         let mut after = Vec::new();
@@ -160,6 +162,18 @@ impl Caller<'_> {
     }
 }
 
+/// Returns the names of `policies` in order, with `project.*` in place of those of projects if they are many.
+fn listed<'p>(policies: impl IntoIterator<Item = &'p String>) -> BTreeSet<&'p str> {
+    let (generated, mut listed): (BTreeSet<&str>, BTreeSet<&str>) =
+        policies.into_iter().map(String::as_str).partition(|policy| name::is_generated(policy));
+    if generated.len() > GENERATED_MAX {
+        listed.insert("project.*");
+    } else {
+        listed.extend(generated);
+    }
+    listed
+}
+
 /// Appends the verdict of the policies, with the policies that granted the request.
 fn write_verdict(granted_by: Option<&[Arc<str>]>, out: &mut Vec<u8>) {
     let Some(policies) = granted_by else {
@@ -194,6 +208,15 @@ mod tests {
             subject: Default::default(),
             preconditions: Vec::new(),
         })
+    }
+
+    #[test]
+    fn many_policies_of_projects_are_summarised() {
+        let policies = Vec::from_iter(
+            ["own".to_owned()].into_iter().chain((0..5).map(|n| format!("project.p{n}.viewer"))),
+        );
+        assert_eq!(Vec::from_iter(listed(&policies[..2])), ["own", "project.p0.viewer"]);
+        assert_eq!(Vec::from_iter(listed(&policies)), ["own", "project.*"]);
     }
 
     #[test]
