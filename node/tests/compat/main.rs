@@ -44,6 +44,11 @@ fn an_invited_administrator_may_use_every_route_that_root_may() {
 }
 
 #[test]
+fn backups_are_saved_and_restored_while_the_first_address_is_dead() {
+    Basic.run_on_one_node(&["first_address_dead.py"]);
+}
+
+#[test]
 fn grants_end_with_their_makers_and_stay_withdrawn() {
     Basic.run(&["team_grants.py"]);
 }

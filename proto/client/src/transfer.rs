@@ -35,8 +35,9 @@ impl Client {
         query: &[(String, String)],
         sink: &mut (impl AsyncWrite + Unpin),
     ) -> Result<u64, Error> {
-        let attempt = self.transfer_attempt(false);
-        let url = self.addresses[0].endpoint(&EncodedPath::parse(path)?, query);
+        let address = self.address_for_transfer().await;
+        let attempt = transfer_attempt(address, false);
+        let url = address.endpoint(&EncodedPath::parse(path)?, query);
         self.intercept(Outgoing::new(Method::Get, path, &url))?;
 
         let request = self.http.get(url).headers(self.headers.clone()).timeout(attempt.timeout);
@@ -71,18 +72,9 @@ impl Client {
         query: &[(String, String)],
         file: File,
     ) -> Result<Answer, Error> {
-        let response = self.post_file(path, query, file).await?;
-        self.transfer_attempt(true).read(response).await.map_err(|failure| failure.error)
-    }
-
-    async fn post_file(
-        &self,
-        path: &str,
-        query: &[(String, String)],
-        file: File,
-    ) -> Result<reqwest::Response, Error> {
-        let attempt = self.transfer_attempt(true);
-        let url = self.addresses[0].endpoint(&EncodedPath::parse(path)?, query);
+        let address = self.address_for_transfer().await;
+        let attempt = transfer_attempt(address, true);
+        let url = address.endpoint(&EncodedPath::parse(path)?, query);
         self.intercept(Outgoing { is_upload: true, ..Outgoing::new(Method::Post, path, &url) })?;
 
         let request = self
@@ -92,19 +84,30 @@ impl Client {
             .header(CONTENT_TYPE, "application/octet-stream")
             .timeout(attempt.timeout)
             .body(file);
-        self.reporting_waits(request.send()).await.map_err(|error| attempt.transport_failure(error).error)
+        let response = self.reporting_waits(request.send()).await;
+        let response = response.map_err(|error| attempt.transport_failure(error).error)?;
+        attempt.read(response).await.map_err(|failure| failure.error)
     }
 
-    /// Describes the only attempt of a transfer, which goes to the first address.
-    fn transfer_attempt(&self, changes: bool) -> Attempt<'_> {
-        Attempt {
-            address: Address::as_str(&self.addresses[0]),
-            changes,
-            any_status: false,
-            requires_proof: false,
-            idempotency_key: None,
-            timeout: TRANSFER_TIMEOUT,
+    /// Chooses a node that serves, because a transfer is not repeated at another one.
+    async fn address_for_transfer(&self) -> &Address {
+        if self.addresses.len() > 1 && self.interceptor.is_none() {
+            // If none serves, the transfer's own error says why.
+            let _found = self.find_serving_node().await;
         }
+        &self.addresses[self.preferred_node()]
+    }
+}
+
+/// Describes the only attempt of a transfer.
+fn transfer_attempt(address: &Address, changes: bool) -> Attempt<'_> {
+    Attempt {
+        address: address.as_str(),
+        changes,
+        any_status: false,
+        requires_proof: false,
+        idempotency_key: None,
+        timeout: TRANSFER_TIMEOUT,
     }
 }
 

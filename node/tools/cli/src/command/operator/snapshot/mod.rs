@@ -298,7 +298,7 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
 /// Returns instructions for the operator if the restore has left the cluster sealed or held, or else an empty text.
 async fn next_steps(client: &Client) -> String {
     let mut done = String::new();
-    let status = client.first_node().send(Request::get("sys/seal-status")).await;
+    let status = client.send(Request::get("sys/seal-status")).await;
     let Some(status) = status.ok().and_then(|answer| SealStatus::from_json(answer.body()).ok()) else {
         return done;
     };
