@@ -59,7 +59,7 @@ impl Balancer {
             .expect("the setup has unpacked it");
         let trusted = reqwest::Certificate::from_pem(certificate.as_bytes()).unwrap();
         drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
-        let client = Client::builder().tls_certs_only([trusted]).build().unwrap();
+        let client = Client::builder().http1_only().tls_certs_only([trusted]).build().unwrap();
         Self { process, url: format!("https://localhost:{port}"), client }
     }
 
@@ -67,6 +67,36 @@ impl Balancer {
         let request = self.client.request(method.parse().unwrap(), format!("{}/v1/{path}", self.url));
         let request = request.header("X-Vault-Token", &cluster.root_token).body(body.to_string());
         Some(request.send().await.ok()?.status().as_u16())
+    }
+
+    /// Checks what the other methods, Azure's challenge and a WebSocket need. `secret/lb0` must exist.
+    async fn check_all_apis(&self, cluster: &Cluster) {
+        for (method, path, status) in
+            [("LIST", "metadata/", 200), ("SCAN", "metadata/", 200), ("DELETE", "data/lb0", 204)]
+        {
+            assert_eq!(
+                self.ask(cluster, method, &format!("secret/{path}"), json!({})).await,
+                Some(status),
+                "{method}"
+            );
+        }
+
+        let challenge =
+            self.client.get(format!("{}/secrets/lb1?api-version=7.4", self.url)).send().await.unwrap();
+        let challenge = challenge.headers()["www-authenticate"].to_str().unwrap();
+        assert!(challenge.contains(&self.url), "{challenge}");
+
+        let mut socket = self.client.get(format!("{}/v1/sys/events/subscribe/kv*?json=true", self.url));
+        for (name, value) in [
+            ("X-Vault-Token", cluster.root_token.as_str()),
+            ("Connection", "Upgrade"),
+            ("Upgrade", "websocket"),
+            ("Sec-WebSocket-Version", "13"),
+            ("Sec-WebSocket-Key", "AAAAAAAAAAAAAAAAAAAAAA=="),
+        ] {
+            socket = socket.header(name, value);
+        }
+        assert_eq!(socket.send().await.unwrap().status(), 101);
     }
 }
 
@@ -90,6 +120,8 @@ async fn goes_on_without_a_node(file: &str, run: impl Fn(&Path, &str) -> Command
         assert_eq!(write(&balancer, &cluster, number).await, Some(200));
     }
     assert_eq!(asked(&cluster), 3, "{file}: each node has its part");
+
+    balancer.check_all_apis(&cluster).await;
 
     let shell = Shell::at(&cluster, 0, &cluster.root_token);
     let refusal = shell.run(&format!("conclave leave -tls-skip-verify -address={}", balancer.url), 1);
