@@ -27,6 +27,8 @@ tests:
       - {series: 'conclave_certificate_expiry_timestamp_seconds{job="conclave", instance="n1", certificate="authority"}', values: 315000000x200}
       - {series: 'conclave_backup_age_seconds{job="conclave", instance="n1", schedule="daily"}', values: 0+30x200}
       - {series: 'conclave_backup_age_seconds{job="conclave", instance="n1", schedule="weekly"}', values: 500000x200}
+      - {series: 'conclave_backup_interval_seconds{job="conclave", instance="n1", schedule="daily"}', values: 86400x200}
+      - {series: 'conclave_backup_interval_seconds{job="conclave", instance="n1", schedule="weekly"}', values: 604800x200}
       - {series: 'conclave_clock_ahead_seconds{job="conclave", instance="n1"}', values: -0.2x200}
       - {series: 'conclave_logins_failed_total{job="conclave", instance="n1", method="userpass"}', values: 0+3x200}
       - {series: 'conclave_alerts_total{job="conclave", instance="n1", rule="refusals"}', values: 0x20 3x180}
@@ -137,6 +139,21 @@ tests:
     input_series:
       - {series: 'up{job="conclave", instance="n1"}', values: 0x20}
       - {series: 'up{job="conclave", instance="n2"}', values: 0x20}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: ConclaveDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: conclave}
+            exp_annotations:
+              summary: "conclave: no node responds"
+              description: "No node gives Prometheus its metrics: all nodes are down, the network to them is, or Prometheus' token has expired."
+              runbook: "Prometheus gets metrics from no node. If its page of targets shows `403 Forbidden`, the cluster is up and Prometheus' token has expired\nor was revoked: see [Metrics](operating/monitoring.md#metrics). Otherwise look at the machines and the network first, then at the\nservers' logs. When the nodes are up again, `conclave operator unseal` at one of them; the others follow."
+
+  - name: all pods are gone, with their series
+    interval: 30s
+    input_series:
+      - {series: 'up{job="conclave", instance="n1"}', values: 1x4 stale}
+      - {series: 'up{job="conclave", instance="n2"}', values: 1x4 stale}
     alert_rule_test:
       - eval_time: 5m
         alertname: ConclaveDown
@@ -314,6 +331,9 @@ tests:
       - {series: 'conclave_certificate_expiry_timestamp_seconds{job="conclave", instance="n1", certificate="authority"}', values: 5185200x60}
       - {series: 'conclave_backup_age_seconds{job="conclave", instance="n1", schedule="daily"}', values: 172800x60}
       - {series: 'conclave_backup_age_seconds{job="conclave", instance="n1", schedule="gone"}', values: NaN+0x60}
+      - {series: 'conclave_backup_age_seconds{job="conclave", instance="n1", schedule="hourly"}', values: 60x60}
+      - {series: 'conclave_backup_interval_seconds{job="conclave", instance="n1", schedule="daily"}', values: 86400x60}
+      - {series: 'conclave_backup_interval_seconds{job="conclave", instance="n1", schedule="hourly"}', values: 3600x60}
       - {series: 'conclave_clock_ahead_seconds{job="conclave", instance="n1"}', values: -60x60}
       - {series: 'conclave_clock_ahead_seconds{job="conclave", instance="n2"}', values: 0.1x60}
     alert_rule_test:
@@ -341,9 +361,9 @@ tests:
       - eval_time: 20m
         alertname: ConclaveNoBackup
         exp_alerts:
-          - exp_labels: {severity: warning, job: conclave}
+          - exp_labels: {severity: warning, job: conclave, schedule: daily}
             exp_annotations:
-              summary: "conclave: the last successful backup is 2d 0h 0m 0s old"
+              summary: "conclave: the last successful backup of daily is 2d 0h 0m 0s old"
               description: "No scheduled backup has succeeded since then."
               runbook: "The leader's log says why backups fail. Until they work again, make them with `conclave operator snapshot save FILE`."
       - eval_time: 20m

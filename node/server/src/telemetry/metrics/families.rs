@@ -142,6 +142,7 @@ const GAUGES: &[(&str, &str)] = &[
         super::BACKUP_AGE,
         "Age of the last successful backup, by schedule; before the first one, age of the schedule.",
     ),
+    (super::BACKUP_INTERVAL, "Time between two backups, by schedule."),
     (super::BACKUP_BYTES, "Size of the last successful backup, by schedule."),
     ("conclave_audit_devices", "Audit devices of this node."),
     ("conclave_audit_disk_free_bytes", "Free space on the disk of an audit file, by device."),

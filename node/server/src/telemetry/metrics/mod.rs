@@ -46,6 +46,7 @@ pub const HELD_WORK: &str = "conclave_held_work";
 pub const ISSUER_DEADLINE: &str = "conclave_pki_failure_timestamp_seconds";
 pub const BACKUP_SCHEDULES: &str = "conclave_backup_schedules";
 pub const BACKUP_AGE: &str = "conclave_backup_age_seconds";
+pub const BACKUP_INTERVAL: &str = "conclave_backup_interval_seconds";
 pub const BACKUP_BYTES: &str = "conclave_backup_bytes";
 pub const BACKUP_FAILURES: &str = "conclave_backup_failures_total";
 
