@@ -205,13 +205,13 @@ def imports(folder: Path) -> None:
 def rekeys() -> None:
     start = "operator rekey -init -key-shares=1 -key-threshold=1"
     submit = "operator rekey -format=json"
-    required = json.loads(warns(f"{start} -format=json", "-init -verify"))["required"]
+    required = json.loads(warns(f"{start} -format=json"))["required"]
     *first, last = CLUSTER["unseal_keys"][:required]
     for key in first:
         warns(f"{submit} {key}")
-    key = json.loads(warns(f"{submit} {last}", "earlier backups"))["keys"][0]
-    warns(f"{start} -verify")
-    key = json.loads(warns(f"{submit} {key}"))["keys"][0]
+    made = json.loads(warns(f"{submit} {last}"))
+    check(made["verification_required"], "the old keys stay until the new ones are verified")
+    key = made["keys"][0]
     warns(f"{submit} -verify {key}", "earlier backups")
 
 

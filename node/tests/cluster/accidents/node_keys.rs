@@ -283,6 +283,7 @@ async fn a_rekey_in_strict_mode_warns_of_a_stopped_node_and_dev_takes_the_new_ke
         assert!(shown.contains("started and unsealed: n3"), "{shown}");
     }
     let new_key = shown.lines().find_map(|line| line.strip_prefix("Key 1: ")).unwrap();
+    root.run(&format!("conclave operator rekey -verify {new_key}"), 0);
 
     let folder = cluster.nodes[0].data_dir.parent().unwrap().display();
     let stop = format!("conclave dev --stop {folder}");

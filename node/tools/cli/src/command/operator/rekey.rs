@@ -31,10 +31,6 @@ const VERIFY_TITLES: [(&str, &str); 5] = [
 const EARLIER_BACKUPS: &str = "The new keys do not open earlier backups. Save a backup now, and keep any old keys as long \
     as those backups: a restore into a new cluster may need them. If the old keys have leaked, first run \
     'conclave operator rotate-root'";
-const UNVERIFIED: &str = "The old keys stop working as soon as the new ones are printed, even if that output is lost. \
-    To keep them valid until the new ones are verified, use -cancel, and start again with -init -verify.";
-const ONLY_COPY: &str = "These recovery keys are already valid, and this is their only copy. Store them now: without them, \
-    nobody can change the seals or make new recovery keys";
 
 #[derive(Args)]
 pub struct Rekey {
@@ -62,8 +58,8 @@ pub struct Rekey {
     /// Delete the encrypted keys that --backup stored
     #[arg(long, conflicts_with = "init")]
     backup_delete: bool,
-    /// With --init: require verification of the new keys before they replace the old ones. With KEY: it is a
-    /// new key to verify. With --status and --cancel: act on the verification
+    /// With KEY: it is a new key to verify. The new keys replace the old ones once a quorum of them is verified.
+    /// With --status and --cancel: act on the verification. With --init --backup: require it there too
     #[arg(long)]
     verify: bool,
     /// Show the progress
@@ -122,7 +118,8 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
             secret_threshold: args.key_threshold.into(),
             pgp_keys: pgp_keys::read_all(&args.pgp_keys)?.into(),
             backup: args.backup,
-            require_verification: args.verify,
+            // Otherwise the loss of one response would lose the only keys.
+            require_verification: args.verify || !args.backup,
             stored_shares: 0,
             credential: quorum::credential(args.key),
         };
@@ -133,8 +130,7 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
             return first_keys(answer.data());
         }
         let answer = client.send(Request::put(path, body)).await?.into_body();
-        let shown = with_warnings(report(&answer, false), RekeyStatus::from_json(&answer)?.warnings);
-        return Ok(if args.verify || args.backup { shown } else { shown.with_hint(UNVERIFIED) });
+        return Ok(with_warnings(report(&answer, false), RekeyStatus::from_json(&answer)?.warnings));
     }
 
     if args.status {
@@ -210,8 +206,7 @@ fn first_keys(answer: &Value) -> Result<Report, Failure> {
     let made = NewKeyShares::from_json(answer)?;
     let mut text = key_lines(&made);
     text.push_str("\nThese recovery keys are shown only now: distribute them to different people.\n");
-    let verification = made.verification_nonce.as_deref().filter(|nonce| !nonce.is_empty());
-    if let Some(nonce) = verification {
+    if let Some(nonce) = made.verification_nonce.as_deref().filter(|nonce| !nonce.is_empty()) {
         text.push_str(&format!(
             "They are valid once a quorum of them is verified:\n\
              conclave operator rekey --target=recovery --verify --nonce={nonce}\n"
@@ -220,12 +215,7 @@ fn first_keys(answer: &Value) -> Result<Report, Failure> {
     if made.encryption.pgp_fingerprints.is_some() {
         text.push_str(pgp_keys::HOW_TO_DECRYPT);
     }
-
-    let mut shown = Report::new(text, answer);
-    if verification.is_none() && !made.encryption.backup {
-        shown.warn(ONLY_COPY);
-    }
-    Ok(shown)
+    Ok(Report::new(text, answer))
 }
 
 fn key_lines(made: &NewKeyShares) -> String {
@@ -306,14 +296,6 @@ mod tests {
                 .unwrap()
                 .contains("no longer valid")
         );
-    }
-
-    #[test]
-    fn first_keys_that_are_valid_at_once_come_with_a_warning() {
-        let mut answer = json!({"complete": true, "keys_base64": ["qg=="]});
-        assert_eq!(first_keys(&answer).unwrap().warnings(), [ONLY_COPY]);
-        answer["verification_nonce"] = "n-1".into();
-        assert!(first_keys(&answer).unwrap().warnings().is_empty());
     }
 
     #[test]
