@@ -9,7 +9,10 @@ groups:
   - name: conclave
     rules:
       - alert: ConclaveDown
-        expr: sum by (job) (up{job=~".*conclave.*"}) == 0
+        # Pods that are gone leave no series at all.
+        expr: >-
+          sum by (job) (up{job=~".*conclave.*"}) == 0
+          or (count by (job) (present_over_time(up{job=~".*conclave.*"}[1d])) unless count by (job) (up))
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -282,11 +285,11 @@ groups:
             - `authority`: [give clients the renewed CA](operating/maintenance.md#give-clients-the-renewed-ca), and then silence the alert.
 
       - alert: ConclaveNoBackup
-        expr: min by (job) (conclave_backup_age_seconds) > 36 * 3600
+        expr: max by (job, schedule) (conclave_backup_age_seconds) > 1.5 * max by (job, schedule) (conclave_backup_interval_seconds) + 600
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: the last successful backup is {{ $value | humanizeDuration }} old"
+          summary: "{{ $labels.job }}: the last successful backup of {{ $labels.schedule }} is {{ $value | humanizeDuration }} old"
           description: "No scheduled backup has succeeded since then."
           runbook: |-
             The leader's log says why backups fail. Until they work again, make them with `conclave operator snapshot save FILE`.
