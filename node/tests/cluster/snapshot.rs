@@ -20,7 +20,7 @@ async fn a_snapshot_brings_secrets_and_mounts_back_and_keeps_the_cluster() {
     let file = cluster.dir.path().join("backup.snap");
     run(&cluster, 1, &["operator", "snapshot", "save", file.to_str().unwrap()], 0);
 
-    call("PUT", "sys/policies/acl/reader", policy("deny")).await.expect(204);
+    call("PUT", "sys/policies/acl/reader", policy("update")).await.expect(204);
     call("PUT", "sys/policies/acl/later", policy("read")).await.expect(204);
     call("DELETE", "identity/entity/name/ann", Value::Null).await.expect(204);
     call("DELETE", "sys/auth/userpass", Value::Null).await.expect(204);

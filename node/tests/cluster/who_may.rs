@@ -191,7 +191,16 @@ async fn who(cluster: &Cluster, path: &str) -> BTreeMap<(String, String), Value>
 async fn replay(cluster: &Cluster, reach: &Value) {
     let [principal] = reach["principals"].as_array().unwrap().as_slice() else { panic!("{reach}") };
     let grants = principal["paths"].as_array().unwrap().iter().filter(|_| principal["disabled"] == false);
+    // A denial is also listed with a folder of KV v2 inserted. The replayed one gets that spelling by itself.
+    let depth = |path: &Value| text(path).matches('/').count();
+    let is_written = |grant: &&Value| {
+        let mut rules = grant["rules"].as_array().unwrap().iter();
+        rules.any(|rule| {
+            rule["capabilities"] == grant["capabilities"] && depth(&rule["path"]) == depth(&grant["path"])
+        })
+    };
     let rules = grants
+        .filter(|grant| grant["capabilities"] != json!(["deny"]) || is_written(grant))
         .map(|grant| format!("path {} {{ capabilities = {} }}\n", grant["path"], grant["capabilities"]));
     post(cluster, "sys/policies/acl/replay", json!({ "policy": rules.collect::<String>() + "# end" })).await;
 }

@@ -15,7 +15,7 @@ def run(line):
 with tempfile.TemporaryDirectory() as folder:
     run("kv put secret/app key=first")
     run(f"operator snapshot save {folder}/backup")
-    for restore in ("-dry-run", "-only=secret/app", "-yes"):
+    for restore, secret, expected in ("-dry-run", "app", "later"), ("-only=secret/app -to=secret/old", "old", "first"), ("-yes", "app", "first"):
         run("kv put secret/app key=later")
         run(f"operator snapshot restore {restore} {folder}/backup")
-        equal(run("kv get -field=key secret/app").strip(), "later" if restore == "-dry-run" else "first", restore)
+        equal(run(f"kv get -field=key secret/{secret}").strip(), expected, restore)

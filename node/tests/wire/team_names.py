@@ -76,7 +76,7 @@ def questions_are_answered_as_requests_are() -> None:
             equal(answers, [is_allowed] * len(answers), f"{folder} under {policy}")
 
     idle = request(NODE, "POST", "/v1/sys/policies/acl/extra", {"policy": statement("Deny", "shop/live/*")})
-    equal(idle.headers["X-Conclave-Error"], "lifted_safeguard", "a statement that denies a former name, without force")
+    equal(idle.headers["X-Conclave-Error"], "force_required", "a statement that denies a former name, without force")
 
     # Rules for the routes that are followed by a secret or a project also hold by every name.
     for route, ending in ("sys/secrets/references/secret/{}", "/app"), ("sys/projects/{}", ""):

@@ -187,7 +187,7 @@ def no_new_rule_lifts_a_denial() -> None:
     viewer = send("POST", "auth/userpass/login/till-viewer", {"password": "a long password"})["auth"]["client_token"]
     for line in "share till/dev secret/hr/staging/app", "update till -add-environments=audit", "preview create till/pr-1":
         run(f"project {line}", boss)
-    run("project update till -production=prod")
+    run("project update till -production=prod -yes")
     write("till/audit/app", KEY="findings")
     write("till/pr-1/app", KEY="draft")
     for secret in "hr/staging/app", "till/audit/app", "till/pr-1/app":

@@ -120,7 +120,8 @@ impl Acl {
         let operation = if path.ends_with('/') { Operation::List } else { Operation::Read };
         let is_chosen =
             self.most_specific(&path, operation).is_some_and(|chosen| chosen.pattern == grant.pattern);
-        self.find(&path, operation).filter(|_| is_chosen && grant.only_paths.is_none()).unwrap_or(grant)
+        let deciding = self.find(&path, operation).filter(|deciding| deciding.pattern.covers(&grant.pattern));
+        deciding.filter(|_| is_chosen && grant.only_paths.is_none()).unwrap_or(grant)
     }
 }
 
