@@ -96,7 +96,8 @@ STEPS = [
     ("GET", "/v1/auth/token/lookup-self", None, {}, "{dave_batch}"), ("POST", "/v1/auth/token/lookup", {"token": "{dave_token}"}),
     ("POST", "/v1/sys/capabilities", {"token": "{dave_token}", "path": "x"}), ("POST", f"{MAKE}/people", {"entity_alias": "dave"}),
     ("POST", f"{ID}/entity/id/{{dave}}", {"disabled": False}), ("GET", "/v1/auth/token/lookup-self", None, {}, "{dave_token}"),
-    # Aliases.
+    # Aliases. Those of a disabled entity change only by force.
+    ("POST", f"{ID}/entity/id/{{alice}}", {"disabled": False}),
     ("POST", f"{ID}/entity-alias", {}), ("POST", f"{ID}/entity-alias", {"name": "u"}), ("POST", f"{ID}/entity-alias", {"name": "u", "mount_accessor": "zz"}),
     ("POST", f"{ID}/entity-alias", {"name": "u", "mount_accessor": "{mount}", "canonical_id": "zz"}),
     ("POST", f"{ID}/entity-alias", {"name": "u", "mount_accessor": "{mount}", "canonical_id": "{carol}"}, {"u": "data.id"}),

@@ -49,7 +49,8 @@ def logins(*names, role="r"):
 
 
 STEPS = [
-    ("POST", "/v1/sys/auth/j", {"type": "jwt"}), ("POST", "/v1/sys/auth/o", {"type": "oidc"}), ("POST", "/v1/sys/auth/k", {"type": "kubernetes"}),
+    ("POST", "/v1/sys/auth/j", {"type": "jwt", "config": {"default_lease_ttl": "768h"}}),
+    ("POST", "/v1/sys/auth/o", {"type": "oidc", "config": {"default_lease_ttl": "768h"}}), ("POST", "/v1/sys/auth/k", {"type": "kubernetes"}),
     # The settings.
     ("GET", f"{J}/config"), ("POST", f"{J}/login", {"role": "r", "jwt": "x"}), ("POST", f"{J}/config", {}),
     ("POST", f"{J}/config", {"jwks_url": "{web}/keys", "jwt_validation_pubkeys": KEY}), ("POST", f"{J}/config", {"jwt_validation_pubkeys": "x"}),

@@ -41,7 +41,7 @@ STEPS = [
     ("PUT", f"{L}/revoke", {"lease_id": "auth/token/create/{l1}"}), ("GET", "/v1/auth/token/lookup-self", None, {}, "{t1}"), ("PUT", f"{L}/lookup", {"lease_id": "auth/token/create/{l1}"}),
     ("GET", "/v1/auth/token/lookup-self", None, {}, "{t2}"),
     # Of logins, and by prefix.
-    ("POST", "/v1/sys/auth/leases-up", {"type": "userpass"}), ("POST", f"{UP}/users/bob", {"password": "x"}), ("POST", f"{UP}/login/bob", {"password": "x"}, {"b1": CLIENT_TOKEN}),
+    ("POST", "/v1/sys/auth/leases-up", {"type": "userpass", "config": {"default_lease_ttl": "768h"}}), ("POST", f"{UP}/users/bob", {"password": "x"}), ("POST", f"{UP}/login/bob", {"password": "x"}, {"b1": CLIENT_TOKEN}),
     ("POST", f"{UP}/login/bob", {"password": "x"}, {"b2": CLIENT_TOKEN}), ("LIST", f"{L}/lookup/auth/leases-up"), ("LIST", f"{L}/lookup/auth/leases-up/login"),
     ("POST", f"{UP}/login/BoB", {"password": "x"}, {"b3": CLIENT_TOKEN}), ("LIST", f"{L}/lookup/auth/leases-up/login/"),
     ("POST", "/v1/auth/token/revoke-self", None, {}, "{b3}"),

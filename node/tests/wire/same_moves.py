@@ -20,7 +20,7 @@ def move(source, target):
 
 STEPS = [
     ("PUT", "/v1/sys/policies/acl/all", ALL),
-    ("POST", "/v1/sys/auth/mv-up", {"type": "userpass"}), ("POST", "/v1/sys/auth/mv-ap", {"type": "approle"}), ("POST", "/v1/sys/mounts/mv-kv", {"type": "kv"}),
+    ("POST", "/v1/sys/auth/mv-up", {"type": "userpass", "config": {"default_lease_ttl": "768h"}}), ("POST", "/v1/sys/auth/mv-ap", {"type": "approle"}), ("POST", "/v1/sys/mounts/mv-kv", {"type": "kv"}),
     ("POST", "/v1/auth/mv-up/users/ann", {"password": "x", "token_policies": "all"}),
     ("POST", "/v1/auth/mv-up/users/bea", {"password": "x", "token_type": "batch", "token_ttl": "5m"}),
     ("POST", "/v1/auth/mv-ap/role/r", {**HERE, "role_id": "moving"}),

@@ -27,7 +27,8 @@ def with_role(settings: dict[str, Any], *bodies: dict[str, Any]) -> list[Step]:
 
 
 STEPS: list[Step] = [
-    post("sys/mounts/ss", {"type": "ssh"}), *each("GET", "ss", "config/ca public_key config/issuers config/zeroaddress roles/x issuer/x"),
+    post("sys/mounts/ss", {"type": "ssh", "config": {"default_lease_ttl": "768h"}}),
+    *each("GET", "ss", "config/ca public_key config/issuers config/zeroaddress roles/x issuer/x"),
     *each("LIST", "ss", "roles issuers"), post("ss/config/ca", {"public_key": KEY}), post("ss/config/ca", {"key_type": "ed25519"}),
     post("ss/issuers/import/two", IMPORTED), post("ss/issuers/import/two", {"key_type": "ec"}), post("ss/issuer/two", {"issuer_name": "rsa"}),
     *each("GET", "ss", "config/ca public_key config/issuers issuer/rsa issuer/rsa/public_key"), ("LIST", "/v1/ss/issuers"),

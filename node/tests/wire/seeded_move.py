@@ -35,6 +35,18 @@ def records_of(history: History, holder: str, token: str) -> list[str]:
     return [*records, f"{found['path']} ({json.dumps(found['display_name'])}"]
 
 
+def follows_its_account(move: Move, holder: str, token: str) -> bool:
+    """Whether the token's user or role was deleted or changed after the login. Only Conclave lets the token follow."""
+    found = move.old.send("POST", "auth/token/lookup", {"token": token}).json().get("data", {})
+    if not found.get("path", "").startswith(("auth/userpass/", "auth/approle/")):
+        return False
+    account = move.old.send("GET", holder if "/" in holder else f"auth/userpass/users/{holder}")
+    if not account.ok:
+        equal(move.here.status("GET", "auth/token/lookup-self", token=token), 403, f"the token of the deleted {holder}")
+        return True
+    return {"default", *map(str.lower, account.json()["data"]["token_policies"])} != {"default", *found["policies"]}
+
+
 def compare_credentials(move: Move, history: History, blockers: list[str]) -> int:
     """Returns how many are kept out."""
     def compare(holder: str, what: str, there: str, here: str) -> bool:
@@ -45,7 +57,7 @@ def compare_credentials(move: Move, history: History, blockers: list[str]) -> in
             check(any(record in item for record in records for item in blockers), f"{what} is kept out, and {blockers} have none of {records}")
         return theirs != ours
 
-    kept_out = sum(compare(holder, "a token", token, token) for token, holder in history.tokens.items())
+    kept_out = sum(compare(holder, "a token", token, token) for token, holder in history.tokens.items() if not follows_its_account(move, holder, token))
     for login in history.logins:
         answers = [server.send("POST", login.path, login.body, token="") for server in (move.old, move.here)]
         kept_out += compare(login.holder, login.path, *(answer.json()["auth"]["client_token"] if answer.ok else "none" for answer in answers))
@@ -55,13 +67,14 @@ def compare_credentials(move: Move, history: History, blockers: list[str]) -> in
 def compare_renewals(move: Move, history: History) -> None:
     """Last, since the renewal of a JWT login there sets the entity's external groups back to those of that login."""
     for token, holder in history.tokens.items():
+        if follows_its_account(move, holder, token):
+            continue
         theirs, ours = (server.send("POST", "auth/token/renew-self", {}, token=token) for server in (move.old, move.here))
         # They take capitals in a user's policies for a change.
         if "policies have changed" in theirs.text:
             policies = move.old.send("GET", f"auth/userpass/users/{holder}").json().get("data", {}).get("token_policies", [])
             if any(name != name.lower() for name in policies):
                 continue
-        # For a deleted user, they answer 204 and renew nothing.
         if (theirs.status_code == 200) != (ours.status_code == 200):
             check(False, f"a renewal of {holder}: {[(one.status_code, one.ok or one.text) for one in (theirs, ours)]}")
 

@@ -54,11 +54,13 @@ pub enum Verdict {
 pub struct LoginError {
     pub message: String,
     pub verdict: Verdict,
+    /// Whether the server has refused only because it takes no more connections.
+    pub is_full: bool,
 }
 
 impl<T: Into<String>> From<T> for LoginError {
     fn from(message: T) -> Self {
-        Self { message: message.into(), verdict: Verdict::Unknown }
+        Self { message: message.into(), verdict: Verdict::Unknown, is_full: false }
     }
 }
 
@@ -74,6 +76,7 @@ pub async fn log_in_at_first_host<'a, Host: Sync, Session>(
     let deadline = Instant::now() + CONNECT_MAX;
     let mut messages = Vec::new();
     let mut verdict = Verdict::Unknown;
+    let mut is_full = false;
     for (index, host) in hosts.iter().enumerate() {
         let hosts_left = u32::try_from(hosts.len() - index).unwrap_or(u32::MAX);
         let share = deadline.saturating_duration_since(Instant::now()) / hosts_left;
@@ -94,6 +97,7 @@ pub async fn log_in_at_first_host<'a, Host: Sync, Session>(
             Err(_) => "it did not answer in time".into(),
         };
 
+        is_full |= error.is_full;
         messages.push(if hosts.len() > 1 {
             format!("host {}: {}", index + 1, error.message)
         } else {
@@ -109,5 +113,5 @@ pub async fn log_in_at_first_host<'a, Host: Sync, Session>(
     if messages.is_empty() {
         return Err("connection_url names no host".into());
     }
-    Err(LoginError { message: messages.join("; "), verdict })
+    Err(LoginError { message: messages.join("; "), verdict, is_full })
 }

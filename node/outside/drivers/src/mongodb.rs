@@ -192,6 +192,7 @@ async fn log_in(options: ClientOptions) -> Result<Client, LoginError> {
         LoginError {
             message: describe(&error),
             verdict: if is_refused { Verdict::Refused } else { Verdict::Unknown },
+            is_full: false,
         }
     };
     let client = Client::with_options(options).map_err(login_error)?;

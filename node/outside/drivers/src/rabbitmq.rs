@@ -39,7 +39,7 @@ impl RabbitMq {
         let response = session.client.send(&session.request(Method::GET, "whoami", "")?).await?;
         if !response.is_success() {
             let verdict = if response.status == 401 { Verdict::Refused } else { Verdict::Unknown };
-            return Err(LoginError { message: refusal(&response), verdict });
+            return Err(LoginError { message: refusal(&response), verdict, is_full: false });
         }
         let user: Value = serde_json::from_slice(&response.body)
             .map_err(|_| "connection_uri does not lead to RabbitMQ's management API")?;

@@ -31,6 +31,8 @@ const NOT_PERMITTED: &str = "NOPERM";
 /// The code of a refused login. The code is needed because the library has the same kind of error for "max
 /// number of clients reached".
 const WRONG_PASSWORD: &str = "WRONGPASS";
+/// This refusal has no code of its own.
+const FULL: &str = "max number of clients";
 
 pub struct Redis {
     connection: MultiplexedConnection,
@@ -154,6 +156,7 @@ async fn log_in(
     let (connection, driver) = opened.map_err(|error| LoginError {
         message: explain(&error).unwrap_or_else(|| error.to_string()),
         verdict: if error.code() == Some(WRONG_PASSWORD) { Verdict::Refused } else { Verdict::Unknown },
+        is_full: error.to_string().contains(FULL),
     })?;
     Ok((connection, Box::pin(driver)))
 }

@@ -29,6 +29,8 @@ const PORT: u16 = 3_306;
 const REFUSED: [u16; 7] = [1_045, 1_130, 1_698, 1_862, 3_118, 3_955, 4_151];
 /// Codes of logins that fail only after the password was accepted, because the user has too many connections.
 const AT_LIMIT: [u16; 2] = [1_203, 1_226];
+/// The code of a server that has too many connections.
+const FULL: u16 = 1_040;
 /// The largest row or change, in bytes.
 const PACKET_BYTES_MAX: usize = 1024 * 1024;
 /// The longest user name or host in any server version, in bytes.
@@ -211,7 +213,8 @@ fn login_error(error: &Error) -> LoginError {
         Error::Server(error) if AT_LIMIT.contains(&error.code) => Verdict::Accepted,
         _ => Verdict::Unknown,
     };
-    LoginError { message: explain(error).unwrap_or_else(|| error.to_string()), verdict }
+    let is_full = verdict == Verdict::Accepted || matches!(error, Error::Server(error) if error.code == FULL);
+    LoginError { message: explain(error).unwrap_or_else(|| error.to_string()), verdict, is_full }
 }
 
 fn has_own_tls(settings: &TlsSettings) -> bool {

@@ -225,7 +225,9 @@ impl Pool {
             Ok(_) | Err(LoginError { verdict: Verdict::Accepted, .. }) => Ok(()),
             Err(error) => {
                 // The password may have been set through a session with a server that was replaced.
-                self.idle.lock().clear();
+                if error.verdict == Verdict::Refused {
+                    self.idle.lock().clear();
+                }
                 Err(login_failure(error))
             }
         }
@@ -234,13 +236,7 @@ impl Pool {
     async fn run(&self, task: Task<'_>, deadline: Instant) -> Result<(), ChangeError> {
         let _permit =
             self.permits.acquire().await.map_err(|_| "its connections are being closed".to_owned())?;
-        let mut idle = match self.take_idle().await {
-            Some(idle) if !self.needs_new_session(task) => idle,
-            replaced => {
-                drop(replaced);
-                self.connect().await.map_err(login_failure)?
-            }
-        };
+        let mut idle = self.session_for(task).await.map_err(login_failure)?;
 
         match task {
             Task::LogIn => {}
@@ -279,15 +275,24 @@ impl Pool {
         Ok(users)
     }
 
-    fn needs_new_session(&self, task: Task<'_>) -> bool {
-        match task {
-            // Only a new login proves that the settings work.
-            Task::LogIn => true,
-            // A server that was replaced may not know it, and would confirm what its successor never learns.
-            Task::Revoke(..) | Task::SetPassword(_) => {
-                matches!(self.system.protocol, Protocol::PostgreSql | Protocol::MySql | Protocol::Redis)
+    async fn session_for(&self, task: Task<'_>) -> Result<Idle, LoginError> {
+        let may_be_replaced =
+            matches!(self.system.protocol, Protocol::PostgreSql | Protocol::MySql | Protocol::Redis);
+        match (self.take_idle().await, task) {
+            // A server that was replaced may not know it, and would confirm what its successor never learns. But users who
+            // hold all its connections must not keep themselves from being revoked.
+            (Some(idle), Task::Revoke(..) | Task::SetPassword(_)) if may_be_replaced => {
+                match self.connect().await {
+                    Err(error) if error.is_full => Ok(idle),
+                    connected => connected,
+                }
             }
-            Task::Run(_) | Task::RunHashed { .. } | Task::Call(..) => false,
+            // Only a new login proves that the settings work.
+            (Some(idle), task) if !matches!(task, Task::LogIn) => Ok(idle),
+            (replaced, _) => {
+                drop(replaced);
+                self.connect().await
+            }
         }
     }
 
@@ -325,8 +330,9 @@ impl Pool {
         let connected = open(system, login, &self.pod_dir).await;
 
         // If the system has accepted or refused a password that is only tested, it is reachable, and is not
-        // marked as down.
+        // marked as down. Nor is a full one, whose open sessions still work.
         *self.down.lock() = match &connected {
+            Err(error) if error.is_full => None,
             Err(error) if login != Login::Trial || error.verdict == Verdict::Unknown => {
                 Some(Down { message: error.message.clone(), try_again: Instant::now() + DOWN_PAUSE })
             }

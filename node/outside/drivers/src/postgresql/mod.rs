@@ -88,8 +88,11 @@ impl PostgreSql {
             connected.map_err(|error| format!("error connecting to server: {error}"))?;
         let tls = tls.to(&endpoint.name).map_err(|error| error.to_string())?;
         let connected = config.connect_raw(stream, tls).await;
-        let (client, connection) =
-            connected.map_err(|error| LoginError { message: describe(&error), verdict: verdict(&error) })?;
+        let (client, connection) = connected.map_err(|error| LoginError {
+            message: describe(&error),
+            verdict: verdict(&error),
+            is_full: error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS),
+        })?;
 
         let connection = tokio::spawn(async move {
             if let Err(error) = connection.await {

@@ -75,7 +75,8 @@ impl Comparison<'_, '_, '_> {
                 ended(here, "disabled", &format!("conclave write {by_id} disabled=true"))
                     .map(|loss| Loss { replay: Some(Replay::DisableEntity(id.to_owned())), ..loss })
             }
-            (Some(old), Some(here)) if old.not_before_ms > here.not_before_ms => {
+            // The deletion of a user is a loss of its own.
+            (Some(old), Some(here)) if old.not_before_ms > here.not_before_ms && !old.has_lost_account() => {
                 ended(here, "reset", &format!("conclave auth reset {}", quoted(id)))
             }
             (Some(old), Some(here)) if access_fields(old) != access_fields(here) => changed(here, "changed"),

@@ -11,8 +11,8 @@ use futures::lock::Mutex;
 use serde_json::{Value, json};
 
 use super::findings::{Finding, Verdict, expect};
-use super::members;
 use super::servers::{Servers, expect_both};
+use super::{accounts, members};
 use crate::json::{lenient, text, texts, unix_ms};
 use crate::policy_text;
 use crate::responses::{Identity, Policy};
@@ -109,6 +109,12 @@ pub async fn token(servers: &Servers, rights: &Rights, accessor: &str) -> Verdic
     let verdict = servers.unless_changed(&source, compared.await);
     if verdict.is_err() && is_shut_out(servers, &there.entity_id).await? {
         return Err(Finding::Note("its entity is deleted or disabled on both servers".to_owned()));
+    }
+
+    if verdict.is_err()
+        && let Some(note) = accounts::explain(servers, &there, (!target.is_null()).then_some(&here)).await?
+    {
+        return Err(Finding::Note(note.to_owned()));
     }
 
     // An accessor alone says nothing about whose token it is.

@@ -3,6 +3,7 @@
 //! The comparison uses neither the snapshot nor the journal, so a mistake in reading or translating them
 //! cannot hide itself.
 
+mod accounts;
 mod credentials;
 mod findings;
 mod identities;
