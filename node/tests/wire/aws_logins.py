@@ -213,7 +213,7 @@ def main():
         try:
             stranger.auth.token.renew_self()
             check(False, "its role is gone")
-        except hvac.exceptions.InvalidRequest:
+        except hvac.exceptions.Forbidden:
             pass
     finally:
         moto.kill()
