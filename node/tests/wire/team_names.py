@@ -13,7 +13,17 @@ from typing import Any
 from agent_runs import Run
 from basics import check, equal, eventually, free_port
 from plain_clouds import aws, azure, google
-from team_calls import FORCE, NODE, member, read, refused, run, send, write, write_unshared
+from team_calls import (
+    FORCE,
+    NODE,
+    member,
+    read,
+    refused,
+    run,
+    send,
+    write,
+    write_unshared,
+)
 from wire import NODES, conclave, request
 
 # All names of one folder, the present name last.
