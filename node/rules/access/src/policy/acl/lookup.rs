@@ -83,7 +83,8 @@ impl Acl {
     fn against_denials(&self, path: &str, operation: Operation) -> Option<&Grant> {
         let bare = path.trim_suffix('/');
         let slashed = if is_list(operation) { Some(format!("{bare}/")) } else { None };
-        let mut spellings = slashed.as_deref().into_iter().chain([bare, path]);
+        let as_sent = (bare.len() < path.len()).then_some(path);
+        let mut spellings = slashed.as_deref().into_iter().chain([bare]).chain(as_sent);
         spellings.clone().find_map(|spelling| self.denials_at(spelling).next())?;
 
         let written = self.most_specific_among(Grant::written, path, operation)?;
