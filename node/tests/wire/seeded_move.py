@@ -51,6 +51,13 @@ def compare_credentials(move: Move, history: History, blockers: list[str]) -> in
     """Returns how many are kept out."""
     def compare(holder: str, what: str, there: str, here: str) -> bool:
         theirs, ours = rights(move.old, history, there), rights(move.here, history, here)
+        if ours and ours != theirs and all(theirs.get(path) == value for path, value in ours.items()):
+            # Here a deny needs no `data/`, and holds against a rule that crosses it. The import must have said so.
+            for path in theirs.keys() - ours.keys():
+                found = move.here.write("sys/capabilities", {"path": path, "token": here})["capabilities"]
+                equal(found, ["deny"], f"the rights of {holder} at {path}")
+                check(move.here.read("sys/access/differences")["lost_access"], f"no report says that {holder} loses {path}")
+            return False
         if theirs != ours:
             check(not ours and holder != "ann", f"{what} of {holder}: {theirs} there, {ours} here; {blockers}")
             records = records_of(history, holder, there)
