@@ -75,9 +75,8 @@ impl HttpSink {
     /// Sends `lines` in order. If it has dropped any, returns the status of a refusal.
     fn deliver(&mut self, lines: &[&[u8]]) -> io::Result<Option<u16>> {
         let Some(last) = lines.last() else { return Ok(None) };
-        let body = lines.concat();
-        if lines.len() == 1 || body.len() <= BODY_BYTES {
-            let Some(status) = self.post(body)? else {
+        if lines.len() == 1 || lines.iter().map(|line| line.len()).sum::<usize>() <= BODY_BYTES {
+            let Some(status) = self.post(lines.concat())? else {
                 self.accepted = last.to_vec();
                 return Ok(None);
             };

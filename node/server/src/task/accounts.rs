@@ -26,9 +26,10 @@ pub async fn run(job: Job, cluster: Arc<Cluster>) {
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
         pace.wait().await;
-        let Some(unsealed) = unsealed_leader(&cluster).filter(|_| cluster.has_newest_format()) else {
+        if !cluster.has_newest_format() {
             continue;
-        };
+        }
+        let Some(unsealed) = unsealed_leader(&cluster) else { continue };
         let planned = run_blocking(|| cluster.plan(&unsealed, plan));
         let count = planned.as_ref().ok().and_then(|planned| Some(planned.as_ref()?.1));
         if commit(&cluster, planned.map(|planned| Some(planned?.0)), &job).await == Ok(true) {

@@ -303,10 +303,11 @@ impl Pool {
     }
 
     fn is_usable(&self, idle: &Idle) -> bool {
-        let lifetime = Some(Duration::from_secs(self.system.lifetime_s)).filter(|given| !given.is_zero());
-        idle.opened.elapsed() < lifetime.unwrap_or(LIFETIME_DEFAULT)
-            && idle.used.elapsed() < IDLE_MAX
-            && idle.session.is_open()
+        let lifetime = match self.system.lifetime_s {
+            0 => LIFETIME_DEFAULT,
+            seconds => Duration::from_secs(seconds),
+        };
+        idle.opened.elapsed() < lifetime && idle.used.elapsed() < IDLE_MAX && idle.session.is_open()
     }
 
     async fn connect(&self) -> Result<Idle, LoginError> {

@@ -86,7 +86,8 @@ pub fn merge(ctx: &mut Context<'_>, payload: Payload<'_, MergeRequest>) -> Resul
 fn loss_warning(source: &Entity, target: &Entity) -> Option<String> {
     let lost = source.policies.iter().filter(|name| *name != HELD_BACK && !target.policies.contains(name));
     let lost = Vec::from_iter(lost.map(String::as_str)).join(", ");
-    let (from, to) = (&source.id, &target.id);
+    let from = &source.id;
+    let to = &target.id;
     (!lost.is_empty()).then(|| {
         format!(
             "These policies of entity {from} no longer apply to it: {lost}. To keep them, add them to the policies of \

@@ -49,7 +49,7 @@ pub fn follow(
         Vec::from_iter(txn.writes.iter().filter(|write| Kind::UserpassUser.matches(&write.key)).cloned());
     for write in writes {
         let present = ctx.view.get(&write.key)?.map(|record| record.sealed);
-        // A user who is only changed has a record before and after.
+        // Only creations and deletions count. A change has a record both before and after, and is skipped.
         let Some(sealed) = present.as_ref().xor(write.value.as_ref()) else { continue };
         let path = ctx.barrier.open(&write.key, sealed)?.path;
         let (uuid, user) = path.split_once('/').ok_or_else(stored::unknown)?;
@@ -111,9 +111,11 @@ fn detach(
 fn attach(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, user: &str) -> Result<(), Error> {
     let mut candidates = Vec::new();
     entity::each(ctx, |one| {
-        let detached = one.detached.iter().find(|alias| is_alias_of(alias, mount, user));
-        let is_free = one.alias_at(mount.accessor()).is_none();
-        candidates.extend(detached.filter(|_| is_free).map(|alias| (alias.created_ms, one.id.clone())));
+        if one.alias_at(mount.accessor()).is_none()
+            && let Some(alias) = one.detached.iter().find(|alias| is_alias_of(alias, mount, user))
+        {
+            candidates.push((alias.created_ms, one.id.clone()));
+        }
         Ok(())
     })?;
 
@@ -135,11 +137,14 @@ fn attach(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, user: &str) -> Re
 fn harm_of_namesake(ctx: &Context<'_>, mount: &Mount, user: &str) -> Result<Option<Harm>, Error> {
     let Some(owner) = store::entity_by_alias(ctx, mount.accessor(), user)? else { return Ok(None) };
     let Entity { id, policies, group_ids, aliases, .. } = &owner.value;
-    let has_rights = !policies.is_empty() || !group_ids.is_empty();
+    if policies.is_empty() && group_ids.is_empty() {
+        return Ok(None);
+    }
+
     let left = aliases
         .iter()
         .find(|alias| is_alias_of(alias, mount, user) && alias.updated_ms + PREPARED_MS < ctx.now_ms);
-    Ok(left.filter(|_| has_rights).map(|alias| {
+    Ok(left.map(|alias| {
         let text = format!(
             "The new user gets the roles and policies of the entity {id}, which has an alias of that name. If that was \
              somebody else, first run: conclave delete identity/entity-alias/id/{}",

@@ -151,7 +151,7 @@ pub(crate) fn denying(ctx: &Context<'_>) -> Result<BTreeMap<String, (Policy, u64
 pub fn any_denies(ctx: &Context<'_>) -> Result<bool, Error> {
     let texts = texts(ctx.view, ctx.barrier, ctx.now_ms)?;
     let candidates = texts.values().filter(|text| text.contains("deny") || text.contains("Deny"));
-    Ok(candidates.filter_map(|text| Policy::parse(text).ok()).any(|policy| policy.only_denials().is_some()))
+    Ok(candidates.filter_map(|text| Policy::parse(text).ok()).any(|policy| policy.has_denials()))
 }
 
 /// Returns the texts of all policies that can be written, by name.

@@ -54,7 +54,7 @@ pub fn by_mounts(ctx: &Context<'_>, review: Review<'_>, txn: &Txn) -> Result<Vec
         };
 
         let gets_versions = new.is_versioned() && !old.is_versioned();
-        // A folder that gets a former name back does not release it.
+        // A former name also leaves the table when the folder is renamed back to it, which is no release.
         let releases_name = old.record.moved_folders.keys().any(|former| {
             new.moved_to(former).is_none()
                 && !new.record.moved_folders.values().any(|present| present == former)

@@ -94,7 +94,9 @@ impl TokenCaches {
         if account.is_none() {
             account = account::load(view, barrier, key, origin)?;
             // The account is read from two records, and cached by the revision of one.
-            if let Some(loaded) = account.as_ref().filter(|_| view.is_consistent()) {
+            if let Some(loaded) = &account
+                && view.is_consistent()
+            {
                 self.accounts.insert(key.clone(), Arc::clone(loaded));
             }
         }

@@ -75,7 +75,7 @@ impl Comparison<'_, '_, '_> {
                 ended(here, "disabled", &format!("conclave write {by_id} disabled=true"))
                     .map(|loss| Loss { replay: Some(Replay::DisableEntity(id.to_owned())), ..loss })
             }
-            // The deletion of a user is a loss of its own.
+            // Deleting a user also sets this time. That is reported as the user's deletion, and not as a reset.
             (Some(old), Some(here)) if old.not_before_ms > here.not_before_ms && !old.has_lost_account() => {
                 ended(here, "reset", &format!("conclave auth reset {}", quoted(id)))
             }

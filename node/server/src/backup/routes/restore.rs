@@ -125,9 +125,11 @@ pub async fn restore(
     }
 
     // The prediction takes about as long as the restore, so it is made only where a deny could be lost.
-    let is_guarded = !(is_forced || call.headers.is_forced || mode.is_exact) && job.has_denials();
+    // A policy that cannot be read counts as none, because the damage may be the reason for the restore.
+    let accepts_harms = is_forced || call.headers.is_forced || mode.is_exact;
+    let has_denials = || cluster.plan(&unsealed, |ctx| store::any_denies(ctx)).unwrap_or(false);
     let mut predicted = None;
-    if is_own && (mode.is_dry_run || is_guarded) {
+    if is_own && (mode.is_dry_run || (!accepts_harms && has_denials())) {
         let predict = || job.predict_backup(&file, data_dir);
         predicted = Some(
             long_read::run(&cluster.queues, Resource::LongReads, queue_caller(cluster, call), predict)
@@ -366,12 +368,6 @@ impl Job {
             .plan_on(restored, now_ms, &unsealed.barrier, new)?
             .with_probes(|ctx, path, mounts, caller| plan::probes_for_path(&TABLE, ctx, path, mounts, caller))
             .with_restored_names(conclave_teams::project::moved::plan_restored_names))
-    }
-
-    /// Whether any policy denies something. Damage counts as none, because it may be the reason for the restore.
-    fn has_denials(&self) -> bool {
-        let Ok(unsealed) = newest_keys(&self.cluster) else { return false };
-        self.cluster.plan(&unsealed, |ctx| store::any_denies(ctx)).unwrap_or(false)
     }
 
     /// Runs the merge without committing it. Blocks the thread.

@@ -404,8 +404,12 @@ fn timed_policies(
     resolved: Option<&ResolvedEntity>,
     load: impl Fn(&str) -> Result<Option<Arc<CompiledPolicy>>, Error>,
 ) -> Result<Vec<TimedPolicy>, Error> {
+    if limits.has_ceiling() {
+        return Ok(Vec::new());
+    }
+
     let mut timed = Vec::new();
-    for access in resolved.iter().filter(|_| !limits.has_ceiling()).flat_map(|resolved| &resolved.timed) {
+    for access in resolved.iter().flat_map(|resolved| &resolved.timed) {
         let access = access.adjust_for_clock_jump(view, barrier)?;
         timed.extend(load(&access.policy)?.map(|policy| (policy, access.ends_ms)));
     }
