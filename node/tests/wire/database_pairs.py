@@ -3,8 +3,6 @@
 import contextlib
 import os
 import shutil
-import socket
-import threading
 from collections.abc import Callable
 from typing import Any
 from urllib.parse import quote
@@ -13,38 +11,13 @@ import pymongo
 from basics import TIMEOUT_S, equal, eventually
 from database_servers import START_S, MySql, ReplicaSet
 from databases import ROOT, MariaDb, PostgreSql, Redis
+from forwarder import Forwarder
 
 Login = tuple[str, str]
 # The cluster's user, who has the rights that the guide asks for.
 ADMIN = ("admin", "managed")
 # The user of a static role.
 SHOP = ("shop", "first")
-
-
-def copy_stream(source: socket.socket, sink: socket.socket) -> None:
-    with contextlib.suppress(OSError):
-        while data := source.recv(65536):
-            sink.sendall(data)
-        sink.shutdown(socket.SHUT_WR)
-
-
-class Address:
-    """Forwards each new connection to the port `target`. Open connections stay where they are, as they do when a DNS name changes."""
-
-    def __init__(self, target: int) -> None:
-        self.target = target
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.port = self.listener.getsockname()[1]
-        threading.Thread(target=self.accept, daemon=True).start()
-
-    def accept(self) -> None:
-        while True:
-            threading.Thread(target=self.serve, args=(self.listener.accept()[0],), daemon=True).start()
-
-    def serve(self, client: socket.socket) -> None:
-        with contextlib.suppress(OSError), client, socket.create_connection(("127.0.0.1", self.target)) as server:
-            threading.Thread(target=copy_stream, args=(client, server), daemon=True).start()
-            copy_stream(server, client)
 
 
 class Pair:
@@ -56,7 +29,7 @@ class Pair:
     def __init__(self, primary: Any, replica: Any) -> None:
         self.primary = primary
         self.replica = replica
-        self.address = Address(primary.port)
+        self.address = Forwarder(primary.port)
 
     def settings(self) -> dict[str, Any]:
         """Returns the settings with which the engine connects to the address."""

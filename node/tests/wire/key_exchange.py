@@ -1,15 +1,14 @@
 """The key exchange of each kind of TLS connection, as somebody on the network sees it. `bao` has Go's implementation."""
 
 import atexit
-import contextlib
 import json
 import os
 import socket
 import subprocess
 import tempfile
-import threading
 from pathlib import Path
 
+from forwarder import Forwarder
 from wire import (
     BAO,
     NODES,
@@ -29,38 +28,22 @@ TEMPORARY = tempfile.TemporaryDirectory(prefix="conclave-key-exchange-")
 FOLDER = Path(TEMPORARY.name)
 
 
-class Relay:
-    """Passes connections on to a local port, and notes the group that each ServerHello has chosen."""
+class Relay(Forwarder):
+    """Notes the group that each ServerHello has chosen."""
 
     def __init__(self, port: int) -> None:
-        self.target = port
         self.groups: set[int | None] = set()
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
+        super().__init__(port)
+        self.address = f"127.0.0.1:{self.port}"
         self.url = f"https://{self.address}"
-        threading.Thread(target=self.accept, daemon=True).start()
 
-    def accept(self) -> None:
-        while True:
-            threading.Thread(target=self.serve, args=(self.listener.accept()[0],), daemon=True).start()
-
-    def serve(self, client: socket.socket) -> None:
-        with contextlib.suppress(OSError), client, socket.create_connection(("127.0.0.1", self.target)) as server:
-            threading.Thread(target=copy, args=(client, server), daemon=True).start()
-            head = server.recv(5, socket.MSG_WAITALL)
-            hello = server.recv(int.from_bytes(head[3:], "big"), socket.MSG_WAITALL)
-            if hello:
-                self.groups.add(group_of(hello))
-            client.sendall(head + hello)
-            copy(server, client)
-
-
-def copy(source: socket.socket, sink: socket.socket) -> None:
-    with contextlib.suppress(OSError):
-        sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        while data := source.recv(65536):
-            sink.sendall(data)
-        sink.shutdown(socket.SHUT_WR)
+    def pass_answers(self, server: socket.socket, client: socket.socket) -> None:
+        head = server.recv(5, socket.MSG_WAITALL)
+        hello = server.recv(int.from_bytes(head[3:], "big"), socket.MSG_WAITALL)
+        if hello:
+            self.groups.add(group_of(hello))
+        client.sendall(head + hello)
+        super().pass_answers(server, client)
 
 
 def group_of(hello: bytes) -> int | None:
