@@ -35,7 +35,7 @@ from access_model_reads import Credential, Reader, flat_name
 from basics import TIMEOUT_S, check, equal
 from import_reports import has_finished
 from old_server import OldServer
-from plain_clouds import ADDRESS, ROOT_KEY, aws
+from plain_clouds import ACCESS_KEY, ADDRESS, aws
 from signer import public_key, sign
 from wire import CA_CERT, NODES, TOKEN, environment
 
@@ -73,7 +73,7 @@ def deny_rule(path: str, form: str) -> str:
 class Cluster:
     def __init__(self) -> None:
         self.pool = urllib3.PoolManager(ca_certs=CA_CERT, timeout=TIMEOUT_S, retries=False)
-        self.credentials = {ROOT: Credential(TOKEN, ROOT_KEY)}
+        self.credentials = {ROOT: Credential(TOKEN, ACCESS_KEY)}
         self.logins: dict[str, tuple[str, dict[str, str]]] = {}
         self.entities: dict[str, str] = {}
         self.accessors: dict[str, str] = {}

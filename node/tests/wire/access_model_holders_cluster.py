@@ -23,7 +23,7 @@ from access_model_reads import Credential
 from basics import TIMEOUT_S, check
 from import_reports import import_report
 from old_server import Api, OldServer
-from plain_clouds import ADDRESS, ROOT_KEY, aws
+from plain_clouds import ACCESS_KEY, ADDRESS, aws
 from team_people import PASSWORD, invite, join
 from wire import CA_CERT, TOKEN
 
@@ -68,7 +68,7 @@ class Cluster:
         self.session.trust_env = False
         self.api.request = self.session.request
         self.old = OldServer("openbao")
-        self.credentials = {ROOT: Credential(TOKEN, ROOT_KEY)}
+        self.credentials = {ROOT: Credential(TOKEN, ACCESS_KEY)}
         self.wrappers: dict[str, str] = {}
         # What each account logs in with, and the ID of its entity.
         self.proofs: dict[str, dict[str, str]] = {}

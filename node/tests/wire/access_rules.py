@@ -9,26 +9,26 @@ import tempfile
 import time
 from pathlib import Path
 
+from administrator import MOUNT, NAME, PASSWORD
 from basics import check, equal
 from team_calls import FORCE, NODE, read, refused, run, send
-from team_people import PASSWORD, invite, join
-from wire import NODES, environment, request
+from wire import NODES, ROOT_TOKEN, TOKEN, environment, request
 
 HOUR = 3_600
 
 
-def ask(method, path, body=None, token=None, headers=None):
-    return request(NODE, method, f"/v1/{path}", body, token=token or ADA, headers=headers)
+def ask(method, path, body=None, token=TOKEN, headers=None):
+    return request(NODE, method, f"/v1/{path}", body, token=token, headers=headers)
 
 
 def policy(name, rules):
     text = "\n".join(f'path "{path}" {{ capabilities = ["{capability}"] }}' for path, capability in rules.items())
-    send("POST", f"sys/policies/acl/{name}", {"policy": text}, ADA)
+    send("POST", f"sys/policies/acl/{name}", {"policy": text})
 
 
 def user(name, policies="", **settings):
     """Returns the answer to a login."""
-    send("POST", f"auth/userpass/users/{name}", {"password": PASSWORD, "token_policies": policies, **settings}, ADA)
+    send("POST", f"auth/userpass/users/{name}", {"password": PASSWORD, "token_policies": policies, **settings})
     return send("POST", f"auth/userpass/login/{name}", {"password": PASSWORD}, "")["auth"]
 
 
@@ -40,37 +40,37 @@ def a_scan_shows_nothing_below_a_denied_folder():
 def a_restore_lifts_no_deny_without_force():
     kim = user("kim", "readers")["client_token"]
     with tempfile.TemporaryDirectory() as folder:
-        run(f"operator snapshot save {folder}/backup", ADA)
-        send("POST", "auth/userpass/users/kim", {"token_policies": "readers,no-prod"}, ADA)
-        check("needs -force" in str(run(f"operator snapshot restore -dry-run {folder}/backup", ADA)), "the dry run names the harm")
-        refused(f"operator snapshot restore -yes {folder}/backup", 'A deny stops applying to the user "kim"', ADA)
+        run(f"operator snapshot save {folder}/backup")
+        send("POST", "auth/userpass/users/kim", {"token_policies": "readers,no-prod"})
+        check("needs -force" in str(run(f"operator snapshot restore -dry-run {folder}/backup")), "the dry run names the harm")
+        refused(f"operator snapshot restore -yes {folder}/backup", 'A deny stops applying to the user "kim"')
         equal(read("shop/prod/app", kim), 403, "after the refusal")
-        run(f"operator snapshot restore -force {folder}/backup", ADA)
+        run(f"operator snapshot restore -force {folder}/backup")
     equal(read("shop/prod/app", kim), {"key": "prod"}, "after the forced restore")
 
 
 def a_deleted_user_is_told_from_a_namesake():
     user("ned", "readers")
-    run("project member add -role=developer shop ned", ADA)
-    run("team create ops ned", ADA)
-    run("delete auth/userpass/users/ned", ADA)
-    check("secret/shop/prod/app" in str(run("identity offboard -dry-run ned", ADA)), "the offboarding says what ned could read")
+    run("project member add -role=developer shop ned")
+    run("team create ops ned")
+    run("delete auth/userpass/users/ned")
+    check("secret/shop/prod/app" in str(run("identity offboard -dry-run ned")), "the offboarding says what ned could read")
 
     equal(read("shop/dev/app", user("ned")["client_token"]), 403, "what a namesake reads")
-    members = send("GET", "sys/teams", None, ADA)["data"]["key_info"]["ops"]["members"]
+    members = send("GET", "sys/teams")["data"]["key_info"]["ops"]["members"]
     equal([(one["name"], one["disabled"]) for one in members], [("ned", True)], "the team")
-    run("team remove ops ned", ADA)
-    run("project member remove shop ned", ADA)
+    run("team remove ops ned")
+    run("project member remove shop ned")
 
 
 def tokens_say_how_long_they_last():
     equal(user("tim")["lease_duration"], 12 * HOUR, "a login")
-    equal(send("POST", "auth/token/create", {"policies": ["readers"]}, ADA)["auth"]["lease_duration"], 12 * HOUR, "its child")
-    refused("token create -policy=readers -ttl=24h", "-orphan", ADA)
+    equal(send("POST", "auth/token/create", {"policies": ["readers"]})["auth"]["lease_duration"], 12 * HOUR, "its child")
+    refused("token create -policy=readers -ttl=24h", "-orphan")
 
-    send("POST", "auth/token/roles/ci", {"allowed_policies": "readers", "orphan": True}, ADA)
-    job = send("POST", "auth/token/create/ci", {}, ADA)["auth"]["client_token"]
-    send("DELETE", "auth/token/roles/ci", None, ADA, FORCE)
+    send("POST", "auth/token/roles/ci", {"allowed_policies": "readers", "orphan": True})
+    job = send("POST", "auth/token/create/ci", {})["auth"]["client_token"]
+    send("DELETE", "auth/token/roles/ci", headers=FORCE)
     check(b"not renewing" in ask("POST", "auth/token/renew-self", {}, job).body, "a token of a deleted role is not renewed")
 
 
@@ -91,15 +91,15 @@ def commands_renew_the_stored_token():
 
 
 def an_access_key_is_no_administrator():
-    run("access-key create -policy=administrator", ADA)
-    equal(ask("DELETE", "auth/userpass/users/ada").headers["X-Conclave-Error"], "last_administrator", "deleting the last administrator")
+    run("access-key create -policy=administrator")
+    equal(ask("DELETE", f"auth/{MOUNT}/users/{NAME}").headers["X-Conclave-Error"], "last_administrator", "deleting the last administrator")
 
 
-ADA = join(invite("ada", administrator=True))
-send("POST", "auth/token/revoke-self")
-run("project create shop", ADA)
+send("POST", "auth/token/revoke-self", None, ROOT_TOKEN)
+run("auth enable userpass")
+run("project create shop")
 for name in ("dev", "prod"):
-    send("POST", f"secret/data/shop/{name}/app", {"data": {"key": name}}, ADA)
+    send("POST", f"secret/data/shop/{name}/app", {"data": {"key": name}})
 policy("readers", {"secret/data/shop/*": "read"})
 policy("no-prod", {"secret/+/prod/*": "deny"})
 

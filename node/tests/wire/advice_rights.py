@@ -18,13 +18,13 @@ from wire import CA_CERT, NODES, TOKEN, check, environment, equal
 ADDRESS = NODES[0]["api_addr"]
 FOLDER = tempfile.TemporaryDirectory(prefix="conclave-wire-")
 # By the names of people and services.
-TOKENS = {"root": TOKEN}
+TOKENS = {"admin": TOKEN}
 # The secrets at which rights are compared, below `secret/`.
 SECRETS: list[str] = []
 ADMINISTRATION = ["sys/policies/acl/any", "identity/entity/name/any", "auth/token/create", "sys/teams/any", "secret/data/any"]
 
 
-def run(line: str, who: str = "root", code: int = 0) -> str:
+def run(line: str, who: str = "admin", code: int = 0) -> str:
     """Returns all that the command has printed."""
     done = subprocess.run([os.environ["CONCLAVE"], *shlex.split(line)], env=environment(NODES[0], TOKENS[who]), cwd=FOLDER.name,
                           stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60, check=False)
@@ -40,7 +40,7 @@ def suggested(message: str, start: str) -> str:
     return lines[0]
 
 
-def follow(message: str, start: str, who: str = "root", code: int = 0, **placeholders: str) -> str:
+def follow(message: str, start: str, who: str = "admin", code: int = 0, **placeholders: str) -> str:
     """Runs a suggested command, with nothing changed but its placeholders. `-yes` stands for a person's answer to its question."""
     line = re.sub(r"\b[A-Z_]+\b", lambda word: placeholders.get(word[0], word[0]), suggested(message, start))
     asks = line.startswith(("access approve", "operator snapshot undo"))
@@ -64,7 +64,7 @@ def access(address: str = ADDRESS) -> set[str]:
     paths = ADMINISTRATION + [f"sys/projects/{project}{below}" for project in projects for below in ("", "/members/any")]
     paths += [f"secret/{endpoint}/{secret}" for secret in SECRETS for endpoint in ("data", "metadata", "destroy")]
     found = set()
-    for who in TOKENS.keys() - {"root"}:
+    for who in TOKENS.keys() - {"admin"}:
         for path, capabilities in ask("sys/capabilities", TOKEN, {"token": TOKENS[who], "paths": paths}).items():
             found |= {f"{who} {capability} {path}" for capability in capabilities if capability != "deny"}
             if "read" in capabilities and path.startswith("secret/data/"):

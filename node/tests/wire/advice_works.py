@@ -75,7 +75,7 @@ def findings(code: str) -> list[Any]:
 def follow_doctor(code: str, **placeholders: str) -> str:
     commands = [command for finding in findings(code) for command in finding["commands"]]
     check(commands, f"doctor has no command for {code}")
-    outputs = [follow(command, "", "root", 0, **placeholders) for command in commands]
+    outputs = [follow(command, "", "admin", 0, **placeholders) for command in commands]
     equal(findings(code), [], f"the findings after {commands}")
     return outputs[-1]
 
@@ -152,7 +152,7 @@ def names_previews_and_credentials_are_freed() -> None:
         warning = run("project preview create blog/pr-1")
         run("set -project=blog -env=dev PORT=1")
         follow(warning, "project preview extend")
-        equal(values("root", "blog/pr-1"), {"PORT": "1"}, "what the preview inherits")
+        equal(values("admin", "blog/pr-1"), {"PORT": "1"}, "what the preview inherits")
         follow(run("project rename blog/dev pr-1", code=2), "project preview remove")
         run("project rename blog/dev pr-1")
         follow(run("project update -add-environments=dev blog", code=2), "project release-name")
@@ -224,9 +224,9 @@ def deletions_are_undone() -> None:
         ("dee", "kv delete -recursive secret/shop/dev", "kv undelete"),
         ("max", f"kv metadata delete -force {PROD}", "trash restore"),
         ("max", "kv metadata delete -force -recursive secret/shop/prod/", "trash restore"),
-        ("root", "policy delete project.shop.developer", "trash restore"),
-        ("root", "delete identity/group/name/project.shop.developer", "trash restore"),
-        ("root", "secrets disable -force secret", "trash restore"),
+        ("admin", "policy delete project.shop.developer", "trash restore"),
+        ("admin", "delete identity/group/name/project.shop.developer", "trash restore"),
+        ("admin", "secrets disable -force secret", "trash restore"),
     ):
         with access_changes():
             follow(run(accident, who), start, who, N="1")

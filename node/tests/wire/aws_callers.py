@@ -14,10 +14,10 @@ from unittest import mock
 
 import signer
 from aws_clients import (
+    ACCESS_KEY,
     FOLLOWERS,
     LEADER,
     REGION,
-    ROOT_KEY,
     Key,
     api,
     aws_cli,
@@ -37,7 +37,7 @@ READ = '{"SecretId": "shop/db"}'
 Headers = dict[str, str]
 
 
-def sign(action: str, body: str, key: Key = ROOT_KEY, service: str = "secretsmanager", minutes: int = 0, without: str = "") -> Headers:
+def sign(action: str, body: str, key: Key = ACCESS_KEY, service: str = "secretsmanager", minutes: int = 0, without: str = "") -> Headers:
     """The headers that botocore would send to the first follower, by a clock that is so many minutes ahead."""
     sent = AWSRequest("POST", f"{FOLLOWERS[0]}/", data=body.encode(), headers={
         "Host": FOLLOWERS[0].split("//")[1], "Content-Type": "application/x-amz-json-1.1", "X-Amz-Target": f"secretsmanager.{action}"})
@@ -73,7 +73,7 @@ def bad_signatures() -> None:
     for expected, headers, body in [
         ("OK", good, READ),
         ("OK", get(minutes=4), READ),
-        ("InvalidSignatureException: The request signature", get(key=(ROOT_KEY[0], "wrong")), READ),
+        ("InvalidSignatureException: The request signature", get(key=(ACCESS_KEY[0], "wrong")), READ),
         ("InvalidSignatureException: The request signature", good, READ.replace("db", "bank")),
         ("InvalidSignatureException: The request signature", good | {"X-Amz-Target": "secretsmanager.DeleteSecret"}, READ),
         ("InvalidSignatureException: The request signature", good | {"Host": "other.example"}, READ),
@@ -87,8 +87,8 @@ def bad_signatures() -> None:
         ("IncompleteSignatureException: 'x-amz-security-token' must", good | {"X-Amz-Security-Token": "AAAA"}, READ),
         ("IncompleteSignatureException: The only supported", good | {"Authorization": "Bearer s.token"}, READ),
         ("MissingAuthenticationTokenException", {"X-Amz-Target": good["X-Amz-Target"]}, READ),
-        ("UnrecognizedClientException", get(key=("AKIAUNKNOWN", ROOT_KEY[1])), READ),
-        ("UnrecognizedClientException", get(key=(*ROOT_KEY, "AAAA")), READ),
+        ("UnrecognizedClientException", get(key=("AKIAUNKNOWN", ACCESS_KEY[1])), READ),
+        ("UnrecognizedClientException", get(key=(*ACCESS_KEY, "AAAA")), READ),
         ("UnknownOperationException", sign("NoSuchAction", READ), READ),
         ("UnknownOperationException", good | {"X-Amz-Target": "TrentService.Decrypt"}, READ),
         ("SerializationException", sign("GetSecretValue", "{canary"), "{canary"),
@@ -248,7 +248,7 @@ def web_identity(folder: Path) -> None:
     ]:
         refused(code, assume, **asked | changed)
     refused("InvalidAction", client(service="sts").get_session_token)
-    refused("SignatureDoesNotMatch", client((ROOT_KEY[0], "wrong"), "sts").get_caller_identity, status=403)
+    refused("SignatureDoesNotMatch", client((ACCESS_KEY[0], "wrong"), "sts").get_caller_identity, status=403)
     time.sleep(max(0.0, brief_ends + 1 - time.time()))
     refused("ExpiredTokenException", client(brief).get_secret_value, SecretId="shop/db")
     api("DELETE", "sys/auth/pods")

@@ -11,7 +11,7 @@ import boto3
 from basics import check, equal
 from botocore.config import Config
 from botocore.exceptions import ClientError
-from wire import CA_CERT, CLUSTER, NODES, request
+from wire import CA_CERT, CLUSTER, NODES, access_key, request
 
 Key = tuple[str, ...]
 
@@ -20,7 +20,7 @@ for _name in [name for name in os.environ if name.startswith("AWS_")]:
 os.environ.update(AWS_EC2_METADATA_DISABLED="true", AWS_CONFIG_FILE=os.devnull, AWS_SHARED_CREDENTIALS_FILE=os.devnull,
                   AWS_ENDPOINT_URL=NODES[0]["api_addr"])
 
-ROOT_KEY: Key = (CLUSTER["aws_access_key_id"], CLUSTER["aws_secret_access_key"])
+ACCESS_KEY: Key = access_key()
 REGION: str = CLUSTER["aws_region"]
 LEADER: str = request(NODES[0]["api_addr"], "GET", "/v1/sys/leader").json["leader_address"]
 FOLLOWERS: list[str] = [node["api_addr"] for node in NODES if node["api_addr"] != LEADER]
@@ -38,7 +38,7 @@ def new_key(**fields: object) -> Key:
     return made["access_key_id"], made["secret_access_key"]
 
 
-def client(key: Key = ROOT_KEY, service: str = "secretsmanager", url: str = FOLLOWERS[0], region: str = REGION, attempts: int = 2) -> Any:
+def client(key: Key = ACCESS_KEY, service: str = "secretsmanager", url: str = FOLLOWERS[0], region: str = REGION, attempts: int = 2) -> Any:
     """A client of boto3. The second attempt is for a change that repeats another within one second, and so has its signature."""
     return boto3.client(service, endpoint_url=url, region_name=region, verify=CA_CERT, aws_access_key_id=key[0],
                         aws_secret_access_key=key[1], aws_session_token=key[2] if len(key) > 2 else None,
@@ -56,7 +56,7 @@ def refused(code: str, call: Callable[..., object], words: str = "", status: int
         check(False, f"{call.__name__} {arguments} was not refused with {code}")
 
 
-def variables(url: str = FOLLOWERS[0], key: Key = ROOT_KEY) -> dict[str, str]:
+def variables(url: str = FOLLOWERS[0], key: Key = ACCESS_KEY) -> dict[str, str]:
     """The environment of a program that uses an SDK."""
     keys = dict(zip(("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), key, strict=False))
     return {**os.environ, **keys, "AWS_ENDPOINT_URL": url, "AWS_REGION": REGION, "AWS_DEFAULT_REGION": REGION,

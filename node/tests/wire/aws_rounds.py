@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import amazon
-from aws_clients import FOLLOWERS, ROOT_KEY, Key, api, aws_cli, client, variables
+from aws_clients import ACCESS_KEY, FOLLOWERS, Key, api, aws_cli, client, variables
 from aws_secretsmanager_caching import SecretCache, SecretCacheConfig
 from basics import check, equal
 from botocore.exceptions import ClientError
@@ -154,7 +154,7 @@ def all_rounds(url: str, key: Key) -> Seen:
 
 
 def main() -> None:
-    ours = all_rounds(FOLLOWERS[0], ROOT_KEY)
+    ours = all_rounds(FOLLOWERS[0], ACCESS_KEY)
     moto, url = amazon.start_moto()
     try:
         theirs = all_rounds(url, amazon.first_user(url, "rounds"))

@@ -1,14 +1,7 @@
 """Runs `bao secrets`, `bao status`, `bao operator` and `bao token` at every node, as an invited administrator."""
 
-from functools import partial
-
-import wire
-from team_people import invite, join
-from wire import NODES, check, equal, eventually
-
-ADA = join(invite("ada", administrator=True))
-bao = partial(wire.bao, token=ADA)
-bao_json = partial(wire.bao_json, token=ADA)
+import administrator
+from wire import NODES, TOKEN, bao, bao_json, check, equal, eventually
 
 
 def main():
@@ -80,7 +73,7 @@ def active_members(node):
 
 def tokens(node):
     found = bao_json(node, "token", "lookup")["data"]
-    equal((found["id"], found["policies"], found["meta"]), (ADA, ["default"], {"username": "ada"}), "bao token lookup")
+    equal((found["id"], found["policies"], found["meta"]), (TOKEN, ["default"], {"username": administrator.NAME}), "bao token lookup")
     check("administrator" in found["identity_policies"] and found["expire_time"], f"a login has its rights through its entity, and ends: {found}")
 
 

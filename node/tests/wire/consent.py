@@ -17,7 +17,7 @@ from typing import Any, ClassVar
 
 from basics import TIMEOUT_S, check, equal
 from team_calls import log_in, member, read, run, send, write
-from wire import NODES, TOKEN, environment
+from wire import NODES, ROOT_TOKEN, TOKEN, environment
 
 PROGRAM = os.environ["CONCLAVE"]
 QUESTION = "[y/N]"
@@ -129,7 +129,7 @@ def side_effects_need_an_answer(maintainer: str, developer: str, folder: Path) -
     equal(read("later"), {"KEY": "1"}, "a secret after the undo")
 
     stored = folder / ".vault-token"
-    stored.write_text(send("POST", "auth/token/create", {"policies": ["root"], "ttl": "1h"})["auth"]["client_token"])
+    stored.write_text(send("POST", "auth/token/create", {"policies": ["root"], "ttl": "1h"}, ROOT_TOKEN)["auth"]["client_token"])
     script("logout", "root token", "add -yes", code=1, token="", HOME=str(folder))
     script("token lookup", token="", HOME=str(folder))
     script("logout -yes", "Revoked", token="", HOME=str(folder))

@@ -12,7 +12,7 @@ from typing import Any
 
 from basics import check, equal
 from signer import public_key
-from wire import NODES, TOKEN, Answer, bao, conclave, environment, request
+from wire import NODES, ROOT_TOKEN, TOKEN, Answer, bao, conclave, environment, request
 
 ADDRESS = NODES[-1]["api_addr"]
 FORCE = {"X-Conclave-Force": "true"}
@@ -27,27 +27,26 @@ def log_in(name: str, policy: str) -> str:
 
 
 conclave("auth", "enable", "userpass")
-ADMIN = log_in("operator", 'path "*" { capabilities = ["create", "read", "update", "patch", "delete", "list", "sudo"] }')
 
 
-def run(line: str, token: str = ADMIN, stdin: str = "") -> str:
+def run(line: str, token: str = TOKEN, stdin: str = "") -> str:
     return str(conclave(*line.split(), node=-1, stdin=stdin, BAO_TOKEN=token))
 
 
-def refused(line: str, *texts: str, token: str = ADMIN, stdin: str = "") -> str:
+def refused(line: str, *texts: str, token: str = TOKEN, stdin: str = "") -> str:
     told = str(conclave(*line.split(), node=-1, code=2, stdin=stdin, BAO_TOKEN=token))
     check("nothing is changed" in told and all(text in told for text in texts), f"{line}: {told}")
     return told
 
 
 def post(path: str, body: dict[str, Any], status: int, headers: dict[str, str] | None = None) -> Answer:
-    answer = request(ADDRESS, "POST", f"/v1/{path}", body, ADMIN, headers)
+    answer = request(ADDRESS, "POST", f"/v1/{path}", body, headers=headers)
     equal(answer.status, status, f"{path} {body}: {answer.body!r}")
     return answer
 
 
 def read(path: str) -> Any:
-    answer = request(ADDRESS, "GET", f"/v1/{path}", token=ADMIN)
+    answer = request(ADDRESS, "GET", f"/v1/{path}")
     return answer.json["data"] if answer.status == 200 else None
 
 
@@ -56,7 +55,7 @@ def misspelled_fields() -> None:
     answer = post(user, typed, 400)
     equal(answer.headers["X-Conclave-Error"], "force_required", "the code")
     check(b"token_bound_cidrs" in answer.body and b"10.9" not in answer.body, f"the refusal: {answer.body!r}")
-    bao(NODES[0], "write", user, "password=example", "token_bound_cidr=10.9.0.0/16", code=2, token=ADMIN)
+    bao(NODES[0], "write", user, "password=example", "token_bound_cidr=10.9.0.0/16", code=2)
     equal(read(user), None, "the user after the refusals")
     post(user, typed, 200, FORCE)
 
@@ -90,8 +89,8 @@ def misspelled_fields() -> None:
 
 def root_tokens() -> None:
     for option in "-ttl=1h", "-orphan":
-        refused(f"token create {option}", "-policy=root", token=TOKEN)
-    run("token create -policy=root -ttl=1h", TOKEN)
+        refused(f"token create {option}", "-policy=root", token=ROOT_TOKEN)
+    run("token create -policy=root -ttl=1h", ROOT_TOKEN)
     run("token create")
     bao(NODES[0], "token", "create")
 
@@ -192,7 +191,7 @@ def scripts_for_vault() -> None:
             for line, code in (("write ssh/roles/deploy key_type=ca allow_user_certificates=true colour=blue", 0),
                                (f"write auth/approle/role/{name} token_policies=absent", 0), ("token create -policy=absent", 0),
                                (f"write auth/approle/role/{name} token_tll=1h", 2)):
-                done = subprocess.run([link, *line.split()], env=environment(NODES[0], TOKEN), capture_output=True, text=True, timeout=60, check=False)
+                done = subprocess.run([link, *line.split()], env=environment(NODES[0]), capture_output=True, text=True, timeout=60, check=False)
                 equal(done.returncode, code, f"{name} {line}: {done.stderr}")
             equal(read("ssh/roles/deploy")["ttl"], 0, f"the role that {name} has replaced")
 

@@ -124,7 +124,7 @@ def a_copy_waits(path: str, exists: Callable[[], bool]) -> None:
     with tempfile.TemporaryDirectory(prefix="conclave-wire-") as folder:
         copy = Copy(folder)
         try:
-            token = send("POST", "auth/token/create", {"ttl": "10s", "policies": ["root"]})["auth"]["client_token"]
+            token = send("POST", "auth/token/create", {"ttl": "10s", "policies": ["administrator"]})["auth"]["client_token"]
             equal(request(NODES[0]["api_addr"], "POST", f"/v1/{path}", {}, token=token).status, 200, "credentials with a token that ends soon")
             conclave("operator", "snapshot", "save", f"{folder}/backup.snap")
             send("POST", "auth/token/renew", {"token": token, "increment": "1h"})

@@ -18,7 +18,7 @@ from typing import ClassVar
 
 from basics import check, equal
 from env_readers import COMPOSE, TARGET, by_libraries, variables
-from team_dev import PROGRAM, ROOT, Person, api
+from team_dev import ADMIN, PROGRAM, Person, api
 
 GUIDE = (Path(__file__).resolve().parents[2] / "docs/guides/other-tools.md").read_text()
 PARTS = ["", "t", " ", "#", "'", '"', "`", "$", "\\", "\n", "\r", "é"]
@@ -164,7 +164,7 @@ def main() -> None:
         threading.Thread(target=engine.serve_forever, daemon=True).start()
         Path(name, "conclave").symlink_to(PROGRAM)
         path = f"{name}:{TARGET}/databases/docker/bin:{os.environ['PATH']}"
-        lead = Person(Path(name, "lead"), ROOT | {"PATH": path, "DOCKER_HOST": f"tcp://127.0.0.1:{engine.server_port}"})
+        lead = Person(Path(name, "lead"), ADMIN | {"PATH": path, "DOCKER_HOST": f"tcp://127.0.0.1:{engine.server_port}"})
         lead.sh(f"mkdir -p code .docker/cli-plugins; ln -s '{COMPOSE}' .docker/cli-plugins; conclave project create formats", folder="")
         # act runs the steps in another folder, so the project file is above both.
         lead.sh("conclave setup formats", folder="")

@@ -11,13 +11,9 @@ import struct
 import tempfile
 import time
 import urllib.parse
-from functools import partial
 
-import wire
-from team_people import invite, join
-from wire import NODES, check, equal, eventually
-
-conclave = partial(wire.conclave, BAO_TOKEN=join(invite("ada", administrator=True)))
+import administrator
+from wire import NODES, check, conclave, equal, eventually
 
 
 def code_of(url):
@@ -40,6 +36,7 @@ def program():
 
 
 def colleague():
+    conclave("auth", "enable", "userpass")
     check("No value found" in conclave("auth", "totp", "ann", code=2), "there is no such user")
     conclave("write", "auth/userpass/users/ann", "password=-", "policies=payment", stdin="hunter2\n")
     login = ["login", "-method=userpass", "-no-store", "username=ann", "password=hunter2"]
@@ -62,7 +59,7 @@ def readers():
     eventually(lambda: all(map(os.path.exists, files)), "all nodes keep the log")
     conclave("kv", "get", "secret/payment/api_key", node=2)
     told = json.loads(conclave("audit", "query", "-format=json", "-operation=read", "-since=1h", "secret/payment/api_key", *files))
-    equal([(row["who"], row["path"], row["result"]) for row in told], [("userpass-ada", "secret/data/payment/api_key", "done")], "who read the secret")
+    equal([(row["who"], row["path"], row["result"]) for row in told], [(administrator.DISPLAY_NAME, "secret/data/payment/api_key", "done")], "who read the secret")
 
 
 def encrypted_here():

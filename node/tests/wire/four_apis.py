@@ -31,7 +31,7 @@ BINARY_TYPE = "application/octet-stream; encoding=base64"
 
 
 class Clients:
-    def __init__(self, token: str = TOKEN, key: tuple[str, ...] = aws_clients.ROOT_KEY) -> None:
+    def __init__(self, token: str = TOKEN, key: tuple[str, ...] = aws_clients.ACCESS_KEY) -> None:
         self.vault = hvac.Client(FOLLOWER, token, verify=CA_CERT).secrets.kv.v2
         self.aws, self.azure = aws_clients.client(key, url=FOLLOWER), azure(token)
         self.rest, self.grpc = google("rest", token), google("grpc", token)
@@ -61,19 +61,19 @@ def aws_field(value: str | bytes) -> str:
     return "SecretBinary" if isinstance(value, bytes) else "SecretString"
 
 
-def each_writes_and_all_read(root: Clients) -> None:
-    root.azure.set_secret("shared", "first", tags={"team": "shop"})
+def each_writes_and_all_read(admin: Clients) -> None:
+    admin.azure.set_secret("shared", "first", tags={"team": "shop"})
     number = 1
-    for writer, write in root.writers("shared").items():
+    for writer, write in admin.writers("shared").items():
         # Vault's and Azure's APIs have only texts.
         for value in (TEXT, JSON) if writer in ("vault", "azure") else (TEXT, JSON, BINARY):
             write(value)
             number, what = number + 1, f"{value!r} by {writer}"
             text = base64.b64encode(value).decode() if isinstance(value, bytes) else value
-            read = root.vault.read_secret_version("shared", raise_on_deleted_version=True)["data"]
+            read = admin.vault.read_secret_version("shared", raise_on_deleted_version=True)["data"]
             equal((read["data"], read["metadata"]["version"]), (json.loads(value) if value == JSON else {"value": text}, number), what)
 
-            by_aws, by_azure = root.aws.get_secret_value(SecretId="shared"), root.azure.get_secret("shared")
+            by_aws, by_azure = admin.aws.get_secret_value(SecretId="shared"), admin.azure.get_secret("shared")
             if writer == "vault" and value == JSON:
                 # Vault's API has written fields, and no text.
                 text = by_aws["SecretString"]
@@ -82,39 +82,39 @@ def each_writes_and_all_read(root: Clients) -> None:
             equal(by_aws[aws_field(value)], exact, f"{what}, read by AWS's API")
             equal((by_azure.value, by_azure.properties.content_type), (text, BINARY_TYPE if value == BINARY else None), f"{what}, by Azure's")
             equal(by_azure.properties.version, by_aws["VersionId"].replace("-", ""), f"the version's ID of {what}")
-            for client in (root.rest, root.grpc):
+            for client in (admin.rest, admin.grpc):
                 found = client.access_secret_version(name=f"{resource('shared')}/versions/latest")
                 equal((found.payload.data, found.name), (as_bytes(exact), f"{resource('shared')}/versions/{number}"), f"{what}, by Google's")
 
 
-def metadata_is_shared(root: Clients) -> None:
+def metadata_is_shared(admin: Clients) -> None:
     name = resource("shared")
-    equal(root.aws.describe_secret(SecretId="shared")["Tags"], [{"Key": "team", "Value": "shop"}], "Azure's tags at AWS's API")
-    root.aws.tag_resource(SecretId="shared", Tags=[{"Key": "Owner", "Value": "Ann B"}])
-    equal(root.azure.get_secret("shared").properties.tags, {"team": "shop", "Owner": "Ann B"}, "AWS's tags at Azure's API")
-    tags = root.azure.set_secret("shared", JSON, tags={"team": "web"}).properties.tags
+    equal(admin.aws.describe_secret(SecretId="shared")["Tags"], [{"Key": "team", "Value": "shop"}], "Azure's tags at AWS's API")
+    admin.aws.tag_resource(SecretId="shared", Tags=[{"Key": "Owner", "Value": "Ann B"}])
+    equal(admin.azure.get_secret("shared").properties.tags, {"team": "shop", "Owner": "Ann B"}, "AWS's tags at Azure's API")
+    tags = admin.azure.set_secret("shared", JSON, tags={"team": "web"}).properties.tags
     equal(tags, {"team": "web", "Owner": "Ann B"}, "a new version by Azure's API keeps the other tags")
 
-    root.aws.put_secret_value(SecretId="shared", SecretString="staged", VersionStages=["AWSPENDING", "green"])
-    equal((root.azure.get_secret("shared").value, root.grpc.access_secret_version(name=f"{name}/versions/latest").payload.data),
+    admin.aws.put_secret_value(SecretId="shared", SecretString="staged", VersionStages=["AWSPENDING", "green"])
+    equal((admin.azure.get_secret("shared").value, admin.grpc.access_secret_version(name=f"{name}/versions/latest").payload.data),
           (JSON, JSON.encode()), "a staged version is not the current one")
-    equal(root.grpc.access_secret_version(name=f"{name}/versions/green").payload.data, b"staged", "a staging label as an alias")
-    secret = root.grpc.get_secret(name=name)
+    equal(admin.grpc.access_secret_version(name=f"{name}/versions/green").payload.data, b"staged", "a staging label as an alias")
+    secret = admin.grpc.get_secret(name=name)
     secret.labels["more"], secret.version_aliases["first"] = "yes", 1
-    root.grpc.update_secret(secret=secret, update_mask={"paths": ["labels", "version_aliases"]})
-    equal([root.aws.get_secret_value(SecretId="shared", VersionStage=stage)["SecretString"] for stage in ("first", "green", "AWSPENDING")],
+    admin.grpc.update_secret(secret=secret, update_mask={"paths": ["labels", "version_aliases"]})
+    equal([admin.aws.get_secret_value(SecretId="shared", VersionStage=stage)["SecretString"] for stage in ("first", "green", "AWSPENDING")],
           ["first", "staged", "staged"], "an alias as a staging label, beside the others")
 
-    root.azure.begin_delete_secret("shared").wait()
-    aws_clients.refused("InvalidRequestException", root.aws.get_secret_value, "marked for deletion", SecretId="shared")
-    google_refuses("NOT_FOUND", "not found", root.rest.access_secret_version, name=f"{name}/versions/1")
-    google_refuses("ALREADY_EXISTS", "deletion", root.rest.create_secret, parent="projects/secret", secret_id="shared", secret={"labels": {"a": "b"}})
-    root.aws.restore_secret(SecretId="shared")
-    equal(root.azure.get_secret("shared").value, JSON, "deleted by Azure's API, restored by AWS's")
+    admin.azure.begin_delete_secret("shared").wait()
+    aws_clients.refused("InvalidRequestException", admin.aws.get_secret_value, "marked for deletion", SecretId="shared")
+    google_refuses("NOT_FOUND", "not found", admin.rest.access_secret_version, name=f"{name}/versions/1")
+    google_refuses("ALREADY_EXISTS", "deletion", admin.rest.create_secret, parent="projects/secret", secret_id="shared", secret={"labels": {"a": "b"}})
+    admin.aws.restore_secret(SecretId="shared")
+    equal(admin.azure.get_secret("shared").value, JSON, "deleted by Azure's API, restored by AWS's")
 
 
-def a_deny_holds_at_all(root: Clients) -> None:
-    root.azure.set_secret("denied", "canary")
+def a_deny_holds_at_all(admin: Clients) -> None:
+    admin.azure.set_secret("denied", "canary")
     token_with("all-secrets", {"secret/*": "read"})
     deny = {"Effect": "Deny", "Action": "secretsmanager:GetSecretValue", "Resource": "arn:aws:secretsmanager:*:*:secret:denied-??????"}
     for name, policy in [("hcl", 'path "secret/data/denied" { capabilities = ["deny"] }'),
@@ -131,24 +131,24 @@ def a_deny_holds_at_all(root: Clients) -> None:
             google_refuses("PERMISSION_DENIED", "permission denied", client.access_secret_version, name=f"{resource('denied')}/versions/1")
 
 
-def an_alias_needs_the_right_to_stage(root: Clients) -> None:
+def an_alias_needs_the_right_to_stage(admin: Clients) -> None:
     caller = Clients(token_with("all-metadata", {"secret/metadata/*": "read update"}))
-    secret = root.grpc.get_secret(name=resource("shared"))
+    secret = admin.grpc.get_secret(name=resource("shared"))
     secret.labels["more"], secret.version_aliases["first"] = "again", 2
     secret.etag = caller.grpc.update_secret(secret=secret, update_mask={"paths": ["labels"]}).etag
     google_refuses("PERMISSION_DENIED", "denied", caller.grpc.update_secret, secret=secret, update_mask={"paths": ["version_aliases"]})
-    equal(root.aws.get_secret_value(SecretId="shared", VersionStage="first")["SecretString"], "first", "the label has not moved")
+    equal(admin.aws.get_secret_value(SecretId="shared", VersionStage="first")["SecretString"], "first", "the label has not moved")
 
 
-def writes_at_once_lose_nothing(root: Clients) -> None:
-    root.azure.set_secret("contended", "first")
-    writers = root.writers("contended")
+def writes_at_once_lose_nothing(admin: Clients) -> None:
+    admin.azure.set_secret("contended", "first")
+    writers = admin.writers("contended")
     # At another node, so that their transactions conflict.
     writers["leader"] = lambda value: vault("POST", "secret/data/contended", {"data": {"value": value}})
     with ThreadPoolExecutor(len(writers)) as pool:
         list(pool.map(lambda writer: [writers[writer](f"{writer} {turn}") for turn in range(5)], writers))
-    versions = root.grpc.list_secret_versions(parent=resource("contended"))
-    found = [root.grpc.access_secret_version(name=version.name).payload.data.decode() for version in versions]
+    versions = admin.grpc.list_secret_versions(parent=resource("contended"))
+    found = [admin.grpc.access_secret_version(name=version.name).payload.data.decode() for version in versions]
     equal(sorted(found), sorted(["first", *(f"{writer} {turn}" for writer in writers for turn in range(5))]), "one version for each write")
 
 
@@ -164,12 +164,12 @@ def all_is_recorded() -> None:
 
 def main() -> None:
     vault("POST", "sys/audit/four-apis", {"type": "file", "options": {"file_path": "four-apis.log"}})
-    root = Clients()
-    each_writes_and_all_read(root)
-    metadata_is_shared(root)
-    a_deny_holds_at_all(root)
-    an_alias_needs_the_right_to_stage(root)
-    writes_at_once_lose_nothing(root)
+    admin = Clients()
+    each_writes_and_all_read(admin)
+    metadata_is_shared(admin)
+    a_deny_holds_at_all(admin)
+    an_alias_needs_the_right_to_stage(admin)
+    writes_at_once_lose_nothing(admin)
     all_is_recorded()
     vault("DELETE", "sys/audit/four-apis")
 

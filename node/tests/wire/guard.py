@@ -32,7 +32,7 @@ def a_whole_write_keeps_a_services_keys():
     refused("set -project=shop -env=prod 'A= '", "empties A", LEA)
     refused("kv delete secret/shop/prod/app", "cannot start without", LEA)
     refused("kv mv secret/shop/prod/app secret/shop/prod/old", "cannot start without")
-    aws_clients.refused("InvalidRequestException", aws_clients.client(aws_clients.ROOT_KEY).delete_secret, "cannot start", SecretId="shop/prod/app")
+    aws_clients.refused("InvalidRequestException", aws_clients.client().delete_secret, "cannot start", SecretId="shop/prod/app")
     equal(read("shop/prod/app", log_in(WEB)), {"A": "1", "B": "2", "C": "3"}, "after the refusals")
 
     bao(NODES[-1], "kv", "put", "secret/shop/prod/app", "A=2", "B=2", "C=3", "D=4")
@@ -74,7 +74,7 @@ def a_reference_holds_at_every_api():
     run("kv put secret/smtp password=one host=mail")
     write("mailer", URL="smtp://${secret/smtp#password}@mail")
     harmful("POST", "secret/data/mailer", {"data": read("mailer")}, "force_required", "has references")
-    aws = aws_clients.client(aws_clients.ROOT_KEY)
+    aws = aws_clients.client()
     aws_clients.refused("InvalidRequestException", aws.put_secret_value, "has references", SecretId="mailer", SecretString=json.dumps(read("mailer")))
     aws_clients.refused("InvalidRequestException", aws.put_secret_value, "breaks references in secret/mailer", SecretId="smtp", SecretString="text")
     azure_refuses(400, "BadParameter", azure(TOKEN).set_secret, "smtp", "text")
@@ -119,7 +119,7 @@ def production_values_get_no_more_readers():
 
 
 def a_resource_policy_neither_denies_a_service_nor_opens_production():
-    aws = aws_clients.client(aws_clients.ROOT_KEY)
+    aws = aws_clients.client()
 
     def policy(effect, principal="*", **rest):
         statement = {"Effect": effect, "Principal": {"AWS": principal}, "Action": "secretsmanager:GetSecretValue", "Resource": "*", **rest}

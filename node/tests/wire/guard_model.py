@@ -55,7 +55,7 @@ def by_vault(method, path, body=None):
 def by_aws(action, **members):
     headers = {"X-Amz-Target": f"secretsmanager.{action}", "Content-Type": "application/x-amz-json-1.1", "X-Nonce": uuid.uuid4().hex}
     signed = AWSRequest("POST", f"{ADDRESS}/", headers, json.dumps(members))
-    SigV4Auth(Credentials(*plain_clouds.ROOT_KEY), "secretsmanager", plain_clouds.REGION).add_auth(signed)
+    SigV4Auth(Credentials(*plain_clouds.ACCESS_KEY), "secretsmanager", plain_clouds.REGION).add_auth(signed)
     return by_http("POST", "/", json.dumps(members), token=None, headers=dict(signed.headers))
 
 

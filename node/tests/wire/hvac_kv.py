@@ -18,7 +18,7 @@ def client(node, token=TOKEN):
 
 
 def secrets(here, there):
-    check(here.is_authenticated(), "the root token is known")
+    check(here.is_authenticated(), "the token is known")
     kv = here.secrets.kv.v2
     kv.create_or_update_secret(path="payment/api_key", secret={"api_key": "sk-1", "retries": 3})
     answer = there.secrets.kv.v2.read_secret_version(path="payment/api_key", raise_on_deleted_version=True)

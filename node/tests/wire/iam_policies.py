@@ -12,13 +12,13 @@ from typing import Any
 from aws_clients import FOLLOWERS, LEADER, api, client, new_key, refused
 from basics import check, equal
 from cloud_clients import azure, google, google_refuses, raised
-from wire import CA_CERT, conclave, keep_connections, request
+from wire import CA_CERT, ROOT_TOKEN, conclave, keep_connections, request
 
 ARN = "arn:aws:secretsmanager:us-east-1:123456789012:secret:"
 PRINCIPAL = "arn:aws:iam::123456789012:"
 DENIED = "AccessDeniedException"
 MALFORMED = "MalformedPolicyDocumentException"
-ROOT = client()
+ADMIN = client()
 
 
 def statement(effect: str, actions: str, resource: str = "*", **elements: object) -> dict[str, object]:
@@ -117,7 +117,7 @@ def is_served(caller: Caller, method: str, path: str, body: object = None) -> bo
 def aws_serves(call: Callable[..., object], **members: object) -> bool:
     try:
         call(**members)
-    except ROOT.exceptions.ClientError as error:
+    except ADMIN.exceptions.ClientError as error:
         equal(error.response["Error"]["Code"], DENIED, str(error))
         return False
     return True
@@ -138,7 +138,7 @@ def read_verdicts(caller: Caller, first_id: str | None) -> dict[str, bool]:
 
 def a_read_gets_one_verdict() -> None:
     put("crossed", team="blue")
-    first_id = ROOT.get_secret_value(SecretId="crossed", VersionStage="AWSPREVIOUS")["VersionId"]
+    first_id = ADMIN.get_secret_value(SecretId="crossed", VersionStage="AWSPREVIOUS")["VersionId"]
 
     def when(effect: str, key: str, value: str) -> str:
         return document(statement(effect, "GetSecretValue", Condition={"StringEquals": {f"secretsmanager:{key}": value}}))
@@ -171,7 +171,7 @@ def a_read_gets_one_verdict() -> None:
     for policies, effect, current, first, reviewed in rows:
         caller, what = Caller(ROUTES, *policies), f"{policies}, and {effect} by the secret"
         if effect:
-            ROOT.put_resource_policy(SecretId="crossed", ResourcePolicy=document(statement(effect, "GetSecretValue", Principal={"AWS": caller.arn})))
+            ADMIN.put_resource_policy(SecretId="crossed", ResourcePolicy=document(statement(effect, "GetSecretValue", Principal={"AWS": caller.arn})))
         for version, expected in [(None, current), (first_id, first)]:
             verdicts = read_verdicts(caller, version)
             equal(verdicts, dict.fromkeys(verdicts, expected), f"version {version} with {what}")
@@ -297,11 +297,11 @@ def a_denial_holds_everywhere() -> None:
         put(f"hidden-{way}", level=way)
         put(f"seen-{way}")
     by_tag = {"StringEquals": {"aws:ResourceTag/level": "tag"}}
-    callers = [Caller(EVERYTHING, ROUTES, document(statement("Deny", "*", ROOT.describe_secret(SecretId="hidden-arn")["ARN"]))),
+    callers = [Caller(EVERYTHING, ROUTES, document(statement("Deny", "*", ADMIN.describe_secret(SecretId="hidden-arn")["ARN"]))),
                Caller(document(statement("Allow", "*"), statement("Deny", "*", Condition=by_tag)), ROUTES), Caller(EVERYTHING, ROUTES)]
     # The backup is older than the secret's policy.
     backup = request(LEADER, "GET", "/v1/sys/storage/raft/snapshot").body
-    ROOT.put_resource_policy(SecretId="hidden-own", ResourcePolicy=document(statement("Deny", "*", Principal={"AWS": callers[2].arn})))
+    ADMIN.put_resource_policy(SecretId="hidden-own", ResourcePolicy=document(statement("Deny", "*", Principal={"AWS": callers[2].arn})))
     for way, caller in zip(ways, callers, strict=True):
         nothing_shows(caller, f"hidden-{way}", f"seen-{way}", backup)
         nothing_shows_after_deletion(caller, f"hidden-{way}", f"seen-{way}")
@@ -317,7 +317,7 @@ def conditions_hold_at_vaults_api_too() -> None:
         statement("Deny", "GetSecretValue", Condition={"StringEquals": {"secretsmanager:VersionStage": "AWSPREVIOUS"}}),
         statement("Deny", "DeleteSecret", Condition={"Bool": {"secretsmanager:ForceDeleteWithoutRecovery": "true"}})), team="blue")
     equal(caller.data("GET", "secret/data/teams/blue?version=2")["data"], {"value": "value of teams/blue"}, "the own team's")
-    stages = ROOT.describe_secret(SecretId="teams/blue")["VersionIdsToStages"]
+    stages = ADMIN.describe_secret(SecretId="teams/blue")["VersionIdsToStages"]
     previous = next(version for version, labels in stages.items() if "AWSPREVIOUS" in labels)
     for arguments in ({"SecretId": "teams/red"}, {"SecretId": "teams/blue", "VersionStage": "AWSPREVIOUS"}, {"SecretId": "teams/blue", "VersionId": previous}):
         refused(DENIED, caller.aws.get_secret_value, **arguments)
@@ -333,14 +333,14 @@ def a_secret_has_a_policy() -> None:
     reader, editor = Caller(), Caller(rules("create read update", "secret/metadata/*"), ROUTES, rules("create read", "secret/data/*"))
     allowing = document(statement("Allow", "GetSecretValue", Principal={"AWS": reader.arn}))
     public = document(statement("Allow", "GetSecretValue", Principal="*"))
-    check("ResourcePolicy" not in ROOT.get_resource_policy(SecretId="shared"), "it has none yet")
+    check("ResourcePolicy" not in ADMIN.get_resource_policy(SecretId="shared"), "it has none yet")
     refused(DENIED, editor.aws.put_resource_policy, SecretId="shared", ResourcePolicy=allowing)
-    refused("PublicPolicyException", ROOT.put_resource_policy, SecretId="shared", ResourcePolicy=public, BlockPublicPolicy=True)
+    refused("PublicPolicyException", ADMIN.put_resource_policy, SecretId="shared", ResourcePolicy=public, BlockPublicPolicy=True)
     for text in ("not json", document(statement("Allow", "*")), document(statement("Deny", "*", f"{ARN}shared", Principal="*")),
                  document(statement("Allow", "*", Principal="*", Condition={"StringEquals": {"aws:SourceVpce": "vpce-1"}}))):
-        refused(MALFORMED, ROOT.put_resource_policy, SecretId="shared", ResourcePolicy=text)
-    check(ROOT.validate_resource_policy(ResourcePolicy=allowing)["PolicyValidationPassed"], "a valid policy")
-    errors = ROOT.validate_resource_policy(SecretId="shared", ResourcePolicy=document(statement("Allow", "*", f"{ARN}shared", Principal="*")))["ValidationErrors"]
+        refused(MALFORMED, ADMIN.put_resource_policy, SecretId="shared", ResourcePolicy=text)
+    check(ADMIN.validate_resource_policy(ResourcePolicy=allowing)["PolicyValidationPassed"], "a valid policy")
+    errors = ADMIN.validate_resource_policy(SecretId="shared", ResourcePolicy=document(statement("Allow", "*", f"{ARN}shared", Principal="*")))["ValidationErrors"]
     equal([error["CheckName"] for error in errors], ["BLOCK_PUBLIC_POLICY", "RESOURCE_MISMATCH"], "the checks")
     reader.is_refused("GET", "secret/data/shared")
     owner = Caller(rules("update sudo", "secret/metadata/shared"))
@@ -360,10 +360,10 @@ def a_secret_has_a_policy() -> None:
     may = {row["name"]: row["may"] for row in api("GET", "sys/access/who/secret/shared")["principals"]}
     check("write-policy" not in may[editor.name] and "write-policy" in may[owner.name], f"access who: {may}")
     editor.is_refused("POST", "sys/secrets/copy/secret/shared", {"to": "secret/planted"})
-    ROOT.put_resource_policy(SecretId="shared", ResourcePolicy=public)
+    ADMIN.put_resource_policy(SecretId="shared", ResourcePolicy=public)
     wrapping = request(LEADER, "GET", "/v1/secret/data/free", headers={"X-Vault-Wrap-TTL": "60"}).json["wrap_info"]["token"]
     equal(request(LEADER, "GET", "/v1/secret/data/shared", token=wrapping).status, 403, "a wrapping token is not everybody")
-    ROOT.delete_resource_policy(SecretId="shared")
+    ADMIN.delete_resource_policy(SecretId="shared")
     reader.is_refused("GET", "secret/data/shared")
 
 
@@ -376,12 +376,13 @@ def a_secrets_denial_follows_it_and_a_roles_children() -> None:
     token = request(LEADER, "POST", "/v1/auth/iam-users/login/ann", {"password": "a password"}).json["auth"]["client_token"]
     child = request(LEADER, "POST", "/v1/auth/token/create", {}, token=token).json["auth"]["client_token"]
     equal(request(LEADER, "GET", "/v1/secret/data/guarded", token=child).status, 200, "before")
-    arn = ROOT.describe_secret(SecretId="guarded")["ARN"]
-    ROOT.put_resource_policy(SecretId="guarded", ResourcePolicy=document(statement("Deny", "Get*", arn, Principal={"AWS": f"{PRINCIPAL}user/iam-users/ann"})))
+    arn = ADMIN.describe_secret(SecretId="guarded")["ARN"]
+    ADMIN.put_resource_policy(SecretId="guarded", ResourcePolicy=document(statement("Deny", "Get*", arn, Principal={"AWS": f"{PRINCIPAL}user/iam-users/ann"})))
     api("POST", "sys/secrets/move/secret/guarded", {"to": "iam-other/renamed"})
     for one in (token, child):
         equal(request(FOLLOWERS[0], "GET", "/v1/iam-other/data/renamed", token=one).status, 403, "after the move")
-    equal(api("GET", "iam-other/data/renamed")["data"], {"value": "value of guarded"}, "root is never locked out")
+    as_root = request(LEADER, "GET", "/v1/iam-other/data/renamed", token=ROOT_TOKEN)
+    equal(as_root.json["data"]["data"], {"value": "value of guarded"}, "root is never locked out")
 
 
 def a_secrets_denial_holds_at_its_replicas() -> None:
@@ -389,10 +390,10 @@ def a_secrets_denial_holds_at_its_replicas() -> None:
     for mount in regions.values():
         api("POST", f"sys/mounts/{mount}", {"type": "kv-v2"})
     api("POST", "sys/config/cloud-apis", {"aws_regions": regions})
-    ROOT.create_secret(Name="replicated", SecretString="1", AddReplicaRegions=[{"Region": region} for region in regions])
+    ADMIN.create_secret(Name="replicated", SecretString="1", AddReplicaRegions=[{"Region": region} for region in regions])
     caller = Caller(rules("read", *(f"{mount}/*" for mount in regions.values())))
     caller.data("GET", "iam-west/data/replicated")
-    ROOT.put_resource_policy(SecretId="replicated", ResourcePolicy=document(statement("Deny", "GetSecretValue", Principal="*")))
+    ADMIN.put_resource_policy(SecretId="replicated", ResourcePolicy=document(statement("Deny", "GetSecretValue", Principal="*")))
     for mount in regions.values():
         caller.is_refused("GET", f"{mount}/data/replicated")
 
@@ -413,14 +414,14 @@ def principals_are_bound_to_their_holders() -> None:
     policy = document(statement("Allow", "GetSecretValue", Principal={"AWS": f"{PRINCIPAL}user/staff/kim"}),
                       statement("Deny", "GetSecretValue", Principal={"AWS": [intern.arn, f"{PRINCIPAL}user/staff/lee"]}),
                       statement("Deny", "GetSecretValue", Principal="*", Condition={"StringEquals": {"aws:username": by_condition.name}}))
-    ROOT.put_resource_policy(SecretId="bound", ResourcePolicy=policy)
+    ADMIN.put_resource_policy(SecretId="bound", ResourcePolicy=policy)
     check(reads(log_in("kim", "staff")), "the first holder may come after the policy")
     api("POST", "identity/offboard/kim")
-    ROOT.put_resource_policy(SecretId="bound", ResourcePolicy=policy + " ")
+    ADMIN.put_resource_policy(SecretId="bound", ResourcePolicy=policy + " ")
     successor = log_in("kim", "staff")
     check(not reads(successor), "a successor inherits nothing, even if the policy was edited in between")
     check("user/staff/kim (by secret/metadata/bound)" in json.dumps(api("GET", "sys/doctor")), "doctor names it")
-    ROOT.put_resource_policy(SecretId="bound", ResourcePolicy=policy + "  ")
+    ADMIN.put_resource_policy(SecretId="bound", ResourcePolicy=policy + "  ")
     check(reads(successor), "written again, it means the new holder")
 
     for caller in (intern, by_condition):
@@ -472,7 +473,7 @@ def a_rotation_function_reaches_only_its_secrets() -> None:
     api("POST", "secret/rotators/iam", {"type": "function", "url": "http://127.0.0.1:1/"})
     put("rotated")
     put("not-rotated")
-    ROOT.rotate_secret(SecretId="rotated", RotationLambdaARN=function, RotationRules={"AutomaticallyAfterDays": 30}, RotateImmediately=False)
+    ADMIN.rotate_secret(SecretId="rotated", RotationLambdaARN=function, RotationRules={"AutomaticallyAfterDays": 30}, RotateImmediately=False)
     own = {"StringEquals": {"secretsmanager:resource/AllowRotationLambdaArn": function}}
     caller = Caller(document(statement("Allow", "DescribeSecret GetSecretValue PutSecretValue UpdateSecretVersionStage", Condition=own),
                              {"Effect": "Allow", "Action": ["ec2:CreateNetworkInterface", "kms:Decrypt"], "Resource": "*"}))

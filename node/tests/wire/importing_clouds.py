@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import amazon
-from aws_clients import LEADER, ROOT_KEY, api, client
+from aws_clients import ACCESS_KEY, LEADER, api, client
 from azure.keyvault.secrets import SecretClient
 from cloud_clients import Bearer, azure, google
 from google.cloud.secretmanager import SecretManagerServiceClient
@@ -105,7 +105,7 @@ def from_aws() -> None:
     # moto has one page for so few secrets.
     for number in range(101):
         api("POST", f"secret/data/many/{number}", {"data": {"number": number}})
-    own = {"AWS_ACCESS_KEY_ID": ROOT_KEY[0], "AWS_SECRET_ACCESS_KEY": ROOT_KEY[1]}
+    own = {"AWS_ACCESS_KEY_ID": ACCESS_KEY[0], "AWS_SECRET_ACCESS_KEY": ACCESS_KEY[1]}
     paged = imported("aws", f"-from={LEADER}", f"-from-ca-cert={CA_CERT}", "-region=us-east-1", "-to=short", "-only=short/many/99", "-only=short/many/100", **own)
     equal(paged["taken"], {"secrets": 2}, "secrets of a list's second page")
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from basics import check, equal
-from team_dev import PASSWORD, PROGRAM, ROOT, Person, api
+from team_dev import ADMIN, PASSWORD, PROGRAM, Person, api
 from wire import NODES
 
 VERCEL = '# Created by Vercel CLI\nHIDDEN=""\nMASKED="[SENSITIVE]"\nSAID="a "b""\nVERCEL="1"\nVERCEL_ENV="{}"\n'
@@ -27,12 +27,12 @@ def refuses(person: Person, line: str, *words: str, code: int = 1) -> None:
     check("canary" not in person.sh(f"{line} 2>&1", *words, code=code), f"{line} repeats a value")
 
 
-def maintainer(root: Person) -> Person:
-    root.sh("mkdir code; conclave project create mill -environments=dev,staging,prod,eu; conclave project update -production=prod,eu mill", folder="")
+def maintainer(admin: Person) -> Person:
+    admin.sh("mkdir code; conclave project create mill -environments=dev,staging,prod,eu; conclave project update -production=prod,eu mill", folder="")
     api("sys/auth/mill", type="userpass")
     api("auth/mill/users/mia", password=PASSWORD)
-    root.sh("conclave project member add -role=maintainer mill mill/mia; conclave setup mill")
-    return Person(root.home, ROOT | {"CONCLAVE_TOKEN": api("auth/mill/login/mia", password=PASSWORD)["auth"]["client_token"]})
+    admin.sh("conclave project member add -role=maintainer mill mill/mia; conclave setup mill")
+    return Person(admin.home, ADMIN | {"CONCLAVE_TOKEN": api("auth/mill/login/mia", password=PASSWORD)["auth"]["client_token"]})
 
 
 def names_select_environments(mia: Person) -> None:
@@ -57,9 +57,9 @@ def names_select_environments(mia: Person) -> None:
     equal(stored(mia, "mill/staging/copy"), {"KEY": "canary"}, "a file that was forced")
 
 
-def services_keep_the_rule(root: Person) -> None:
+def services_keep_the_rule(admin: Person) -> None:
     added = api("sys/projects/mill/services/staging/ci", write=True)["data"]
-    service = Person(root.home, ROOT | {"CONCLAVE_ROLE_ID": added["role_id"], "CONCLAVE_SECRET_ID": added["secret_id"]})
+    service = Person(admin.home, ADMIN | {"CONCLAVE_ROLE_ID": added["role_id"], "CONCLAVE_SECRET_ID": added["secret_id"]})
     refuses(service, "conclave import .env.production", "staging is not production")
     refuses(service, "conclave import .env.production secret/mill/staging/app", "is not production")
     service.sh("echo BUILD=1 | conclave import -", "mill/staging/app")
@@ -92,7 +92,7 @@ def two_values_are_refused(mia: Person) -> None:
     equal(stored(mia, "mill/dev/two"), {"A": "1", "Z": "canary", "C": "1canary", "2FA": "x"}, "two files as one")
 
 
-def variables_become_references(root: Person, mia: Person) -> None:
+def variables_become_references(admin: Person, mia: Person) -> None:
     texts = {"DOLLAR": "pa$$w0rd$", "QUOTED": "${PW}", "OURS": "${#PW}", "OPEN": "a${b"}
     write(mia, {".env": "PW=one\nURL=pg://${PW}\nDOLLAR=pa$$w0rd$\nQUOTED='${PW}'\nOURS=${#PW}\nOPEN=a${b\n"})
     mia.sh("conclave import -force -secret=linked .env; conclave set -secret=linked PW=two; conclave import -secret=text -without-references .env")
@@ -102,8 +102,8 @@ def variables_become_references(root: Person, mia: Person) -> None:
     line = "mkdir split; cd split; conclave set -env=staging -secret=db PW=old; conclave setup -env=staging -secret=app -secret=db mill"
     equal(mia.sh(f"{{ {line}; conclave import -force ../.env; conclave set PW=new; }} >&2; conclave get URL"), "pg://new", "a key of another secret")
 
-    root.sh("conclave secrets enable -path=mill-v1 kv; conclave import a.env mill-v1/plain")
-    refuses(root, "conclave import -force .env mill-v1/app", "URL would become references", "-without-references")
+    admin.sh("conclave secrets enable -path=mill-v1 kv; conclave import a.env mill-v1/plain")
+    refuses(admin, "conclave import -force .env mill-v1/app", "URL would become references", "-without-references")
 
 
 def failures_have_their_exit_codes(mia: Person) -> None:
@@ -126,13 +126,13 @@ def the_only_cluster_is_used_anywhere(mia: Person) -> None:
 def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         Path(name, "conclave").symlink_to(PROGRAM)
-        root = Person(Path(name, "lead"), ROOT)
-        mia = maintainer(root)
+        admin = Person(Path(name, "lead"), ADMIN)
+        mia = maintainer(admin)
         names_select_environments(mia)
-        services_keep_the_rule(root)
+        services_keep_the_rule(admin)
         placeholders_replace_nothing(mia)
         two_values_are_refused(mia)
-        variables_become_references(root, mia)
+        variables_become_references(admin, mia)
         failures_have_their_exit_codes(mia)
         the_only_cluster_is_used_anywhere(mia)
 

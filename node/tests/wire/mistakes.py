@@ -12,23 +12,17 @@ import subprocess
 import tempfile
 import urllib.error
 import urllib.request
-from functools import partial
 
 import certificates
-import wire
 from basics import check, equal, eventually, free_port
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from team_people import invite, join
-from wire import NODES, environment, request
-
-ADA = join(invite("ada", administrator=True))
-conclave = partial(wire.conclave, BAO_TOKEN=ADA)
+from wire import NODES, conclave, environment, request
 
 
 def said(line: str, **variables: str) -> str:
     """Runs a command at a follower or the leader, and returns its output and its warnings. It must exit with 0."""
-    done = subprocess.run([os.environ["CONCLAVE"], *line.split()], env={**environment(NODES[1], ADA), **variables},
+    done = subprocess.run([os.environ["CONCLAVE"], *line.split()], env={**environment(NODES[1]), **variables},
                           capture_output=True, text=True, timeout=60, check=False)
     equal(done.returncode, 0, f"{line}: {done.stderr}")
     return done.stdout + done.stderr
@@ -92,11 +86,11 @@ def absent() -> None:
                  "token revoke -mode=path auth/approle/login/payment", "lease revoke -prefix auth/approle/role/payment",
                  "lease revoke -sync auth/approle/login/absent", "operator raft remove-peer absent"):
         does_nothing(line)
-    equal(request(NODES[0]["api_addr"], "DELETE", "/v1/secret/data/absent", token=ADA).status, 204, "what other clients are answered")
+    equal(request(NODES[0]["api_addr"], "DELETE", "/v1/secret/data/absent").status, 204, "what other clients are answered")
 
 
 def misspelled() -> None:
-    for line in ("secrets enable transit", "write -f transit/keys/k", "write identity/entity/name/ann disabled=false"):
+    for line in ("auth enable userpass", "secrets enable transit", "write -f transit/keys/k", "write identity/entity/name/ann disabled=false"):
         said(line)
     for path, more, typed, meant in [
         ("auth/approle/role/x", "", "secret_id_bound_cidr", "secret_id_bound_cidrs"),
@@ -115,7 +109,7 @@ def misspelled() -> None:
     succeeds("write auth/approle/role/x token_policies=default token_ttl=5m")
     # Other clients are refused only for a misspelling.
     for body, status in [({"token_tll": 1}, 400), ({"colour": 1, "token_policies": "later", "role_name": "x", "alias_metadata": {}}, 204)]:
-        equal(request(NODES[2]["api_addr"], "POST", "/v1/auth/approle/role/x", body, ADA).status, status, str(body))
+        equal(request(NODES[2]["api_addr"], "POST", "/v1/auth/approle/role/x", body).status, status, str(body))
     large = conclave("kv", "put", "secret/large", "k=-", stdin="x" * 2 ** 20, code=2)
     check("the secret is too large" in large and "1 MiB" in large, large)
 

@@ -160,7 +160,7 @@ def one_file():
 
 
 def main():
-    check(TOKEN, "the cluster has a root token")
+    check(TOKEN, "the cluster has a token")
     one_file()
     everything()
 

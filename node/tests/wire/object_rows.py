@@ -130,7 +130,7 @@ def access() -> None:
 
 
 def clouds() -> None:
-    made = write("sys/access-keys", policies="root")
+    made = write("sys/access-keys", policies="administrator")
     key, mount = (made["access_key_id"], made["secret_access_key"]), mounted("kv-v2")
     write(f"{mount}/data/shop", data={"key": "value"})
     add("", "sys/config/cloud-apis", {"aws_account_id": "111111111111", "aws_mount": mount}, {"aws_account_id": "222222222222"},

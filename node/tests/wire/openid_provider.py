@@ -14,7 +14,7 @@ from authlib.integrations.requests_client import OAuth2Session
 from joserfc import jwt
 from joserfc.jwk import KeySet
 
-from wire import BAO, CA_CERT, NODES, TIMEOUT_S, TOKEN, bao, bao_json, check, environment, equal, free_port, request
+from wire import BAO, CA_CERT, NODES, ROOT_TOKEN, TIMEOUT_S, bao, bao_json, check, environment, equal, free_port, request
 
 PROVIDER = "identity/oidc/provider/staff"
 CALLBACK = "https://app.example/callback"
@@ -125,7 +125,7 @@ def tokens(caller, entity):
     bao(NODES[0], "write", "identity/oidc/role/service", "key=default", "client_id=billing", "ttl=1h")
     path = "/v1/identity/oidc/token/service"
     equal(request(NODES[0]["api_addr"], "GET", path, token=caller).status, 403, "without a right")
-    equal(request(NODES[0]["api_addr"], "GET", path, token=TOKEN).status, 400, "root is nobody")
+    equal(request(NODES[0]["api_addr"], "GET", path, token=ROOT_TOKEN).status, 400, "root is nobody")
     request(NODES[0]["api_addr"], "POST", "/v1/sys/policies/acl/billing", {"policy": 'path "identity/oidc/token/service" { capabilities = ["read"] }'})
     request(NODES[0]["api_addr"], "POST", f"/v1/identity/entity/id/{entity}", {"policies": "billing"})
     for number, node in enumerate(NODES):

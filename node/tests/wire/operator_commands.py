@@ -20,11 +20,11 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from team_people import invite, join
 from wire import (
     BAO,
     CA_CERT,
     NODES,
+    TOKEN,
     check,
     environment,
     equal,
@@ -37,20 +37,19 @@ THEIRS = [BAO, *sys.argv[1:]]
 TEMPORARY = tempfile.TemporaryDirectory(prefix="conclave-operators-")
 FOLDER = Path(TEMPORARY.name)
 CANARY = "canary-4711"
-ADA = join(invite("ada", administrator=True))
 
 
 def variables(node: int, token: str) -> dict[str, str]:
     return {**environment(NODES[node], token), "VAULT_ADDR": NODES[node]["api_addr"], "VAULT_TOKEN": token, "VAULT_CACERT": CA_CERT}
 
 
-def run(program: str, line: str, code: int = 0, token: str = ADA) -> str:
+def run(program: str, line: str, code: int = 0, token: str = TOKEN) -> str:
     done = subprocess.run([program, *line.split()], env=variables(1, token), cwd=FOLDER, capture_output=True, text=True, timeout=60, check=False)
     equal(done.returncode, code, f"{program} {line}: {done.stdout}{done.stderr}")
     return done.stdout if code == 0 else done.stderr
 
 
-def start(program: str, line: str, token: str = ADA, node: int = 1) -> tuple[subprocess.Popen[bytes], Path]:
+def start(program: str, line: str, token: str = TOKEN, node: int = 1) -> tuple[subprocess.Popen[bytes], Path]:
     """Returns the process, and the file with all its output."""
     with tempfile.NamedTemporaryFile(dir=FOLDER, delete=False) as output:
         process = subprocess.Popen([program, *line.split()], env=variables(node, token), cwd=FOLDER, stdout=output, stderr=output)
@@ -58,7 +57,7 @@ def start(program: str, line: str, token: str = ADA, node: int = 1) -> tuple[sub
     return process, Path(output.name)
 
 
-def api(method: str, path: str, body: Any = None, token: str | None = ADA) -> Any:
+def api(method: str, path: str, body: Any = None, token: str | None = TOKEN) -> Any:
     return request(NODES[1]["api_addr"], method, f"/v1/{path}", body, token)
 
 
@@ -156,7 +155,7 @@ def debug() -> None:
         check(first["metrics"]["Gauges"] and first["host_info"]["memory"], "metrics and host")
         check("/v1/sys/in-flight-req" in [one["request_path"] for one in first["requests"]["in_flight_requests"].values()], "a request sees itself")
         check(any("answered" in text for name, text in files.items() if name.endswith(".log")), "the log")
-        check(not any(secret in text for text in files.values() for secret in (CANARY, ADA)), "no secret, name or token is in a bundle")
+        check(not any(secret in text for text in files.values() for secret in (CANARY, TOKEN)), "no secret, name or token is in a bundle")
     eventually(lambda: len(api("GET", "sys/in-flight-req").json) == 1, "requests that have ended are not listed")
     equal(stat.S_IMODE((FOLDER / "bundle-0.tar.gz").stat().st_mode), 0o600, "the archive's mode")
     check("exists already" in run(OURS, "debug -output=bundle-0.tar.gz", code=1), "nothing is overwritten")
@@ -179,7 +178,7 @@ def refusals() -> None:
         path = f"secret/data/read-{next(names)}"
         api("POST", path, {"data": {"a": "b"}})
         indexes = [api("GET", path).headers["X-Conclave-Index"]]
-        for token in ("s.unknown", ADA):
+        for token in ("s.unknown", TOKEN):
             api("GET", "sys/secrets/report", token=token)
             indexes.append(api("GET", "sys/mounts").headers["X-Conclave-Index"])
         return indexes[0] == indexes[1] != indexes[2]

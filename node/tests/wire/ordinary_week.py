@@ -8,7 +8,7 @@ from pathlib import Path
 
 from basics import check, equal
 from team_people import call, invite, join
-from wire import NODES, environment
+from wire import NODES, ROOT_TOKEN, TOKEN, environment
 
 FOLDER = tempfile.TemporaryDirectory()
 PATH = f"{Path(os.environ['CONCLAVE']).parent}:{Path(os.environ['BAO']).parent}:{os.environ['PATH']}"
@@ -58,7 +58,7 @@ def tuesday_ships_a_feature():
 
 
 def wednesday_shares_and_rotates():
-    sh(ADA, """
+    sh(TOKEN, """
         conclave project create common
         conclave set -project=common -env=prod MAIL_KEY=first
         conclave project share shop/prod 'secret/common/prod/app#MAIL_KEY'
@@ -84,7 +84,7 @@ def thursday_mends_a_mistake_and_tidies_up():
 
 
 def friday_automates_and_says_goodbye():
-    sh(ADA, """
+    sh(TOKEN, """
         bao kv put secret/shop/prod/planned REGION=eu BUCKET=one ZONE=a
         bao kv put secret/shop/prod/planned REGION=eu BUCKET=two
         conclave project service add shop/prod job
@@ -93,10 +93,10 @@ def friday_automates_and_says_goodbye():
     """)
 
 
-ADA = join(invite("ada", administrator=True))
-call("POST", "auth/token/revoke-self")
-sh(ADA, "conclave project create shop")
-LEA = join(invite("lea", ADA, projects="shop", role="maintainer"))
+# As the manual advises, root goes once an administrator has joined.
+call("POST", "auth/token/revoke-self", ROOT_TOKEN)
+sh(TOKEN, "conclave project create shop")
+LEA = join(invite("lea", projects="shop", role="maintainer"))
 DAN = join(invite("dan", LEA, projects="shop", role="developer"))
 monday_brings_the_files_in()
 WEB = add_service(LEA, "shop/prod")

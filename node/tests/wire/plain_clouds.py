@@ -10,12 +10,12 @@ from basics import TIMEOUT_S, check
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from wire import CA_CERT, CLUSTER, NODES, TOKEN
+from wire import CA_CERT, CLUSTER, NODES, TOKEN, access_key
 
 Key = tuple[str, str]
 
 ADDRESS: str = NODES[0]["api_addr"]
-ROOT_KEY: Key = (CLUSTER["aws_access_key_id"], CLUSTER["aws_secret_access_key"])
+ACCESS_KEY: Key = access_key()
 REGION: str = CLUSTER["aws_region"]
 EU = "eu-west-1"
 _POOL = urllib3.PoolManager(ca_certs=CA_CERT, timeout=TIMEOUT_S, retries=False)
@@ -31,7 +31,7 @@ def vault(method: str, path: str, body: object = None, token: str = TOKEN, succe
     return _send(method, f"/v1/{path}", body, {"X-Vault-Token": token}, succeeds)
 
 
-def aws(action: str, key: Key = ROOT_KEY, region: str = REGION, succeeds: bool = True, is_forced: bool = False, **members: Any) -> Any:
+def aws(action: str, key: Key = ACCESS_KEY, region: str = REGION, succeeds: bool = True, is_forced: bool = False, **members: Any) -> Any:
     if "SecretString" in members or "SecretBinary" in members:
         members["ClientRequestToken"] = str(uuid.uuid4())
     # Without the last, equal changes within a second would be taken for a replay.

@@ -10,7 +10,7 @@ import termios
 from pathlib import Path
 
 from basics import TIMEOUT_S, check, equal
-from team_dev import PROGRAM, ROOT, Person, api
+from team_dev import ADMIN, PROGRAM, Person, api
 from wire import NODES, TOKEN
 
 KEY = "sk-7Kq2x9Lm3Zr8"
@@ -129,7 +129,7 @@ def flags_choose_the_secret(lead: Person) -> None:
 
     credential = api("sys/projects/masks/services/prod/web")["data"]
     login = {"CONCLAVE_TOKEN": "", "CONCLAVE_ROLE_ID": credential["role_id"], "CONCLAVE_SECRET_ID": credential["secret_id"]}
-    service = Person(lead.home, ROOT | login)
+    service = Person(lead.home, ADMIN | login)
     equal(service.sh("conclave run -project=masks -secret=worker -- printenv PORT"), "masks/prod/worker\n", "a service's other secret")
     equal(service.sh("conclave env -for=docker -secret=worker"), "PORT=masks/prod/worker\n", "the same by env")
     service.sh("conclave run -project=other -- true", "belongs to masks", code=1)
@@ -154,7 +154,7 @@ def a_named_project_starts_during_an_outage(lead: Person) -> None:
 def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         Path(name, "conclave").symlink_to(PROGRAM)
-        lead = Person(Path(name, "lead"), ROOT)
+        lead = Person(Path(name, "lead"), ADMIN)
         lead.sh("mkdir code; conclave project create masks", folder="")
         api("secret/data/masks/dev/app", data={"KEY": KEY, "PEM": PEM, "MODE": "test", "PORT": 8080})
         for step in (values_are_masked, signals_and_exit_codes_stay, ctrl_c_arrives_once, a_new_value_is_masked, flags_choose_the_secret, surprises_are_named):

@@ -5,7 +5,7 @@ import tempfile
 from pathlib import Path
 
 from basics import equal
-from team_dev import DEV, PROD, PROGRAM, ROOT, Person, api
+from team_dev import ADMIN, DEV, PROD, PROGRAM, Person, api
 
 
 def files(person: Person, flags: str) -> list[str]:
@@ -59,7 +59,7 @@ def omissions(ann: Person) -> None:
 def values_of_production(ann: Person) -> None:
     api("sys/policies/acl/ledger-names", policy='path "secret/+/ledger/*" { capabilities = ["read", "list"] }\n'
         'path "secret/data/ledger/prod/*" { capabilities = ["deny"] }')
-    developer = Person(ann.home, ROOT | {"CONCLAVE_TOKEN": api("auth/token/create", policies=["ledger-names"])["auth"]["client_token"]})
+    developer = Person(ann.home, ADMIN | {"CONCLAVE_TOKEN": api("auth/token/create", policies=["ledger-names"])["auth"]["client_token"]})
     for name in (".env.production", ".env.production.example", ".env.test"):
         (ann.home / "code/empty" / name).write_text(f"KEY=changeme\nKEY=encrypted:{PROD}\nexport KEY='{PROD}'\nMODE=production\n")
     developer.sh("conclave scan empty", "incomplete", "name their folders with -only", code=2)
@@ -74,7 +74,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         Path(name, "conclave").symlink_to(PROGRAM)
         for step in (revisions, clones, omissions, values_of_production):
-            step(Person(Path(name, "ann"), ROOT))
+            step(Person(Path(name, "ann"), ADMIN))
 
 
 if __name__ == "__main__":

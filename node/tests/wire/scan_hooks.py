@@ -6,7 +6,7 @@ import tempfile
 from pathlib import Path
 
 from basics import check, equal
-from team_dev import DEV, PROGRAM, ROOT, Person, api
+from team_dev import ADMIN, DEV, PROGRAM, Person, api
 
 TARGET = Path(sys.prefix).parent
 INSTALL = "conclave scan -install-hook -only=secret/hooked -offline=warn"
@@ -20,7 +20,7 @@ LEFTHOOK = f"# Ours\npre-commit:\n  commands:\n    own:\n      run: {MARK}\npre-
 
 def repository(home: Path, files: dict[str, str], setup: str = "true") -> Person:
     tools = [home.parent, Path(sys.executable).parent, TARGET / "npm-tools/node_modules/.bin", TARGET / "node/bin", os.environ["PATH"]]
-    person = Person(home, ROOT | {"PATH": ":".join(map(str, tools))})
+    person = Person(home, ADMIN | {"PATH": ":".join(map(str, tools))})
     person.sh("git init -q --bare remote; git init -q -b main code; git -C code remote add origin ../remote", folder="")
     for name, text in files.items():
         file = home / "code" / name

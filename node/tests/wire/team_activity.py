@@ -8,6 +8,7 @@ from collections import defaultdict
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
+from administrator import NAME
 from wire import NODES, TOKEN, check, conclave, equal, eventually, request
 
 CANARY = "canary-of-a-secret"
@@ -90,8 +91,8 @@ def all_kinds_of_changes_are_listed() -> None:
     call("POST", "sys/teams/crew", {"add": ["tia"]})
 
     expected = [
-        "root added member tia team/crew",
-        "root added group team/crew viewer",
+        f"{NAME} added member tia team/crew",
+        f"{NAME} added group team/crew viewer",
         "ann changed project shop description",
         "ann added environment qa qa",
         "ann removed share staging secret/shop/dev/app#A",
@@ -105,9 +106,9 @@ def all_kinds_of_changes_are_listed() -> None:
         "ann changed secret prod app +C ~A -B",
         "ann added secret prod app +A +B",
         "ann changed member dan developer",
-        "root added member dan viewer",
-        "root added member ann maintainer",
-        "root added project shop",
+        f"{NAME} added member dan viewer",
+        f"{NAME} added member ann maintainer",
+        f"{NAME} added project shop",
     ]
     equal(activity("shop", token=dan), expected, "a developer's view")
     equal(activity("shop/prod"), expected[12:14], "one environment")
@@ -163,9 +164,9 @@ def receivers_get_what_they_select(url: str) -> None:
     put("shop/prod/app", A="3", C="2")
     put("outside", A="1")
     call("DELETE", "sys/projects/shop/members/userpass/dan")
-    changes = ["root changed secret prod app ~C", "root changed secret prod app ~A"]
+    changes = [f"{NAME} changed secret prod app ~C", f"{NAME} changed secret prod app ~A"]
     equal(told("deploy", 1), changes, "one message for production")
-    equal(told("chat", 1), ["root removed member dan", *changes, "root changed secret dev app +<!channel>"], "one message for all")
+    equal(told("chat", 1), [f"{NAME} removed member dan", *changes, f"{NAME} changed secret dev app +<!channel>"], "one message for all")
     [message] = RECEIVED["chat"]
     check("<" not in message["text"] and message["link"].endswith("/ui/projects/shop/activity"), str(message))
     conclave("receiver", "remove", "chat")
@@ -178,7 +179,7 @@ def a_preview_hears_of_what_it_inherits(url: str) -> None:
     conclave("receiver", "add", "preview", f"url={url}/preview", "topics=changes", "projects=kiosk/pr-1")
     put("kiosk/staging/app", A="2")
     put("kiosk/dev/app", A="2")
-    equal(told("preview", 1), ["root changed secret dev app ~A"], "a change of the parent")
+    equal(told("preview", 1), [f"{NAME} changed secret dev app ~A"], "a change of the parent")
     conclave("receiver", "remove", "preview")
 
 
@@ -186,7 +187,7 @@ def renames_and_restores_are_followed() -> None:
     before = activity("shop/prod")
     call("POST", "sys/projects/shop/rename", {"to": "store"})
     call("POST", "sys/projects/store/rename", {"environment": "prod", "to": "live"})
-    renamed = ["root changed environment live live name", *(entry.replace(" prod ", " live ") for entry in before)]
+    renamed = [f"{NAME} changed environment live live name", *(entry.replace(" prod ", " live ") for entry in before)]
     for place in "store/live", "shop/prod":
         equal(activity(place), renamed, place)
     equal(call("GET", "sys/alerts/receivers/deploy")["data"]["projects"], ["store/live"], "the receiver's filter")
@@ -194,7 +195,7 @@ def renames_and_restores_are_followed() -> None:
 
     backup = send("GET", "sys/storage/raft/snapshot").body
     put("store/live/app", A="4", C="2")
-    equal(told("deploy", 3), ["root changed secret live app ~A"], "after a rename")
+    equal(told("deploy", 3), [f"{NAME} changed secret live app ~A"], "after a rename")
     call("POST", "sys/storage/raft/snapshot", backup)
     equal(activity("store/live"), renamed, "after a restore")
     equal(told("deploy", 4), ["restored secret live app"], "a restore")
@@ -224,8 +225,8 @@ def changes_arrive_once_across_a_killed_leader() -> None:
     put("store/live/last", A="1")
     told("deploy", 7)
     entries = [[line(entry) for entry in message["data"]["entries"]] for message in RECEIVED["deploy"][4:]]
-    changed = "root changed secret live app"
-    equal(entries, [[f"{changed} +QUEUED ~A"], [f"{changed} +FRESH"], ["root added secret live last +A"]], "the messages")
+    changed = f"{NAME} changed secret live app"
+    equal(entries, [[f"{changed} +QUEUED ~A"], [f"{changed} +FRESH"], [f"{NAME} added secret live last +A"]], "the messages")
 
 
 def main() -> None:

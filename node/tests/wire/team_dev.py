@@ -22,7 +22,7 @@ from wire import CA_CERT, NODES, TOKEN, request
 
 PROGRAM = str(Path(os.environ["CONCLAVE"]).resolve())
 ADDRESSES = ",".join(node["api_addr"] for node in NODES)
-ROOT = {"CONCLAVE_ADDR": ADDRESSES, "CONCLAVE_CACERT": CA_CERT or "", "CONCLAVE_TOKEN": TOKEN}
+ADMIN = {"CONCLAVE_ADDR": ADDRESSES, "CONCLAVE_CACERT": CA_CERT or "", "CONCLAVE_TOKEN": TOKEN}
 DEV, PROD, PASSWORD = "dev-7Kq2x9Lm", "prod-3Zr8w1Nv", "a long password of dana"
 
 
@@ -91,7 +91,7 @@ def after_a_clone(lead: Person, dana: Person) -> None:
     dana.sh(f"{accept} -trust", "to scan a QR code", code=1)
     dana.sh("rm -r ~/.config")
     dana.sh("conclave login -trust", "username=", code=1)
-    dana.sh("conclave run -- true", "conclave login", code=2)  # The root token in ~/.vault-token is not for this cluster.
+    dana.sh("conclave run -- true", "conclave login", code=2)  # The token in ~/.vault-token is not for this cluster.
     dana.sh("rm -r ~/.config")
     equal(dana.log_in(("Is it yours?", "y"), ("User name", "dana"), ("Password", PASSWORD)), 0, "the login")
     equal((dana.home / ".vault-token").read_text().strip(), TOKEN, "the other token")
@@ -121,7 +121,7 @@ def a_changed_file_gets_nothing(dana: Person) -> None:
         file.write_text(ours.replace("addresses = [", f'addresses = ["http://127.0.0.1:{stranger.getsockname()[1]}", '))
         for line in ("conclave run -- true", "conclave scan", "conclave setup", "conclave login username=a password=b", "VAULT_TOKEN=a conclave status"):
             dana.sh(line, "Nothing was sent", code=1)
-        Person(dana.home, ROOT).sh("conclave run -- true")
+        Person(dana.home, ADMIN).sh("conclave run -- true")
         check(not select.select([stranger], [], [], 0)[0], "the stranger's address was called")
     file.write_text(ours.replace("BEGIN CERTIFICATE-----\n", "BEGIN CERTIFICATE-----\nAAAA"))
     dana.sh("conclave run -- true", "Nothing was sent", code=1)
@@ -199,7 +199,7 @@ def without_the_leader(dana: Person) -> None:
 def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         Path(name, "conclave").symlink_to(PROGRAM)
-        lead, dana = Person(Path(name, "lead"), ROOT), Person(Path(name, "dana"), {})
+        lead, dana = Person(Path(name, "lead"), ADMIN), Person(Path(name, "dana"), {})
         after_a_clone(lead, dana)
         a_changed_file_gets_nothing(dana)
         in_git(lead, dana)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from basics import check, equal
 from env_readers import by_compose, by_libraries, variables
-from team_dev import PROGRAM, ROOT, Person, api
+from team_dev import ADMIN, PROGRAM, Person, api
 
 CASES = Path(__file__).resolve().parents[2] / "tools/toolkit/src/interpolation.json"
 PARTS = ["", "t", "1", " ", "#", "'", '"', "`", "$", "(true)", "\\", "\n", "\r", "\t", "é"]
@@ -88,7 +88,7 @@ def exported_values_are_read_alike_or_named(lead: Person, texts: list[str]) -> N
 def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         Path(name, "conclave").symlink_to(PROGRAM)
-        lead = Person(Path(name, "lead"), ROOT)
+        lead = Person(Path(name, "lead"), ADMIN)
         lead.sh("mkdir code; conclave project create dotenv", folder="")
         for number, case in enumerate(json.loads(CASES.read_text())):
             named = import_file(lead, f"case{number}", case["file"])

@@ -4,6 +4,7 @@ import json
 import time
 from typing import Any
 
+import administrator
 from basics import check, equal
 from plain_clouds import aws
 from signer import public_key, sign
@@ -269,7 +270,7 @@ def members_are_shown_with_the_maker_of_their_present_role() -> None:
     open_four_doors("pier")
     equal(friend(), ["pier-boss", "pier-boss"], "who has let them in, and their sponsor")
     run("identity offboard -yes -revoke-created pier-boss")
-    equal(friend(), ["root", "pier-boss"], "after the raise was revoked")
+    equal(friend(), [administrator.NAME, "pier-boss"], "after the raise was revoked")
 
 
 def main() -> None:

@@ -14,12 +14,12 @@ from typing import Any
 
 from basics import TIMEOUT_S, check, equal, eventually
 from plain_clouds import ADDRESS, aws, vault
-from wire import NODES, TOKEN, conclave, environment, request
+from wire import NODES, ROOT_TOKEN, TOKEN, conclave, environment, request
 
 API = "sys/projects/shop"
 APP = "secret/shop/prod/app"
 WIDER = "wider audience"
-TOKENS = {"root": TOKEN}
+TOKENS = {"admin": TOKEN, "root": ROOT_TOKEN}
 
 
 class Rotator(BaseHTTPRequestHandler):
@@ -57,7 +57,7 @@ def member(project: str, name: str, role: str) -> None:
 def copies(backup: str) -> None:
     run("lea", "project promote shop/prod dev -secret=app -overwrite -dry-run", WIDER)
     approve(run("lea", "project propose shop/prod/old K=v -reason=x"))
-    run("root", "project share -force shop/dev secret/shop/prod/public/")
+    run("admin", "project share -force shop/dev secret/shop/prod/public/")
     conclave("operator", "snapshot", "save", backup)
     run("lea", "kv metadata delete secret/shop/prod/old")
     for line in (
@@ -70,15 +70,15 @@ def copies(backup: str) -> None:
         f"operator snapshot restore -only={APP} -to=secret/shop/dev/restored {backup}",
     ):
         if "-dry-run" not in line:
-            run("root", line, WIDER, 2)
-        run("root", f"{line} -force", WIDER)
+            run("admin", line, WIDER, 2)
+        run("admin", f"{line} -force", WIDER)
     for line in (f"kv cp {APP} secret/shop/prod/twin", "kv cp secret/shop/dev/app secret/shop/staging/app", "project promote shop/dev prod -dry-run"):
-        check(WIDER not in run("root", line), f"{line} warns")
+        check(WIDER not in run("admin", line), f"{line} warns")
     run("dan", "kv diff secret/shop/staging/ secret/shop/prod/", "not all secrets could be compared", code=2)
 
 
 def timed_access() -> None:
-    run("root", "project update shop -emergency=developers-read")
+    run("admin", "project update shop -emergency=developers-read")
     run("dan", "project propose shop/prod K=x -emergency -reason=x", "emergencies are for maintainers", 2)
     name = vault("POST", f"{API}/requests", {"environment": "prod", "reason": "x", "emergency": True}, TOKENS["dan"])["data"]["id"]
     for path in ("/v1/secret/data/shop/prod/app", "/secretsmanager/get?SecretId=shop/prod/app&mount=secret"):
@@ -123,16 +123,16 @@ def shares() -> None:
     foreign = "project share shop/prod secret/mail/prod/smtp"
     withdrawal = f"{foreign} -remove -owner=mail"
     run("lea", f"{foreign} -reason=x", "only an administrator", 2)
-    run("root", "project member add mail staff/lea -role=maintainer")
+    run("admin", "project member add mail staff/lea -role=maintainer")
     proposed = run("lea", f"{foreign} -reason=x")
-    run("root", "project member remove mail staff/lea")
+    run("admin", "project member remove mail staff/lea")
     run("max", f"access approve -yes {proposed.split()[-1]}", "only an administrator", 2)
-    run("root", "project update shop -emergency=nobody")
-    run("root", foreign, "raised an alert")
+    run("admin", "project update shop -emergency=nobody")
+    run("admin", foreign, "raised an alert")
     run("lea", f"{foreign} -remove -reason=x -emergency", "emergencies are for administrators", 2)
     run("mia", withdrawal, "add -reason", 2)
     approve(run("mia", f"{withdrawal} -reason=x"))
-    run("root", foreign, "raised an alert")
+    run("admin", foreign, "raised an alert")
     name = re.findall(r"The request is (\S+)", run("mia", f"{withdrawal} -reason=leaked -emergency"))[0]
     check(not is_shared(), "the owner cannot withdraw a share in an emergency")
     eventually(lambda: name in str(vault("GET", "sys/alerts")), "the withdrawal raises no alert")
@@ -142,7 +142,9 @@ def rotations() -> None:
     def rotation() -> Any:
         return vault("GET", "secret/rotation/shop/prod/db")["data"]
 
-    run("root", "delete secret/rotation/shop/prod/db", "need approval", 2)
+    # Not even root is exempt.
+    for who in ("admin", "root"):
+        run(who, "delete secret/rotation/shop/prod/db", "need approval", 2)
     for action, members in (("RotateSecret", {"ClientRequestToken": str(uuid.uuid4())}), ("CancelRotateSecret", {})):
         check("need approval" in str(aws(action, succeeds=False, SecretId="shop/prod/db", **members)), action)
     for who, act in (("dan", "rotate"), ("lea", "confirm-rotation")):
@@ -156,8 +158,8 @@ def rotations() -> None:
 
 
 def emergencies_and_advice() -> None:
-    run("root", "project update shop -emergency=developers")
-    for who in ("dan", "lea", "root"):
+    run("admin", "project update shop -emergency=developers")
+    for who in ("dan", "lea", "admin", "root"):
         run(who, "project propose shop/prod -destroy=1 -emergency -reason=x", "cannot destroy", 2)
     run("dan", "project propose shop/prod K=urgent -emergency -reason=x")
     run("lea", f"kv get -version=1 {APP}", "of-shop/prod/app")

@@ -9,12 +9,12 @@ import tempfile
 from pathlib import Path
 
 from basics import TIMEOUT_S, check, equal
-from team_dev import PASSWORD, PROGRAM, ROOT, Person, api
+from team_dev import ADMIN, PASSWORD, PROGRAM, Person, api
 from wire import NODES
 
 
 def with_token(person: Person, token: str) -> Person:
-    return Person(person.home, ROOT | {"CONCLAVE_TOKEN": token})
+    return Person(person.home, ADMIN | {"CONCLAVE_TOKEN": token})
 
 
 def values(lead: Person) -> None:
@@ -76,7 +76,7 @@ def approval(lead: Person) -> None:
 
 def services(lead: Person) -> None:
     added = api("sys/projects/kiosk/services/staging/ci", write=True)["data"]
-    service = Person(lead.home, ROOT | {"CONCLAVE_ROLE_ID": added["role_id"], "CONCLAVE_SECRET_ID": added["secret_id"]})
+    service = Person(lead.home, ADMIN | {"CONCLAVE_ROLE_ID": added["role_id"], "CONCLAVE_SECRET_ID": added["secret_id"]})
     service.sh("conclave set BUILD=1; cd ..; conclave set BUILD=2", "secret/kiosk/staging/app (new,")
     job = with_token(lead, api("auth/approle/login", role_id=added["role_id"], secret_id=added["secret_id"])["auth"]["client_token"])
     equal(job.sh("conclave get -project=kiosk BUILD", folder=""), "2", "a service's own environment")
@@ -154,7 +154,7 @@ def help_and_suggestions(lead: Person) -> None:
 def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         Path(name, "conclave").symlink_to(PROGRAM)
-        lead = Person(Path(name, "lead"), ROOT)
+        lead = Person(Path(name, "lead"), ADMIN)
         for part in (values, concurrent_writers, several_secrets, approval, services, files, overrides, literals, renames, help_and_suggestions):
             part(lead)
 

@@ -7,6 +7,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
+from administrator import DISPLAY_NAME
 from basics import check, equal, eventually
 from team_calls import NODE, environments, member, read, refused, run, send, write
 from wire import NODES, environment, request
@@ -107,7 +108,7 @@ def a_preview_waits_for_the_services_that_need_it() -> None:
         run(f"project preview create -from=staging shop/{name}")
         run(f"set -project=shop -env={name} N=preview")
     says(sh("conclave project promote -dry-run -show-values shop/pr-1 prod"), '+ STRIPE: "test"')
-    says(sh("conclave kv diff secret/shop/staging/app secret/shop/pr-1/app"), "shop/pr-1/app (version 2, by root)\n+ N\n")
+    says(sh("conclave kv diff secret/shop/staging/app secret/shop/pr-1/app"), f"shop/pr-1/app (version 2, by {DISPLAY_NAME})\n+ N\n")
 
     write("shop/staging/app", STRIPE="test", N="${secret/shop/pr-1/app#N}")
     run("project preview extend -ttl=1s shop/pr-1")
@@ -142,7 +143,7 @@ def a_value_that_is_written_back_keeps_its_reference() -> None:
 
 def every_command_takes_a_services_credential() -> None:
     says(sh("conclave project preview create shop/pr-4; conclave kv get -format=env secret/shop/pr-4/app; conclave scan", **JOB), "STRIPE=test")
-    says(sh("conclave token lookup", **{name: JOB[name] for name in ("CONCLAVE_ROLE_ID", "CONCLAVE_SECRET_ID")}), "root", "uses your token")
+    says(sh("conclave token lookup", **{name: JOB[name] for name in ("CONCLAVE_ROLE_ID", "CONCLAVE_SECRET_ID")}), DISPLAY_NAME, "uses your token")
     says(sh("BAO_TOKEN=$(conclave print token) conclave kv get -format=env secret/shop/staging/app", **JOB), "uses your token", "STRIPE=test")
     says(sh("mkdir ../job; cd ../job; conclave setup; conclave get STRIPE", **JOB), "for secret/shop/staging/app", "test")
     says(sh("cd ../job; conclave setup other", 1, **JOB), "belongs to the project shop")

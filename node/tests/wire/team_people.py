@@ -1,7 +1,5 @@
 """Invitations, a person's own second factor, and members of groups by name. With the argument `failover`, the leader is killed."""
 
-import base64
-import hmac
 import http.client
 import json
 import os
@@ -9,21 +7,15 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from typing import Any
 
 import wire
+from administrator import PASSWORD, SEED, acceptance, passcode
 from tables import secrets_manager
-from wire import NODES, TOKEN, check, conclave, equal, eventually, request
+from wire import NODES, ROOT_TOKEN, TOKEN, check, conclave, equal, eventually, request
 
-PASSWORD = "long enough to pass"
-SEED, OTHER_SEED = "A" * 32, "B" * 32
-
-
-def passcode(secret: str, periods_ahead: int = 0) -> str:
-    mac = hmac.digest(base64.b32decode(secret), (int(time.time()) // 30 + periods_ahead).to_bytes(8), "sha1")
-    return f"{(int.from_bytes(mac[mac[-1] & 15:][:4]) & 0x7fffffff) % 10**6:06}"
+OTHER_SEED = "B" * 32
 
 
 def call(method: str, path: str, token: str = TOKEN, /, refused: str = "", **fields: Any) -> Any:
@@ -41,10 +33,6 @@ def invite(name: str, token: str = TOKEN, **fields: Any) -> str:
     return str(call("POST", "sys/invitations", token, names=name, **(fields or {"projects": "crew"}))["invitations"][0]["code"])
 
 
-def acceptance(code: str, **fields: str) -> dict[str, str]:
-    return {"code": code, "password": PASSWORD, "totp_secret": SEED, "passcode": passcode(SEED), **fields}
-
-
 def log_in(name: str, code: str, refused: str = "", password: str = PASSWORD) -> Any:
     pending = call("POST", f"auth/userpass/login/{name}", "", password=password)
     equal(pending["client_token"], "", f"the token of {name} without a second factor")
@@ -60,7 +48,7 @@ def join(code: str) -> str:
 
 def from_root_to_a_developer() -> str:
     """Returns the token of a maintainer."""
-    root = call("POST", "auth/token/create", policies=["root"])["client_token"]
+    root = call("POST", "auth/token/create", ROOT_TOKEN, policies=["root"])["client_token"]
     code = invite("crew-ada", root, administrator=True)
     call("POST", "auth/token/revoke-self", root)
     ada = join(code)

@@ -14,6 +14,7 @@ import sys
 import tempfile
 from typing import Any
 
+import administrator
 from agent_runs import CONCLAVE, CONNECTION, Run, field
 from basics import check, equal, eventually, free_port
 from plain_clouds import ADDRESS, EU, add_region, aws, azure, encoded, google, vault
@@ -183,8 +184,8 @@ def a_project_is_warned_and_audited() -> None:
     def logged(**query: object) -> list[tuple[str, int]]:
         return [(row["who"], row["version"]) for row in vault("POST", "sys/audit-query", {"paths": [app], **query})["data"]["requests"]]
 
-    equal(logged(operation="write"), [("root", 1), ("mail-max", 2), ("mail-lea", 3)], "a promotion, an approval and an emergency")
-    equal((logged(operation="delete"), logged(reads=True)), ([("root", 3)], []), "deletions and reads")
+    equal(logged(operation="write"), [(administrator.DISPLAY_NAME, 1), ("mail-max", 2), ("mail-lea", 3)], "a promotion, an approval and an emergency")
+    equal((logged(operation="delete"), logged(reads=True)), ([(administrator.DISPLAY_NAME, 3)], []), "deletions and reads")
 
 
 def failover() -> None:

@@ -20,7 +20,7 @@ from typing import Any
 
 from basics import check, equal, eventually, free_port
 from plain_clouds import aws
-from wire import NODES, TOKEN, conclave, environment, request
+from wire import NODES, ROOT_TOKEN, TOKEN, conclave, environment, request
 
 REQUESTS = "sys/projects/till/requests"
 APP = "secret/data/till/prod/app"
@@ -81,7 +81,8 @@ def all_tokens_and_ways_to_read(lea: str, dan: str) -> None:
     told = message(name, "pending")
     check(told["data"]["approvers"] == ["till-lea"] and "<" not in told["text"] and "`x`" not in told["text"], f"the message: {told}")
     equal(statuses(dan), {403}, "before the approval")
-    for token in (dan, TOKEN, call("auth/token/create", {}, lea)["client_token"]):
+    # Root is no person, whereas an administrator could approve.
+    for token in (dan, ROOT_TOKEN, call("auth/token/create", {}, lea)["client_token"]):
         equal(request(NODES[0]["api_addr"], "POST", f"/v1/{REQUESTS}/{name}/approve", {}, token).status, 403, "an approval by no other person")
     conclave("access", "approve", "-yes", name, BAO_TOKEN=lea)
     children = [call("auth/token/create", {"type": kind}, dan)["client_token"] for kind in ("service", "batch")]

@@ -10,7 +10,7 @@ SHORT_S, LONG_S = 10, 3600
 
 
 def child_of(parent: str, ttl_s: int = LONG_S) -> str:
-    return str(ask("POST", "auth/token/create", {"policies": ["root"], "ttl": ttl_s}, token=parent).json["auth"]["client_token"])
+    return str(ask("POST", "auth/token/create", {"policies": ["administrator"], "ttl": ttl_s}, token=parent).json["auth"]["client_token"])
 
 
 def renew(token: str, increment_s: int) -> None:

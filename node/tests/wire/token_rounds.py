@@ -52,7 +52,7 @@ def renewed(node, other, _name):
 
 
 def revoked(node, other, _name):
-    made = create(node, "-policy=root", "-ttl=1h")
+    made = create(node, "-policy=administrator", "-ttl=1h")
     child = create(other, "-ttl=1h", token=made["client_token"])
     bao(node, "token", "revoke", "-self", token=made["client_token"])
     for gone in (made, child):
@@ -61,7 +61,7 @@ def revoked(node, other, _name):
 
 
 def orphans(node, other, _name):
-    parent = create(node, "-policy=root", "-ttl=1h")["client_token"]
+    parent = create(node, "-policy=administrator", "-ttl=1h")["client_token"]
     child, orphan = (create(node, *options, "-ttl=1h", token=parent)["client_token"] for options in ([], ["-orphan"]))
     equal([look(other, token)["orphan"] for token in (child, orphan)], [False, True], "who has a parent")
     bao(other, "token", "revoke", parent)
@@ -140,7 +140,7 @@ def hvac_renewed(at, other, _name):
 
 
 def hvac_revoked(at, other, _name):
-    own = hvac.Client(url=at.url, token=at.auth.token.create(policies=["root"], ttl="1h")["auth"]["client_token"], verify=CA_CERT or True)
+    own = hvac.Client(url=at.url, token=at.auth.token.create(policies=["administrator"], ttl="1h")["auth"]["client_token"], verify=CA_CERT or True)
     child = own.auth.token.create(ttl="1h")["auth"]["client_token"]
     token = own.token
     own.auth.token.revoke_self()
@@ -149,7 +149,7 @@ def hvac_revoked(at, other, _name):
 
 
 def hvac_orphans(at, other, _name):
-    parent = hvac.Client(url=at.url, token=at.auth.token.create(policies=["root"], ttl="1h")["auth"]["client_token"], verify=CA_CERT or True)
+    parent = hvac.Client(url=at.url, token=at.auth.token.create(policies=["administrator"], ttl="1h")["auth"]["client_token"], verify=CA_CERT or True)
     child, orphan, also = (make["auth"]["client_token"] for make in (
         parent.auth.token.create(ttl="1h"), parent.auth.token.create_orphan(ttl="1h"), parent.auth.token.create(ttl="1h", no_parent=True)))
     equal([other.auth.token.lookup(token)["data"]["orphan"] for token in (child, orphan, also)], [False, True, True], "who has a parent")
@@ -198,7 +198,7 @@ def tidied():
     for number, node in enumerate(NODES):
         other = NODES[(number + 1) % len(NODES)]
         kept = create(node, "-ttl=1h")["accessor"]
-        parent = create(node, "-policy=root", "-ttl=3s", "-explicit-max-ttl=3s")["client_token"]
+        parent = create(node, "-policy=administrator", "-ttl=3s", "-explicit-max-ttl=3s")["client_token"]
         left = create(node, "-policy=default", "-ttl=1h", token=parent)["accessor"]
         listed = lambda: bao_json(other, "list", "auth/token/accessors")
         check({kept, left} <= set(listed()), "tokens before they are tidied")

@@ -21,7 +21,7 @@ TRIES = 3
 def expire_without_followers(server: PostgreSql, mount: Mount) -> bool:
     """False: this machine was too slow to stop them in time."""
     end = time.monotonic() + LIFE_S
-    token = ask("POST", "auth/token/create", {"policies": ["root"], "ttl": LIFE_S}).json["auth"]["client_token"]
+    token = ask("POST", "auth/token/create", {"policies": ["administrator"], "ttl": LIFE_S}).json["auth"]["client_token"]
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda _: ask("GET", f"{mount.path}/creds/app", token=token), range(LEASES)))
     followers = [node["pid"] for node in NODES if request(node["api_addr"], "GET", "/v1/sys/health").status != 200]

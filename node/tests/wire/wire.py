@@ -1,9 +1,11 @@
 """Shared by the scripts in this folder: the cluster under test, `bao` against one of its nodes, plain requests.
 
+They act as an invited administrator, unless they are given another token (`administrator.py`).
 A failed check ends the script with an error message and exit code 1.
 """
 
 import atexit
+import functools
 import http.client
 import json
 import os
@@ -15,14 +17,17 @@ import threading
 import time
 import urllib.error
 import urllib.request
+from pathlib import Path
 
+import administrator
 from basics import TIMEOUT_S, check, equal, eventually, free_port
 
 with open(os.environ["CLUSTER_JSON"], encoding="utf-8") as _file:
     CLUSTER = json.load(_file)
 BAO = os.environ["BAO"]
 NODES = CLUSTER["nodes"]
-TOKEN = CLUSTER["root_token"]
+ROOT_TOKEN = CLUSTER["root_token"]
+TOKEN = ROOT_TOKEN if administrator.script_needs_root() else administrator.token_for(CLUSTER, Path(os.environ["CLUSTER_JSON"]).parent)
 CA_CERT = CLUSTER["ca_cert"]
 _HOME = tempfile.mkdtemp(prefix="conclave-wire-")
 atexit.register(shutil.rmtree, _HOME, ignore_errors=True)
@@ -123,6 +128,16 @@ def request(address, method, path, body=None, token=TOKEN, headers=None):
         if answer.status != 400 or b"from non-versioned to versioned data" not in answer.body or time.monotonic() > deadline:
             return answer
         time.sleep(0.05)
+
+
+@functools.cache
+def access_key():
+    """Returns the ID and the secret of a key for AWS's API that acts as `TOKEN` does."""
+    if TOKEN == ROOT_TOKEN:
+        return CLUSTER["aws_access_key_id"], CLUSTER["aws_secret_access_key"]
+    answer = request(NODES[0]["api_addr"], "POST", "/v1/sys/access-keys", {"entity": administrator.NAME})
+    equal(answer.status, 200, f"an access key for the administrator: {answer.body!r}")
+    return answer.json["data"]["access_key_id"], answer.json["data"]["secret_access_key"]
 
 
 def _send(call, tls):
