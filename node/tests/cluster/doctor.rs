@@ -54,7 +54,7 @@ impl Shell {
     }
 
     /// By their codes. `None`: there is no answer.
-    fn try_findings(&self) -> Option<BTreeMap<String, Value>> {
+    pub fn try_findings(&self) -> Option<BTreeMap<String, Value>> {
         let (code, text, _) = self.try_run(&format!("conclave doctor -format=json -ignore={OF_MACHINE}"));
         let findings = serde_json::from_str::<Value>(&text).ok()?["findings"].as_array()?.clone();
         assert_eq!(code, if findings.is_empty() { 0 } else { 2 }, "{text}");

@@ -292,23 +292,30 @@ async fn one_writer_is_refused_in_time(nodes: usize) {
         cluster.call_as(number % nodes, writer, "POST", &format!("secret/data/ci/{number}"), body).await
     };
     let mut written = 0;
-    // Until it stays refused, whatever compactions free.
-    let mut refusals = 0;
-    while refusals < 20 {
-        let answer = write(written).await;
-        if answer.status == 200 {
-            written += 1;
-            refusals = 0;
-            continue;
-        }
-        assert!(answer.expect(507).errors().contains("the cluster's disks are"));
-        refusals += 1;
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
-    assert_essentials_work(&cluster).await;
-    cluster.put(0, "small", "of another writer").await.expect(200);
     let doctor = Shell::at(&cluster, 0, &cluster.root_token);
-    let finding = doctor.finding("no-space").await.to_string();
+    let mut rounds = 0;
+    // A flush or a compaction can free space at any moment, which ends the finding. The writer then fills that too.
+    let finding = loop {
+        let mut refusals = 0;
+        while refusals < 20 {
+            let answer = write(written).await;
+            if answer.status == 200 {
+                written += 1;
+                refusals = 0;
+                continue;
+            }
+            assert!(answer.expect(507).errors().contains("the cluster's disks are"));
+            refusals += 1;
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        assert_essentials_work(&cluster).await;
+        cluster.put(0, "small", "of another writer").await.expect(200);
+        if let Some(finding) = doctor.try_findings().and_then(|mut findings| findings.remove("no-space")) {
+            break finding.to_string();
+        }
+        rounds += 1;
+        assert!(rounds < 4, "doctor does not report the full disks");
+    };
     assert!(finding.contains("to secret/ by token-pipeline"), "{finding}");
     let before = disks[0].free_bytes();
     for number in 0..written {
