@@ -57,6 +57,12 @@ impl Roots {
         Self { is_system: true, ..Self::default() }
     }
 
+    /// Whether these are the operating system's own certificates, and no variable has put others in their place.
+    pub(crate) fn is_systems_own(&self) -> bool {
+        self.is_system
+            && ["SSL_CERT_FILE", "SSL_CERT_DIR"].iter().all(|name| std::env::var_os(name).is_none())
+    }
+
     /// # Errors
     /// There is no certificate, or a damaged one.
     pub fn from_pem(pem: &[u8]) -> Result<Self, Error> {

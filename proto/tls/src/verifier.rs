@@ -79,9 +79,24 @@ impl ServerCertVerifier for Verify {
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         host: &ServerName<'_>,
-        _ocsp: &[u8],
+        ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        // Windows fetches most of its authorities only when its own verifier needs them, so their list is incomplete.
+        if cfg!(any(windows, target_os = "macos"))
+            && let Self::Full(roots) | Self::Named(roots, _) = self
+            && roots.is_systems_own()
+        {
+            let name = match self {
+                Self::Named(_, name) => {
+                    ServerName::try_from(name.as_str()).map_err(|_| CertificateError::NotValidForName)?
+                }
+                _ => host.to_owned(),
+            };
+            let system = rustls_platform_verifier::Verifier::new(Arc::new(provider()))?;
+            return system.verify_server_cert(leaf, intermediates, &name, ocsp, now);
+        }
+
         let (roots, name) = match self {
             Self::Full(roots) | Self::Undated(roots) => (roots, Some(host.to_str())),
             Self::Named(roots, name) => (roots, Some(name.as_str().into())),
