@@ -43,8 +43,6 @@ AS_ROOT = (
     "seeded_move.py",
     "true_verdicts.py",
     "untidy_move.py",
-    # It expects every policy to be exported, but OpenBao refuses `subscribe_event_types` in the policy `administrator`.
-    "exporting.py",
 )
 
 

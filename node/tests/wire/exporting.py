@@ -67,7 +67,7 @@ def to_files() -> None:
 def first_export() -> None:
     check("same cluster" in conclave("export", "vault", f"-to={HERE.address}", f"-to-ca-cert={CA_CERT}", code=1, CONCLAVE_TO_TOKEN=TOKEN), "to itself")
     check("its token" in conclave("export", "vault", f"-to={THERE.address}", code=2, CONCLAVE_TO_TOKEN="wrong"), "a wrong token")
-    counts = {"mounts": 2, "policies": 1, "secrets": 5}
+    counts = {"mounts": 2, "policies": 2, "secrets": 5}
     equal((to_server("-dry-run")["exported"], "secret/" in THERE.read("sys/mounts")), (counts, False), "a dry run")
     equal(to_server()["exported"], counts, "the report")
     for name in "shop/db", "shop", "deleted":
@@ -100,7 +100,9 @@ def later_exports() -> None:
 def resource_policies() -> None:
     for effect in "Allow", "Deny":
         put(HERE, f"guarded/{effect}", "one")
-        statement = {"Effect": effect, "Principal": "*", "Action": "secretsmanager:GetSecretValue", "Resource": "*"}
+        # A Deny of everybody would keep the exporting administrator out too.
+        principal = "*" if effect == "Allow" else {"AWS": "arn:aws:iam::123456789012:user/intern"}
+        statement = {"Effect": effect, "Principal": principal, "Action": "secretsmanager:GetSecretValue", "Resource": "*"}
         aws("PutResourcePolicy", SecretId=f"guarded/{effect}", ResourcePolicy=json.dumps(DENY | {"Statement": statement}))
     equal(left(to_server("-only=secret/guarded", code=2)), ["secret/guarded/Deny"], "a secret whose Deny would be lost")
     equal([THERE.send("GET", f"secret/data/guarded/{name}").ok for name in ("Allow", "Deny")], [True, False], "what the other server has")

@@ -119,8 +119,16 @@ impl Vault {
             ));
         }
 
-        let body = AclPolicyRequest { policy: Some(text.clone()) }.to_body();
-        let mut outcome = self.put(path, &body, &|found| lenient::<AclPolicy>(found).policy == *text).await?;
+        // OpenBao has no events, and refuses a policy that names them, as that of administrators does.
+        let plain = without_events(text);
+        let is_same = |found: &Value| [text, &plain].contains(&&lenient::<AclPolicy>(found).policy);
+        let put = async |text: &String| {
+            self.put(path, &AclPolicyRequest { policy: Some(text.clone()) }.to_body(), &is_same).await
+        };
+        let mut outcome = match put(text).await {
+            Err(failure) if plain != *text && !failure.is_outage() => put(&plain).await?,
+            outcome => outcome?,
+        };
 
         // A template that names an ID or an accessor of this cluster matches nothing at the target.
         let id_templates = ["identity.entity.id", "identity.entity.aliases.", "identity.groups."];
@@ -217,4 +225,13 @@ impl Vault {
         let Some(fields) = read(&self.here, Request::get(&path)).await? else { return Ok(Outcome::Nothing) };
         self.put(&path, &fields, &|found| *found == fields).await
     }
+}
+
+/// Removes the right to subscribe from a policy in HCL. The policy allows no more than before.
+fn without_events(policy: &str) -> String {
+    let lines = policy.split_inclusive('\n');
+    let kept = lines.filter(|line| {
+        !(line.trim_start().starts_with("subscribe_event_types") && line.trim_end().ends_with(']'))
+    });
+    kept.collect::<String>().replace(r#""subscribe", "#, "").replace(r#", "subscribe""#, "")
 }
