@@ -92,11 +92,10 @@ def questions_are_answered_as_requests_are() -> None:
     for route, ending in ("sys/secrets/references/secret/{}", "/app"), ("sys/projects/{}", ""):
         names = FOLDERS if ending else ("shop", "store")
         for denied in names[0], names[-1]:
-            is_allowed = denied != names[-1]
-            equal("was renamed" in write_policy(rule(route.format(denied) + ending, "deny")), is_allowed, f"a warning about {route}")
+            equal("was renamed" in write_policy(rule(route.format(denied) + ending, "deny")), False, f"a warning about {route}")
             for path in (route.format(name) + ending for name in names):
                 answers = [request(NODE, "GET", f"/v1/{path}", token=token).status == 200, explain(path, token)["allowed"]]
-                equal(answers, [is_allowed] * 2, f"{path} with a denial of {denied}")
+                equal(answers, [False] * 2, f"{path} with a denial of {denied}")
 
     equal(write_policy(rule("secret/data/*", "read") + rule("secret/data/s*", "list") + rule("secret/+/store/*", "read")).count("renamed"), 0, "wide rules")
     check("refused unless" in explain("secret/shop/prod/app", token, "delete")["reason"], "a deletion by a former name")

@@ -150,7 +150,6 @@ def other_policies_are_compared() -> None:
     for policy, reason in (
         (rule("secret/data/open-*", "read"), "access is gained"),
         (rule("secret/data/bank/*", "read"), "access is lost"),
-        (rule("sys/projects/bank/requests", "deny"), "the denial of"),
         (json.dumps({"Version": "2012-10-17", "Statement": [denial]}), "the denial of"),
     ):
         send("POST", "sys/policies/acl/bank-extra", {"policy": policy})

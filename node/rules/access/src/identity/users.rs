@@ -157,5 +157,9 @@ fn harm_of_namesake(ctx: &Context<'_>, mount: &Mount, user: &str) -> Result<Opti
 /// Detaches from an entity that a restore brings back the aliases which its `latest` known state has detached.
 pub(super) fn keep_detached(restored: &mut Entity, latest: &Entity) {
     let is_detached = |alias: &mut Alias| latest.detached.iter().any(|detached| detached.id == alias.id);
-    restored.detached.extend(restored.aliases.extract_if(.., is_detached));
+    let stay_detached = Vec::from_iter(restored.aliases.extract_if(.., is_detached));
+    if !stay_detached.is_empty() {
+        restored.detached.extend(stay_detached);
+        restored.detached_policies.clone_from(&latest.detached_policies);
+    }
 }

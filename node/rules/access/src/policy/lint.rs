@@ -24,8 +24,8 @@ pub fn lint(policy: &Policy, below_mount: &dyn Fn(&PathRule<'_>) -> Vec<String>,
         let mut rule_warnings = Vec::new();
         lint_path(rule, &mut rule_warnings);
         lint_grants(rule, now_ms, &mut rule_warnings);
-        // A denial of secrets holds in every spelling of their path, and has no parameters.
-        if !rule.capabilities.denies() || rule.path.text().starts_with("sys/") {
+        // A denial holds in every spelling of its path, and has no parameters.
+        if !rule.capabilities.denies() {
             lint_by_engine(rule, below_mount, &mut rule_warnings);
         }
         known.lint_shadowing(number, policy, &mut rule_warnings);

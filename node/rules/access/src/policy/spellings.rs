@@ -25,7 +25,9 @@ pub const KV_FOLDERS: [&str; 14] = [
     "undelete",
 ];
 
-/// Returns patterns for the present API paths of the secrets that `denial` names in another way.
+const PROJECTS: &str = "sys/projects/";
+
+/// Returns patterns for the present API paths of the secrets and projects that `denial` names in another way.
 pub(crate) fn present_spellings(denial: &Pattern, mounts: &MountTable) -> Vec<Pattern> {
     let mut all = vec![denial.clone()];
     for mount in mounts.iter().filter(|mount| mount.is_versioned()) {
@@ -41,8 +43,9 @@ pub(crate) fn present_spellings(denial: &Pattern, mounts: &MountTable) -> Vec<Pa
         let mut renames = Vec::from_iter(&mount.record.moved_folders);
         renames.sort_by_key(|(former, _)| former.matches('/').count());
         for (former, present) in renames {
-            let followed =
-                Vec::from_iter(all.iter().flat_map(|known| follow_rename(known, mount, former, present)));
+            let follow =
+                |known| [follow_rename, follow_in_routes].map(|follow| follow(known, mount, former, present));
+            let followed = Vec::from_iter(all.iter().flat_map(follow).flatten());
             all.extend(followed);
         }
     }
@@ -73,10 +76,30 @@ fn follow_rename(denial: &Pattern, mount: &Mount, former: &str, present: &str) -
             None => return Vec::new(),
         }
     }
+    follow_below(denial, &top, former, present)
+}
 
+/// Like [`follow_rename`], for the routes below `sys/` that name a secret, a project or an environment.
+fn follow_in_routes(denial: &Pattern, mount: &Mount, former: &str, present: &str) -> Vec<Pattern> {
+    let head = denial.head();
+    if !head.starts_with(PROJECTS) {
+        let mount_at = head.find(&format!("/{}", mount.path())).filter(|_| head.starts_with("sys/"));
+        return mount_at
+            .map_or_default(|at| follow_below(denial, &head[..=at + mount.path().len()], former, present));
+    }
+
+    // A folder at the top of its mount is a project. In its routes, a word stands between it and an environment.
+    let word = match denial.segments().get(PROJECTS.matches('/').count() + 1) {
+        Some(Segment::Literal(word)) => format!("/{word}/"),
+        _ => "/+/".to_owned(),
+    };
+    follow_below(denial, PROJECTS, &former.replacen('/', &word, 1), &present.replacen('/', &word, 1))
+}
+
+fn follow_below(denial: &Pattern, top: &str, former: &str, present: &str) -> Vec<Pattern> {
     let followed = denial.relative_to(&format!("{top}{former}")).into_iter();
     // A needless narrower denial would outrank the exceptions that are written inside the wider one.
-    followed.map(|rest| rest.inside(present).inside(&top)).filter(|moved| !denial.covers(moved)).collect()
+    followed.map(|rest| rest.inside(present).inside(top)).filter(|moved| !denial.covers(moved)).collect()
 }
 
 #[cfg(test)]
@@ -89,6 +112,11 @@ mod tests {
         let mounts = kv_mounts(&[("shop", "store"), ("store/production", "store/prod")]);
         for (denial, expected) in [
             ("secret/hr/*", &["secret/data/hr/*", "secret/+/hr/*"][..]),
+            ("sys/projects/shop/members/*", &["sys/projects/store/members/*"]),
+            ("sys/projects/shop", &["sys/projects/store"]),
+            ("sys/projects/*", &[]),
+            ("sys/projects/store/environments/production", &["sys/projects/store/environments/prod"]),
+            ("sys/secrets/references/secret/shop/*", &["sys/secrets/references/secret/store/*"]),
             ("secret/admin", &["secret/data/admin", "secret/+/admin"]),
             ("secret/data/shop/dev/app", &["secret/data/store/dev/app"]),
             (

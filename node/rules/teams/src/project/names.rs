@@ -53,7 +53,7 @@ fn with_environment_names(project: &Project, rest: &str) -> Vec<String> {
 }
 
 /// Returns a warning if the pattern of a policy rule matches a former name and not the present name. Such a
-/// rule neither allows nor denies anything there.
+/// rule allows nothing there.
 pub fn rule_warning(table: &MountTable, pattern: &str) -> Option<String> {
     let of_projects = pattern_below(pattern, PROJECTS);
     for mount in table.iter().filter(|mount| !mount.record.moved_folders.is_empty()) {
