@@ -22,6 +22,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "conclave.peer.ForwardRequest",
             "conclave.peer.ForwardResponse",
             "conclave.peer.Header",
+            "conclave.peer.UnsealRequest",
             "conclave.peer.UnsealResponse",
             "v1alpha1.MountRequest",
             "v1alpha1.File",

@@ -8,7 +8,7 @@ x-conclave: &conclave
 
 x-node: &node
   <<: *conclave
-  command: [server]
+  command: [server, -audit-dir=/conclave/logs]
   cap_drop: [ALL]
   tmpfs: [/tmp]
   depends_on:
@@ -37,18 +37,18 @@ services:
   n1:
     <<: *node
     environment: {<<: *client, CONCLAVE_NODE_NAME: n1, CONCLAVE_API_ADDR: "https://n1:8200", CONCLAVE_CLUSTER_ADDR: "n1:8201"}
-    volumes: [./server:/conclave/config:ro, keys:/keys:ro, n1:/conclave/file]
+    volumes: [./server:/conclave/config:ro, keys:/keys:ro, n1:/conclave/file, n1-audit:/conclave/logs]
     ports: ["127.0.0.1:8200:8200"]
 
   n2:
     <<: *node
     environment: {<<: *client, CONCLAVE_NODE_NAME: n2, CONCLAVE_API_ADDR: "https://n2:8200", CONCLAVE_CLUSTER_ADDR: "n2:8201"}
-    volumes: [./server:/conclave/config:ro, keys:/keys:ro, n2:/conclave/file]
+    volumes: [./server:/conclave/config:ro, keys:/keys:ro, n2:/conclave/file, n2-audit:/conclave/logs]
 
   n3:
     <<: *node
     environment: {<<: *client, CONCLAVE_NODE_NAME: n3, CONCLAVE_API_ADDR: "https://n3:8200", CONCLAVE_CLUSTER_ADDR: "n3:8201"}
-    volumes: [./server:/conclave/config:ro, keys:/keys:ro, n3:/conclave/file]
+    volumes: [./server:/conclave/config:ro, keys:/keys:ro, n3:/conclave/file, n3-audit:/conclave/logs]
 
   # Hands the cluster's CA to the agent, which must not see the rest of a node's folder.
   ca:
@@ -90,10 +90,14 @@ volumes:
   keys:
   # For the agent: the application's login, and the cluster's CA.
   credentials:
-  # Each node's data, encrypted.
+  # Each node's data and daily backups, encrypted.
   n1:
   n2:
   n3:
+  # Each node's audit log. It also shows that a cluster has existed, so that empty data volumes found no new one.
+  n1-audit:
+  n2-audit:
+  n3-audit:
   # In memory: the application's secrets never reach the disk.
   secrets:
     driver_opts: {type: tmpfs, device: tmpfs, o: "uid=100,mode=0700"}

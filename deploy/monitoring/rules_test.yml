@@ -124,7 +124,7 @@ tests:
             exp_annotations:
               summary: "conclave-a: the majority is lost"
               description: "No leader has the support of a majority. Reads and writes are refused until enough nodes are back."
-              runbook: "Start the nodes that are missing: `conclave members`, at a node that still runs, names them. No acknowledged write is lost. Clients\nthat accept old responses can ask for [stale reads](reference/requests.md#stale-reads). If most nodes are lost permanently, see\n[Quorum is permanently lost](operating/disaster-recovery.md#quorum-is-permanently-lost)."
+              runbook: "Start the nodes that are missing: `conclave members`, at a node that still runs, names them. No acknowledged write is lost.\nIf most nodes are lost permanently, see\n[Quorum is permanently lost](operating/disaster-recovery.md#quorum-is-permanently-lost)."
       - eval_time: 3m
         alertname: ConclaveCutOff
         exp_alerts:
@@ -254,7 +254,7 @@ tests:
             exp_annotations:
               summary: "n1 is sealed"
               description: "Peers unseal a restarted node within seconds. This node is still sealed."
-              runbook: "Run `conclave operator unseal` at that node. Usually the other nodes [unseal](operating/unsealing.md) a restarted node. So this alert\nmeans that all nodes were restarted, or an operator has sealed this one, or `peer_unseal` is off. If it waits for a KMS,\n`conclave status` says why."
+              runbook: "Run `conclave operator unseal` at that node. Usually the other nodes [unseal](operating/unsealing.md) a restarted node. So this alert\nmeans that all nodes were restarted, or this one has moved or was sealed by an operator, or `peer_unseal` is off. If it waits for a KMS,\n`conclave status` says why."
 
   - name: the token of one seal ends, and that of another does not
     interval: 1m
@@ -501,15 +501,15 @@ tests:
             exp_annotations:
               summary: "conclave: the cluster is held"
               description: "After a restore or an import, revocations, rotations and backups wait. `conclave operator activate -dry-run` shows which."
-              runbook: "The cluster has restored another cluster's backup, or imported database roles, and\n[has paused scheduled rotations and lease revocations](operating/backups.md#rehearsing-a-restore). If the other cluster has stopped\npermanently, run `conclave operator activate`. If this one is a rehearsal or a standby, leave it held."
+              runbook: "The cluster was started from a copy or from older data, has restored another cluster's backup, or imported database roles. It\n[has paused scheduled rotations and lease revocations](operating/backups.md#rehearsing-a-restore). If the other cluster has stopped\npermanently, run `conclave operator activate`. If this one is a rehearsal or a standby, leave it held."
       - eval_time: 65m
         alertname: ConclaveNoAuditDevice
         exp_alerts:
           - exp_labels: {severity: warning, job: conclave}
             exp_annotations:
               summary: "conclave: requests are not audited"
-              description: "A node has no audit device. A restore into a new cluster does not bring them back."
-              runbook: "Run `conclave audit enable file file_path=audit.jsonl rotate_bytes=100000000 rotate_max_files=10`. If the cluster was restored from\nanother's backup, its devices did not come back."
+              description: "A node cannot open its built-in audit file, and has no other audit device."
+              runbook: "Let the server's user write to the node's `audit_dir`, which no other node may use. The node's log names the cause."
       - eval_time: 65m
         alertname: ConclaveNoBackupSchedule
         exp_alerts:

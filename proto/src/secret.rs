@@ -85,6 +85,12 @@ impl fmt::Debug for crate::peer::Header {
     }
 }
 
+impl fmt::Debug for crate::peer::UnsealRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("UnsealRequest")
+    }
+}
+
 impl fmt::Debug for crate::peer::UnsealResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("UnsealResponse")
@@ -145,6 +151,7 @@ mod tests {
                     ..Default::default()
                 }
             ),
+            format!("{:?}", crate::peer::UnsealRequest { ticket: Bytes::from(CANARY) }),
             format!("{:?}", crate::peer::UnsealResponse { root_key: Bytes::from(CANARY) }),
             format!("{:?}", crate::peer::Activity { accessor: CANARY.into(), ..Default::default() }),
         ];

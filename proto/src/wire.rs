@@ -86,3 +86,6 @@ pub const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub const RECORD_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum length of an idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
+
+/// How the token begins with which a caller on another machine initializes or joins a new node.
+pub const INIT_TOKEN_PREFIX: &str = "ci1.";

@@ -25,6 +25,11 @@ initialize "admin" {
     path      = "sys/auth/userpass"
     data      = { type = "userpass" }
   }
+  request "limit" {
+    operation = "update"
+    path      = "sys/quotas/rate-limit/logins"
+    data      = { path = "auth/userpass/login/*", rate = 60, interval = "1m" }
+  }
   request "policy" {
     operation = "update"
     path      = "sys/policies/acl/admin"

@@ -69,7 +69,8 @@ storage:
 backup:
   enabled: true
   interval: 24h
-  retain: 7
+  # How many backups to keep. 0: those of the last 7 days, and one for each of the last 4 weeks.
+  retain: 0
   # By default, backups stay on the volume of the node that made them, and are lost with it. Name one of these two.
   # A claim that all pods can mount (ReadWriteMany):
   existingClaim: ""
@@ -81,7 +82,8 @@ backup:
     # For a store other than AWS: https://HOST:PORT
     endpoint: ""
 
-# Each node writes an audit log to its volume: ten files of 100 MB at most.
+# Each node writes an audit log to its volume: ten files of 100 MB at most. Without this, it writes the built-in one,
+# which stops no request if it fails.
 audit:
   enabled: true
 

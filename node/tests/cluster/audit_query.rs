@@ -105,10 +105,9 @@ async fn bad_queries_are_refused(cluster: &Cluster, without_sudo: &str) {
 #[tokio::test]
 async fn a_query_finds_the_reads_at_all_nodes_and_names_the_nodes_that_it_lacks() {
     let mut cluster = Cluster::start(3);
-    let unaudited = conclave(&cluster, 1, "audit query secret/prod/key");
     assert!(
-        !unaudited.status.success()
-            && String::from_utf8_lossy(&unaudited.stderr).contains("audit enable file")
+        conclave(&cluster, 1, "audit query secret/prod/key").status.success(),
+        "the built-in files are searched"
     );
     enable(&cluster, "file file_path=audit.log").await;
     // A second file, with some of the same records.

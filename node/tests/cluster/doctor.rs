@@ -121,9 +121,9 @@ async fn each_finding_about_the_state_goes_when_its_remedy_is_typed() {
     let everything = r#"path "*" { capabilities = ["create", "read", "update", "delete", "list", "sudo"] }"#;
     let admin = Shell::at(&cluster, node, &token_with(&cluster, "admin", everything).await);
     let codes = |shell: &Shell| shell.try_findings().unwrap().into_keys().collect::<Vec<_>>();
-    assert_eq!(codes(&admin), ["audit", "backup", "root-token"]);
-    assert!(admin.run("conclave doctor", 2).contains("audit (n1, n2, n3): There is no audit device"));
-    admin.run(&format!("conclave doctor -ignore=audit,backup -ignore=root-token,{OF_MACHINE}"), 0);
+    assert_eq!(codes(&admin), ["backup", "root-token"]);
+    assert!(admin.run("conclave doctor", 2).contains("backup: No backups are scheduled"));
+    admin.run(&format!("conclave doctor -ignore=backup -ignore=root-token,{OF_MACHINE}"), 0);
     assert!(admin.run("conclave read -wrap-ttl=1m sys/doctor", 2).contains("cannot be wrapped"));
 
     let without_sudo =
@@ -131,18 +131,29 @@ async fn each_finding_about_the_state_goes_when_its_remedy_is_typed() {
     assert!(Shell::at(&cluster, node, &without_sudo).run("conclave doctor", 1).contains("permission denied"));
     let narrow =
         token_with(&cluster, "narrow", r#"path "sys/doctor" { capabilities = ["read", "sudo"] }"#).await;
-    assert_eq!(codes(&Shell::at(&cluster, node, &narrow)), ["audit", "backup", "incomplete"]);
+    assert_eq!(codes(&Shell::at(&cluster, node, &narrow)), ["backup", "incomplete"]);
     let page = include_str!("../../docs/operating/doctor.md");
     let documented = page.split("```hcl").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
     let scheduled = Shell::at(&cluster, node, &token_with(&cluster, "doctor", documented).await);
 
-    admin.cure("audit", folder).await;
-    admin.run("conclave audit enable -path=plain file file_path=plain.log mode=0640", 0);
+    admin.run("conclave audit enable file file_path=audit.log", 0);
+    assert_eq!(codes(&admin), ["backup", "root-token"], "a file without options is limited by its disk");
+    admin.run("conclave audit enable -path=plain file file_path=plain.log mode=0640 rotate_bytes=1000000", 0);
     assert_eq!(admin.cure("audit-rotation", folder).await["nodes"], json!(["n1", "n2", "n3"]));
     assert!(admin.run("conclave audit list -detailed", 0).contains("mode=0640"), "its other options stay");
 
-    let backups = folder.join("backups");
-    admin.cure("backup", &backups).await;
+    admin.cure("backup", &folder.join("backups")).await;
+    admin.finding("backup-disk").await;
+    let other_disk = tempfile::tempdir_in("/dev/shm").unwrap();
+    let backups = other_disk.path().join("backups");
+    admin.run(
+        &format!(
+            "conclave write sys/storage/raft/snapshot-auto/config/daily path_prefix={}",
+            backups.display()
+        ),
+        0,
+    );
+    admin.run("conclave operator snapshot backup", 0);
     fs::remove_dir_all(&backups).unwrap();
     fs::write(&backups, "in the way").unwrap();
     admin.run("conclave operator snapshot backup", 2);
@@ -187,7 +198,6 @@ async fn each_finding_about_a_node_names_it_and_goes_with_its_cause() {
     cluster
         .restart_with(1, &["--tls-cert-file", &certificate, "--tls-key-file", &key, "--audit-file", "a.log"]);
     assert_eq!(root.finding("certificate").await["nodes"], json!(["n2"]));
-    assert_eq!(root.finding("audit").await["nodes"], json!(["n1", "n3"]));
     assert_eq!(root.finding("audit-rotation").await["nodes"], json!(["n2"]));
     write_certificate(&folder, "api", 2200);
     cluster.signal(1, Signal::HUP);

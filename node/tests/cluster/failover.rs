@@ -109,7 +109,8 @@ async fn requests_that_arrive_without_a_leader_wait_for_one() {
 
 #[tokio::test]
 async fn without_a_quorum_answers_are_honest_and_stale_reads_go_on() {
-    let mut cluster = Cluster::start_with(3, &[("CONCLAVE_REQUEST_WAIT_MS", "1500")]);
+    let mut cluster =
+        Cluster::start_with(3, &[("CONCLAVE_REQUEST_WAIT_MS", "1500"), ("CONCLAVE_STALE_MAX_S", "3600")]);
     cluster.put(0, "s", "old").await.expect(200);
     let survivor = cluster.follower().await;
     assert_eq!(cluster.get(survivor, "s").await.as_deref(), Some("old"));
@@ -117,7 +118,7 @@ async fn without_a_quorum_answers_are_honest_and_stale_reads_go_on() {
         cluster.kill(node).await;
     }
     let read = cluster.call(survivor, "GET", "secret/data/s", Value::Null).await.expect(503);
-    assert!(read.errors().contains("X-Conclave-Consistency: stale"), "{}", read.text);
+    assert!(read.errors().contains("majority"), "{}", read.text);
     assert_eq!(read.header("retry-after"), Some("1"));
     let refused = cluster.put(survivor, "s", "new").await.expect(503);
     assert!(refused.errors().contains("no leader can be reached"), "{}", refused.text);

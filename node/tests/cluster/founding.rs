@@ -39,6 +39,8 @@ async fn an_emptied_first_node_founds_no_second_cluster() {
         cluster.kill(node).await;
     }
     std::fs::remove_dir_all(&cluster.nodes[0].data_dir).unwrap();
+    // As on a new machine, which has only been given the key.
+    let _not_written_yet = std::fs::remove_file(key.with_file_name(".conclave-cluster-of-n1"));
     cluster.restart_with(0, &flags);
     let mut seen = Value::Null;
     eventually("it decides", async || {

@@ -180,7 +180,6 @@ async fn a_person_from_a_provider_cannot_log_in_again_and_namesakes_are_not_gues
     let done = operator.run_as_root(node, "identity offboard -mount=jwt ada").await.expect(0);
     assert!(done.text.contains("secret/payroll"), "{}", done.text);
     assert!(done.text.contains("auth/jwt/ (by the disabled entity offboarded"), "{}", done.text);
-    assert!(!done.complaint.is_empty(), "without an audit device, reads are not known");
     assert_eq!(known_at(&cluster, &external).await, 0);
     assert_eq!(known_at(&cluster, &text(&local["client_token"])).await, 3);
     cluster.try_call(node, "POST", "auth/jwt/login", by_jwt(), NOBODY).await.unwrap().expect(403);

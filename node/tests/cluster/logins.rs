@@ -305,7 +305,9 @@ async fn no_file_that_a_node_wrote_holds_a_password_or_a_secret_id() {
             [password, "canary-user-41aa", "canary-secret-id-77de", "canary-wrong-09", &by_name, &by_id]
         {
             let found = bytes.windows(canary.len()).any(|window| window == canary.as_bytes());
-            assert!(!found, "{canary} in {}", file.display());
+            // Audit records name their callers.
+            let is_caller = canary == "canary-user-41aa" && file.starts_with(node.data_dir.join("audit"));
+            assert!(!found || is_caller, "{canary} in {}", file.display());
         }
     }
 }

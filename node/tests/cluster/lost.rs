@@ -115,7 +115,7 @@ impl Reader {
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{}$ {}\n{text}{errors}", typed.machine, typed.line);
         if typed.line.starts_with("conclave operator activate") {
-            assert!(text.starts_with("Success!") && errors.contains("no audit device"), "{text}{errors}");
+            assert!(text.starts_with("Success!") && errors.contains("no backup schedule"), "{text}{errors}");
         }
         if typed.line.starts_with("export ") {
             let mut line = typed.line.replace("/var/lib/conclave", "data");

@@ -142,14 +142,13 @@ async fn a_node_leaves_and_can_join_again_as_a_new_one() {
 }
 
 #[tokio::test]
-async fn a_node_whose_address_changed_comes_back_by_itself() {
+async fn a_node_whose_address_changed_comes_back_once_that_is_approved() {
     let mut cluster = Cluster::start(3);
     let mover = cluster.follower().await;
     cluster.stop(mover).await;
     cluster.nodes[mover].api_addr = format!("https://127.0.0.1:{}", free_port());
     cluster.nodes[mover].cluster_addr = format!("127.0.0.1:{}", free_port());
     cluster.restart(mover);
-    cluster.wait_for_health(mover, &[429, 200]).await;
     let leader = cluster.leader().await;
     let expected = cluster.nodes[mover].api_addr.clone();
     eventually("the members know the new address", async || {
@@ -157,6 +156,13 @@ async fn a_node_whose_address_changed_comes_back_by_itself() {
         answer.text.contains(&expected)
     })
     .await;
+    assert_eq!(cluster.health(mover).await, Some(503), "its peers do not unseal it there");
+    let approval = json!({ "cluster_addr": cluster.nodes[mover].cluster_addr });
+    cluster
+        .call(leader, "POST", &format!("sys/cluster/moved/{}", cluster.nodes[mover].id), approval)
+        .await
+        .expect(204);
+    cluster.wait_for_health(mover, &[429, 200]).await;
     cluster.put(mover, "moved", "1").await.expect(200);
 }
 

@@ -50,6 +50,10 @@ async fn unseal(cluster: &Cluster, node: usize) {
 }
 
 async fn check_back(cluster: &Cluster, nodes: &[usize], began: Instant) {
+    // Peers unseal no node at a new address.
+    for node in nodes {
+        unseal(cluster, *node).await;
+    }
     for node in nodes {
         cluster.wait_for_health(*node, &[200, 429]).await;
         assert_eq!(cluster.get(*node, "x").await.as_deref(), Some("1"));
@@ -73,7 +77,6 @@ async fn nodes_that_all_moved_find_each_other_by_any_one_of_them() {
     // The second node names itself.
     let second = cluster.nodes[1].api_addr.clone();
     start_all(&mut cluster, &[0, 1, 2], &second);
-    unseal(&cluster, 0).await;
     check_back(&cluster, &[0, 1, 2], began).await;
 
     // Once more, with their addresses exchanged among themselves, and one that stays down.
@@ -88,7 +91,6 @@ async fn nodes_that_all_moved_find_each_other_by_any_one_of_them() {
     let began = Instant::now();
     let third = cluster.nodes[2].api_addr.clone();
     start_all(&mut cluster, &[0, 2], &third);
-    unseal(&cluster, 2).await;
     check_back(&cluster, &[0, 2], began).await;
     // It comes back long after the others, and finds them.
     start_all(&mut cluster, &[1], &third);
@@ -112,7 +114,6 @@ async fn a_removed_node_finds_no_way_back_by_a_move() {
     let began = Instant::now();
     let addr = cluster.nodes[left[0]].api_addr.clone();
     start_all(&mut cluster, &[removed, left[0], left[1]], &addr);
-    unseal(&cluster, left[0]).await;
     check_back(&cluster, &left, began).await;
     // No member gives it a certificate for its new address any more.
     eventually("it is fenced", async || {

@@ -189,7 +189,7 @@ async fn alerts_are_for_callers_with_sudo_and_their_settings_refuse_nonsense() {
 
 #[tokio::test]
 async fn a_client_that_reads_much_from_a_node_that_is_cut_off_is_told_once_the_node_is_back() {
-    let mut cluster = start().await;
+    let mut cluster = start_with(&[("CONCLAVE_STALE_MAX_S", "3600")]).await;
     write(&cluster, "sys/alerts/rules/stale-reads", json!({ "threshold": 20 })).await;
     let token = log_in(&cluster, "ann").await;
     read(&cluster, &token, "a").await;

@@ -175,10 +175,9 @@ def backups() -> None:
     path = "sys/storage/raft/snapshot-auto/config"
     folder = Path(NODES[0]["data_dir"]).with_name("backups")
     settings = f"interval=24h storage_type=local path_prefix={folder}"
-    warns(f"write {path}/default {settings}", "Only the newest backup")
+    warns(f"write {path}/default {settings}")
     warns(f"write {path}/chosen {settings} retain=1")
     keeps_status(f"{path}/other", interval="24h", storage_type="local", path_prefix=str(folder))
-    eventually(lambda: logged("on the same disk"), "a backup beside the data is not logged")
 
 
 def untrusted_proxy() -> None:

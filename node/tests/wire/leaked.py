@@ -49,11 +49,11 @@ def query(**fields: object) -> Any:
     return api("POST", "sys/audit-query", fields)
 
 
-def without_a_log_the_records_tell() -> None:
+def without_a_device_the_built_in_file_tells() -> None:
     token, _ = new_token()
     orphan = orphan_of(token)
     found = leaked(token, "-revoke")
-    equal((found["has_read"], found["ended"], works(token), works(orphan)), (None, {"token": 2}, False, False), "no audit device")
+    equal((found["has_read"], found["ended"], works(token), works(orphan)), ([], {"token": 2}, False, False), "with only the built-in audit file")
 
 
 def a_token_is_followed_through_nodes_and_kinds() -> None:
@@ -175,7 +175,7 @@ def main() -> None:
     api("POST", "transit/keys/k", {"exportable": True})
     for name in "abcde":
         api("POST", f"secret/data/{name}", {"data": {"value": name}})
-    without_a_log_the_records_tell()
+    without_a_device_the_built_in_file_tells()
     for device in ("one", "two"):
         api("PUT", f"sys/audit/{device}", {"type": "file", "options": {"file_path": f"{device}.log"}})
     # A read returns when its node has applied the devices.

@@ -82,7 +82,7 @@ def a_restore_names_what_differs(backup: str) -> None:
     shown = conclave("operator", "snapshot", "restore", "-only=secret/saved", backup, code=2)
     check("current version, staging labels, tags (custom metadata), resource policy" in shown, shown)
     vault("POST", "secret/destroy/saved", {"versions": [1]})
-    words = [os.environ["CONCLAVE"], "operator", "snapshot", "restore", "-only=secret/saved", "-to=secret/back", backup]
+    words = [os.environ["CONCLAVE"], "operator", "snapshot", "restore", "-only=secret/saved", "-to=secret/back", "-force", backup]
     shown = subprocess.check_output(words, env=environment(NODES[0]), stderr=subprocess.STDOUT, text=True)
     check("destroyed after the backup" in shown, shown)
 

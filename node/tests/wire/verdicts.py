@@ -66,12 +66,12 @@ def audit_files(admin: Person) -> None:
 
 
 def times_without_a_device(admin: Person) -> str:
-    """Returns a time after which no record is missing."""
+    """The built-in file stands in for a disabled one. Returns a time after the last change of the devices."""
     admin.sh(f"conclave audit enable -path=second file file_path=second.log; conclave audit disable second; {QUERY}", "No such requests")
     for enable in (ENABLE, "conclave audit enable -path=third file file_path=third.log"):
         admin.sh("conclave audit disable file")
         during = datetime.now(UTC).isoformat()
-        admin.sh(f"{enable}; {QUERY} -since={during}", "was disabled from", code=2)
+        admin.sh(f"{enable}; {QUERY} -since={during}", "No such requests")
     after = datetime.now(UTC).isoformat()
     admin.sh(f"{QUERY} -since={after}", "No such requests")
     return after

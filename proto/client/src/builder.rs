@@ -21,7 +21,7 @@ use crate::retry;
 use crate::waiting::Listener;
 
 /// The default address of a node.
-const ADDRESS_DEFAULT: &str = "https://127.0.0.1:8200";
+pub const ADDRESS_DEFAULT: &str = "https://127.0.0.1:8200";
 /// Default time limit for a request with all its retries.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for establishing a connection: after this, a node that is off the network is skipped.

@@ -94,7 +94,7 @@ mod waiting;
 mod watch;
 
 pub use answer::{Answer, access_ttl};
-pub use builder::{Builder, Staleness};
+pub use builder::{ADDRESS_DEFAULT, Builder, Staleness};
 pub use client::Client;
 pub use conclave_proto::error_code::{ErrorCode, ErrorKind};
 pub use conclave_proto::path::PathError;

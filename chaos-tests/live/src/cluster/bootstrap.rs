@@ -62,7 +62,7 @@ impl Cluster {
         self.start(0, None)?;
         self.await_health(0, |health| health == Health::NotInitialized).await?;
         let body = json!({"secret_shares": SHARES, "secret_threshold": THRESHOLD});
-        let answer = self.api(0).call(Method::PUT, "sys/init", Some(&body)).await?;
+        let answer = self.founder(0).call(Method::PUT, "sys/init", Some(&body)).await?;
         let shares = answer["keys_base64"].as_array().cloned().unwrap_or_default();
         *self.keys.lock() = Keys {
             root_token: answer["root_token"].as_str().context("init gave no root token")?.to_owned(),

@@ -143,6 +143,12 @@ impl Cluster {
         Api::new(self.http.clone(), self.url(node), self.token())
     }
 
+    /// A client that may initialise the new node, although it is on another network.
+    pub fn founder(&self, node: usize) -> Api {
+        let token = std::fs::read_to_string(self.data(node).join("init-token")).unwrap_or_default();
+        self.api(node).with_token(token.trim())
+    }
+
     pub fn url(&self, node: usize) -> String {
         format!("http://{}:{API_PORT}", self.net.address(node))
     }
@@ -209,6 +215,7 @@ impl Cluster {
 
         command.args(["server", "--tls-disable", "--node-name", &name(node), "--data-dir"]);
         command.arg(self.data(node));
+        command.args(["--stale-max-s", "3600"]);
         command.arg("--audit-dir").arg(self.disks.audit_dir(node));
         match self.folder.join(AUDIT_CONFIG) {
             config if config.exists() => command.arg("--config").arg(config),

@@ -226,7 +226,7 @@ impl Stage<'_> {
 
     async fn ask_init(&self) -> anyhow::Result<(u16, Value)> {
         let body = json!({"secret_shares": SHARES, "secret_threshold": THRESHOLD});
-        self.cluster.api(self.node).ask(Method::PUT, "sys/init", Some(&body)).await
+        self.cluster.founder(self.node).ask(Method::PUT, "sys/init", Some(&body)).await
     }
 
     async fn await_health(&self, good: impl Fn(Health) -> bool) -> anyhow::Result<()> {

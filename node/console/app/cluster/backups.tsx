@@ -39,11 +39,10 @@ export function addSchedule(): void {
         hint: "On storage that all nodes share. For a bucket, use the command line.",
       },
       interval: { label: "Interval", value: "24h" },
-      retain: { label: "Backups to keep", type: "number", value: "7" },
     },
     verb: "Create",
-    submit: async ({ name, retain, ...settings }) => {
-      await create(`${AUTO}/config`, name.trim(), { storage_type: "local", retain: Number(retain), ...settings });
+    submit: async ({ name, ...settings }) => {
+      await create(`${AUTO}/config`, name.trim(), { storage_type: "local", ...settings });
       return `Created ${name}`;
     },
   });
@@ -120,7 +119,7 @@ export function Backups() {
                   settings && (
                     <>
                       {duration(settings.interval)}
-                      <small>keeps {settings.retain}</small>
+                      <small>keeps {settings.retain || "7 days and 4 weeks"}</small>
                     </>
                   ),
               ],

@@ -17,14 +17,15 @@ export const newKeys = new Store<InitResult | null>(null);
 
 export function Initialise({ status }: { status: SealStatus }) {
   const kind = status.recovery_seal ? "recovery" : "secret";
-  const submit = async ({ shares, threshold }: Record<"shares" | "threshold", string>) => {
+  const submit = async ({ shares, threshold, token }: Record<"shares" | "threshold" | "token", string>) => {
     const body = { [`${kind}_shares`]: Number(shares), [`${kind}_threshold`]: Number(threshold) };
-    newKeys.set(await (await send("POST", "sys/init", { body, token: "" })).json());
+    newKeys.set(await (await send("POST", "sys/init", { body, token: token.trim() })).json());
     await checkHealth();
   };
   const inputs = {
     shares: { label: "Key shares", type: "number", value: "5", hint: "One for each person who keeps a part of the key." },
     threshold: { label: "Shares needed", type: "number", value: "3", hint: "The threshold: how many shares it takes to unseal." },
+    token: { label: "Node's token", type: "password", optional: true, hint: "The file init-token in its data directory. Not needed on its own machine." },
   } as const;
   return (
     <Frame title="Set up a new cluster">

@@ -20,8 +20,6 @@ type Options = {
 };
 
 const TIMEOUT_MS = 60_000;
-/** The end of a refusal for want of a leader. It is advice for programs, which the console follows by itself. */
-const STALE_ADVICE = /; reads with 'X-Conclave-Consistency.*/;
 const READ_ONLY = "Nothing can be changed until this node has a leader again. Until then, only a token that exists already can log in.";
 
 /** The token of this tab's session; empty without one. */
@@ -86,7 +84,6 @@ export async function send(method: string, path: string, options: Options = {}):
     cutOff.set(true);
     return send(method, path, options);
   }
-  error.message = error.message.replace(STALE_ADVICE, "");
   throw error;
 }
 

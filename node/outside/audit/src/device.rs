@@ -27,7 +27,7 @@ use super::socket::SocketSink;
 use super::syslog::SyslogSink;
 use super::timers::Timers;
 use super::writer::{State, Writer};
-use crate::settings::{DeviceSettings, Filter, Settings, Target};
+use crate::settings::{BUILT_IN, DeviceSettings, Filter, Rotation, Settings, Target};
 
 /// An audit log that keeps only a limited number of rotated files (`rotate_max_files`).
 #[derive(Clone)]
@@ -35,8 +35,7 @@ pub struct LimitedLog {
     pub device: String,
     /// The current file.
     pub path: PathBuf,
-    /// The size that the settings allow for all files together, or `None` if the files rotate only by age.
-    pub bytes_max: Option<u64>,
+    pub rotation: Rotation,
     /// When files were last deleted early, for lack of disk space.
     pub gave_way_at: Option<Instant>,
 }
@@ -45,9 +44,12 @@ impl LimitedLog {
     /// Returns `None` unless the device writes to a file and limits the number of its rotated files.
     fn from_settings(settings: &DeviceSettings, folder: &Path) -> Option<Self> {
         let Target::File { name, rotation, .. } = &settings.target else { return None };
-        let files = (rotation.files_max? as u64).saturating_add(1);
-        let bytes_max = rotation.bytes.map(|bytes| bytes.saturating_mul(files));
-        Some(Self { device: settings.name.clone(), path: folder.join(name), bytes_max, gave_way_at: None })
+        rotation.files_max.map(|_| Self {
+            device: settings.name.clone(),
+            path: folder.join(name),
+            rotation: *rotation,
+            gave_way_at: None,
+        })
     }
 }
 
@@ -184,6 +186,22 @@ impl Device {
         self.required
     }
 
+    /// Whether requests wait for the device. They fail without it only if it is also required.
+    pub fn is_awaited(&self) -> bool {
+        self.required || &*self.name == BUILT_IN
+    }
+
+    /// Whether the device writes the records of all requests to a file, where they can be searched.
+    pub fn files_all(&self) -> bool {
+        self.file_name.is_some() && self.filter.is_none()
+    }
+
+    /// Returns when the device last lost a record of a request that may have been answered.
+    pub fn dropped_at(&self) -> Option<Instant> {
+        // A required file that fails stops its requests instead.
+        self.state.dropped_at.lock().filter(|_| !self.required || self.file_name.is_none())
+    }
+
     pub fn has_filter(&self) -> bool {
         self.filter.is_some()
     }
@@ -223,7 +241,7 @@ impl Device {
     /// Records are shortened to the device's size limit first, because a record that is too long would be
     /// refused together with its whole batch.
     ///
-    /// Returns `None` if the device is not required, its queue is full, or it hangs. Records that are offered
+    /// Returns `None` if the device is not awaited, its queue is full, or it hangs. Records that are offered
     /// to a hanging device are written when it recovers.
     pub fn offer(&self, records: Records) -> Option<oneshot::Receiver<bool>> {
         self.enqueue(records, false)
@@ -244,7 +262,7 @@ impl Device {
         }
 
         let count = records.iter().count() as u64;
-        let is_awaited = self.required && !self.queue.is_stuck_for(self.limit);
+        let is_awaited = self.is_awaited() && !self.queue.is_stuck_for(self.limit);
         let (sender, receiver) = is_awaited.then(oneshot::channel).unzip();
         let has_room = if in_place {
             self.queue.put_in_place(&records, sender)
@@ -252,8 +270,11 @@ impl Device {
             self.queue.put(&records, sender)
         };
 
-        // The records count as failed if they were dropped, or if a required device hangs.
-        if !has_room || (self.required && !is_awaited) {
+        if !has_room {
+            *self.state.dropped_at.lock() = Some(Instant::now());
+        }
+        // The records count as failed if they were dropped, or if an awaited device hangs.
+        if !has_room || (self.is_awaited() && !is_awaited) {
             self.state.failures.increment(count);
             return None;
         }

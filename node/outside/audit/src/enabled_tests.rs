@@ -25,6 +25,7 @@ fn enabled(name: &str, r#type: &str, option: (&str, &str)) -> Enabled {
         name: name.to_owned(),
         r#type: r#type.to_owned(),
         description: String::new(),
+        is_limited_by_disk: false,
         options: [(option.0.to_owned(), option.1.to_owned())].into(),
     }
 }

@@ -55,6 +55,8 @@ pub struct FileSink {
     undone: bool,
     /// The thread that released the page cache last.
     releasing: Option<JoinHandle<()>>,
+    /// The thread that synced the file in the background last, and the file's length then.
+    syncing: Option<(JoinHandle<()>, u64)>,
 }
 
 impl FileSink {
@@ -77,6 +79,7 @@ impl FileSink {
             lost: false,
             undone: true,
             releasing: None,
+            syncing: None,
         })
     }
 
@@ -202,6 +205,23 @@ impl Sink for FileSink {
 
     fn undoes(&self) -> bool {
         self.undone
+    }
+
+    fn sync_in_background(&mut self) {
+        let is_needless =
+            |(thread, length): &(JoinHandle<()>, u64)| !thread.is_finished() || *length == self.length;
+        if self.sync || self.syncing.as_ref().is_some_and(is_needless) {
+            return;
+        }
+
+        let Ok(file) = self.file.try_clone() else { return };
+        let sync = move || {
+            if let Err(error) = file.sync_data() {
+                tracing::warn!(%error, "an audit file cannot be synced");
+            }
+        };
+        let thread = thread::Builder::new().name("audit-sync".to_owned()).spawn(sync);
+        self.syncing = thread.ok().map(|thread| (thread, self.length));
     }
 
     fn is_rotation_due(&self) -> bool {

@@ -11,6 +11,9 @@
 //!
 //! Once a device has been busy for longer than its limit, no request waits for it until it makes progress.
 //!
+//! While no file device records all requests, the *built-in* device does. Requests wait for it, but go on if it fails.
+//! It never stands in for a required device.
+//!
 //! The API restricts file devices because of CVE-2025-6000, in which an audit device wrote an executable
 //! file. A device on `stdout` shares it with the program's log, so a reader that stops reading blocks every
 //! thread that logs.
@@ -29,6 +32,7 @@ pub mod search;
 pub mod settings;
 mod sink;
 mod socket;
+mod strangers;
 mod syslog;
 mod timers;
 pub mod verify;
@@ -37,7 +41,8 @@ mod writer;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Instant;
 
 pub use activity::{Activities, ClientActivity, Observed, Reads, RequestKind, Sender};
 use arc_swap::ArcSwapOption;
@@ -56,10 +61,11 @@ use parking_lot::Mutex;
 pub use queue::idle::before_sleep;
 pub use records::Records;
 pub use room::reserve_bytes;
-pub use rotation::bytes_of_log;
+pub use rotation::{bytes_of_log, cut_at};
+pub use strangers::{STRANGER_RECORD_BYTES_MAX, Strangers};
 use tokio::sync::oneshot;
 
-use crate::settings::{DeviceSettings, Settings, SettingsError, check_device, options};
+use crate::settings::{DeviceSettings, Rotation, Settings, SettingsError, check_device, options};
 
 /// Why the audit log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -79,6 +85,11 @@ pub struct AuditLog {
     node: String,
     /// The devices of the node's configuration.
     configured: Vec<Arc<Device>>,
+    /// The built-in device, once it could be opened. It stays open while another file records in its place.
+    built_in: OnceLock<Arc<Device>>,
+    /// The size that a log may have on the disk of the audit folder.
+    log_bytes_max: u64,
+    pub strangers: Strangers,
     /// The devices that were enabled through the API, by accessor. Locked while devices are opened or
     /// dropped.
     enabled: Mutex<Vec<(String, Arc<Device>)>>,
@@ -99,6 +110,8 @@ pub struct Devices {
     headers: AuditedHeaders,
     /// Whether a required device is enabled but cannot be opened on this node.
     lacking: bool,
+    /// The size of the smallest log, of which [`Strangers`] get a share.
+    log_bytes: u64,
 }
 
 /// Records that devices may not have written yet.
@@ -109,6 +122,8 @@ pub struct Offered<'d> {
     waits: Vec<(&'d Device, Option<oneshot::Receiver<bool>>)>,
     /// Whether the request needs at least one required device to accept its records.
     is_required: bool,
+    /// The built-in device, if it is in use, with the receiver of its result.
+    built_in: Option<(&'d Device, Option<oneshot::Receiver<bool>>)>,
 }
 
 /// The salts of a set of devices, in the order of the devices.
@@ -130,14 +145,40 @@ impl AuditLog {
             settings: settings.clone(),
             node: node.to_owned(),
             configured,
+            built_in: OnceLock::new(),
+            log_bytes_max: Rotation::by_disk(&settings.folder).bytes_of_all().unwrap_or(u64::MAX),
+            strangers: Strangers::default(),
             enabled: Mutex::default(),
             revision: AtomicU64::new(0),
             checked_at: AtomicU64::new(0),
             data_reserve: AtomicU64::new(0),
             devices: ArcSwapOption::empty(),
         };
+        if let Err(error) = audit_log.open_built_in() {
+            tracing::error!(%error, "requests are not recorded until this is mended");
+        }
         audit_log.publish_devices(&[], false, AuditedHeaders::new());
         Ok(Arc::new(audit_log))
+    }
+
+    /// Whether the built-in device should be open, and is not. A configured file cannot be disabled, so it makes the
+    /// built-in device needless.
+    fn lacks_built_in(&self) -> bool {
+        self.settings.has_built_in
+            && self.built_in.get().is_none()
+            && !self.configured.iter().any(|device| device.files_all())
+    }
+
+    fn open_built_in(&self) -> Result<(), OpenError> {
+        if self.lacks_built_in() {
+            let device = self.open_device(&DeviceSettings::built_in(&self.settings.folder))?;
+            // The first record shows a search since when this device has stood in for disabled ones.
+            if device.standing().head.number == 0 {
+                let _nobody_waits = device.offer(probe(&new_request_id()));
+            }
+            self.built_in.get_or_init(|| device);
+        }
+        Ok(())
     }
 
     /// Whether the node's configuration file has a device of this name.
@@ -242,6 +283,8 @@ impl AuditLog {
             }
         }
 
+        let _logged_at_the_start = self.open_built_in();
+
         // Dropping the devices that are no longer in the table closes them.
         *opened = used;
         self.publish_devices(&opened, lacking, table.headers.clone());
@@ -268,19 +311,25 @@ impl AuditLog {
     fn publish_devices(&self, enabled: &[(String, Arc<Device>)], lacking: bool, headers: AuditedHeaders) {
         let mut list = self.configured.clone();
         list.extend(enabled.iter().map(|(_, device)| Arc::clone(device)));
+        if !list.iter().any(|device| device.files_all()) {
+            list.extend(self.built_in.get().cloned());
+        }
+        let limits = list.iter().filter_map(|device| device.limited_log()?.rotation.bytes_of_all());
+        let log_bytes = limits.fold(self.log_bytes_max, u64::min);
 
         // Without any device, `None` turns auditing off. That must not happen if a required device could not be
         // opened, because requests must then be blocked.
         if list.is_empty() && !lacking {
             self.devices.store(None);
         } else {
-            self.devices.store(Some(Arc::new(Devices { list, headers, lacking })));
+            self.devices.store(Some(Arc::new(Devices { list, headers, lacking, log_bytes })));
         }
     }
 
-    /// Whether an enabled, required device could not be opened on this node, and should be tried again.
+    /// Whether the built-in device or an enabled, required one could not be opened on this node, and should be tried
+    /// again.
     pub fn is_lacking(&self) -> bool {
-        self.devices.load().as_ref().is_some_and(|devices| devices.lacking)
+        self.lacks_built_in() || self.devices.load().as_ref().is_some_and(|devices| devices.lacking)
     }
 
     /// Whether there are required devices and none of them accepts records. This node then cannot answer any
@@ -294,8 +343,7 @@ impl AuditLog {
     pub fn probe_failing(&self) {
         self.for_each_device(|device| {
             if device.is_required() && device.is_failing() {
-                let request_id = uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string();
-                let _nobody_waits = device.offer(probe(&request_id));
+                let _nobody_waits = device.offer(probe(&new_request_id()));
             }
         });
     }
@@ -315,6 +363,9 @@ impl AuditLog {
                 folder.filtered.push(device.name().to_owned());
             }
         });
+        let dropped_at = self.built_in.get().and_then(|device| device.dropped_at());
+        folder.dropped_ns = dropped_at
+            .and_then(|at| i64::try_from((jiff::Timestamp::now() - at.elapsed()).as_nanosecond()).ok());
         folder
     }
 
@@ -325,11 +376,29 @@ impl AuditLog {
         logs
     }
 
+    /// Returns the devices that have lost records, each with the last time.
+    pub fn drops(&self) -> Vec<(String, Instant)> {
+        let mut drops = Vec::new();
+        self.for_each_device(|device| {
+            drops.extend(device.dropped_at().map(|at| (device.name().to_owned(), at)))
+        });
+        drops
+    }
+
+    /// Takes the room for one request's records from the share of [`Strangers`]. Returns whether there was any.
+    pub fn admits_stranger(&self, devices: &Devices) -> bool {
+        self.strangers.take(devices.log_bytes, Instant::now())
+    }
+
     /// Tells the limited logs to delete their oldest files if their disks are short of space, and does not wait
     /// for that. On the disk of the node's data, they leave `data_reserve` bytes free.
     pub fn give_way(&self, data_reserve: u64) {
         self.data_reserve.store(data_reserve, Ordering::Relaxed);
         self.for_each_device(|device| device.give_way(data_reserve));
+        // Its files take space even while it is not in use.
+        if let Some(device) = self.built_in.get() {
+            device.give_way(data_reserve);
+        }
     }
 
     /// Tells every device to reopen its target, as is needed after an external rotation.
@@ -422,6 +491,7 @@ impl Devices {
     ) -> Offered<'_> {
         let required = self.list.iter().filter(|device| device.is_required()).count();
         let mut waits = Vec::new();
+        let mut built_in = None;
         for (position, device) in self.list.iter().enumerate() {
             let records = records(position);
             let taken = if !device.wants(&records, paths) {
@@ -434,18 +504,23 @@ impl Devices {
 
             if device.is_required() {
                 waits.push((&**device, taken));
+            } else if device.is_awaited() {
+                built_in = Some((&**device, taken));
             }
         }
-        Offered { is_required: self.lacking || !waits.is_empty(), waits }
+        Offered { is_required: self.lacking || !waits.is_empty(), waits, built_in }
     }
 }
 
 impl Offered<'_> {
-    /// Waits until one required device has accepted its records.
+    /// Waits for the built-in device, and until one required device has accepted its records.
     ///
     /// # Errors
     /// [`NotTaken`]: there are required devices, and none has taken them within its limit.
     pub async fn taken(self) -> Result<(), NotTaken> {
+        if let Some((device, taken)) = self.built_in {
+            let _reported_as_dropped = device.await_taken(taken).await;
+        }
         if !self.is_required {
             return Ok(());
         }
@@ -466,6 +541,10 @@ impl Salts {
     pub fn list(&self) -> &[Salt] {
         &self.list
     }
+}
+
+fn new_request_id() -> String {
+    uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
 }
 
 /// Returns a test record, like the one that Vault writes when a device is enabled.

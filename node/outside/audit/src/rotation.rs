@@ -107,6 +107,13 @@ pub fn bytes_of_log(path: &Path) -> u64 {
     length(path) + rotated_lengths(path).unwrap_or_default().iter().sum::<u64>()
 }
 
+/// Returns when the oldest record of the log at `path` was written, if still older ones were deleted.
+pub fn cut_at(path: &Path) -> Option<Timestamp> {
+    let (_, oldest) = list_rotated(path).ok()?.into_iter().next()?;
+    let first = Stamp::first_in(lines::open(&oldest).ok()?).ok()??;
+    (first.number > 1).then_some(first.time)
+}
+
 /// Lists the rotated files of the log at `path`, oldest first, including those that an operator has
 /// compressed. Files with other names are left out, so they are never deleted.
 fn list_rotated(path: &Path) -> io::Result<Vec<(Timestamp, PathBuf)>> {

@@ -11,7 +11,7 @@ use super::*;
 use crate::settings::{Rotation, Target};
 
 /// Three records of [`write`] fill a file.
-const SMALL: Rotation = Rotation { bytes: Some(700), age: None, files_max: None };
+const SMALL: Rotation = Rotation { bytes: Some(700), age: None, files_max: None, is_by_disk: false };
 
 fn rotating(mut device: DeviceSettings, wanted: Rotation) -> Vec<DeviceSettings> {
     let Target::File { rotation, .. } = &mut device.target else { panic!("it is a file") };

@@ -43,6 +43,9 @@ pub trait Sink: Send {
         Ok(())
     }
 
+    /// Begins to bring the lines to disk that were accepted without a sync, and does not wait for that.
+    fn sync_in_background(&mut self) {}
+
     /// Whether [`Sink::rotate`] may be called now.
     fn can_rotate(&self) -> bool {
         false

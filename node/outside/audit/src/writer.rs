@@ -61,6 +61,8 @@ pub(super) struct State {
     pub(super) data_reserve: AtomicU64,
     /// When files were last deleted for lack of disk space.
     pub(super) gave_way_at: Mutex<Option<Instant>>,
+    /// When records were last given up, because the queue was full or the sink has refused them.
+    pub(super) dropped_at: Mutex<Option<Instant>>,
 }
 
 impl State {
@@ -74,6 +76,7 @@ impl State {
             has_shortened: AtomicBool::new(false),
             data_reserve: AtomicU64::new(0),
             gave_way_at: Mutex::default(),
+            dropped_at: Mutex::default(),
         }
     }
 }
@@ -137,6 +140,9 @@ fn run(writer: &Mutex<Writer>, queue: &Queue, runtime: &Handle, outcomes: &mpsc:
         }
         if !group.is_empty() && writer.sink.is_rotation_due() {
             writer.rotate();
+        }
+        if work.measure {
+            writer.sink.sync_in_background();
         }
         if work.measure || writer.is_measurement_due() {
             writer.give_way();
@@ -233,6 +239,9 @@ impl Writer {
         // Something else may have filled the disk since it was measured.
         if !taken && self.sink.undoes() && self.give_way() {
             taken = self.write_group(group);
+        }
+        if !taken {
+            *self.state.dropped_at.lock() = Some(Instant::now());
         }
         WriteOutcome { waits: group.clear(), taken }
     }

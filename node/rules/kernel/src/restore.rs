@@ -22,7 +22,6 @@ use crate::crypto::{Kind, plain_key};
 use crate::error::Error;
 use crate::mount::Mount;
 use crate::stored::{self, Stored};
-use crate::time::time_text;
 use crate::view::{Record, View};
 
 /// Maximum time for which a restore keeps the settings that are needed to revoke the leases that it has ended.
@@ -214,21 +213,27 @@ pub fn end_rolled_back(view: &dyn View, txn: &mut Txn, key: &[u8]) -> Result<(),
     Ok(())
 }
 
-/// Returns the key of the record that keeps the state from before the last restore. That state is kept for as
-/// long as the record lasts.
-pub fn kept_state_key() -> Vec<u8> {
+/// Returns the key of the record that a restore writes with its switch. The replaced state stays in the spare slot
+/// for as long as this record lasts. Once that state is in a backup, the record moves to [`undo_key`].
+pub fn unsaved_state_key() -> Vec<u8> {
     [&plain_key(Kind::RestoreMarker)[..], b"kept"].concat()
 }
 
-/// Returns a warning for a client that destroys data, if the state from before the last restore is still kept
-/// and may hold that data.
-pub fn kept_state_warning(ctx: &Context<'_>) -> Result<Option<String>, Error> {
-    let kept = ctx.view.stamp(&kept_state_key())?.filter(|kept| kept.expires_at_ms > ctx.now_ms);
-    Ok(kept.map(|kept| {
-        format!(
-            "The state from before the last restore is kept until {}, and may still hold this data. To delete it now: \
-             conclave operator snapshot undo -drop",
-            time_text(kept.expires_at_ms)
-        )
-    }))
+pub fn undo_key() -> Vec<u8> {
+    [&plain_key(Kind::RestoreMarker)[..], b"undo"].concat()
+}
+
+/// Returns the record at either key while the last restore can be undone.
+pub fn undo_record(view: &dyn View, now_ms: u64) -> Result<Option<Record>, Error> {
+    let record = view.get(&unsaved_state_key())?.or(view.get(&undo_key())?);
+    Ok(record.filter(|record| record.expires_at_ms > now_ms))
+}
+
+/// Returns the time of the last restore, from the `content` of its [`undo_record`].
+pub fn restored_ms(content: &[u8]) -> u64 {
+    content.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+}
+
+pub fn can_be_undone(ctx: &Context<'_>) -> Result<bool, Error> {
+    Ok(undo_record(ctx.view, ctx.now_ms)?.is_some())
 }

@@ -18,7 +18,7 @@ use conclave_access::review::who::Probe;
 use conclave_kernel::backend::{Kept, RecordTypes, Replay};
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::view::View;
-use conclave_kernel::{Context, Error, MountTable};
+use conclave_kernel::{Context, Error, Harm, MountTable};
 use conclave_proto::log::Txn;
 
 use crate::undo::{Realm, may_name_by, on_view};
@@ -48,6 +48,8 @@ pub struct GateReport {
     pub warnings: Vec<String>,
     /// The API paths of objects that do not come back.
     pub withheld: Vec<String>,
+    /// One for each principal to whom a deny stops applying.
+    pub harms: Vec<Harm>,
 }
 
 impl Gate<'_> {
@@ -83,8 +85,9 @@ impl Gate<'_> {
 
         let before = Preview::new(ctx.view, &[], written.as_ref());
         let after = Preview::new(ctx.view, &txn.writes, written.as_ref());
-        report.warnings.extend(self.report(ctx, &before, &after)?.warnings);
-        Ok(report)
+        let gains = self.report(ctx, &before, &after)?;
+        report.warnings.extend(gains.warnings);
+        Ok(GateReport { harms: gains.lifted_denials, ..report })
     }
 
     /// Runs the gate rules of the record types, which add writes to `txn` so that withdrawals and safeguards still

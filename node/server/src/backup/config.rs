@@ -41,9 +41,10 @@ macro_rules! settings {
 }
 
 settings! {
-    /// Interval of scheduled backups, such as 24h. Set the same value on all nodes [default: no backups].
+    /// Interval of scheduled backups, such as 24h. Set the same value on all nodes [default: only the nodes' own daily backups].
     interval: "backup-interval", "CONCLAVE_BACKUP_INTERVAL";
-    /// Number of backups to keep; older ones are deleted after a new one was verified [default: 1].
+    /// Number of backups to keep, besides all that are younger than so many intervals [default: those of the last 7
+    /// intervals, and one for each of the last 7 days and 4 weeks].
     retain: "backup-retain", "CONCLAVE_BACKUP_RETAIN";
     /// Directory to write backups to, or the key prefix in a bucket.
     ///
@@ -122,7 +123,7 @@ mod tests {
         let upper: BackupSettings = toml::from_str("interval = \"12h\"").unwrap();
         let file = "interval = 3600\nretain = 7\nstorage_type = \"local\"\npath_prefix = \"/backups\"\nlocal_max_space = 100";
         let schedule = upper.or(toml::from_str(file).unwrap()).complete().unwrap().unwrap();
-        assert_eq!((schedule.interval_s, schedule.retain), (43_200, 7));
+        assert_eq!((schedule.interval_s, schedule.retention().count), (43_200, Some(7)));
         assert_eq!(schedule.place, Destination::Local { max_bytes: 100 });
     }
 }

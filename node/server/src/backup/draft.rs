@@ -1,13 +1,14 @@
 //! Creates a backup from one consistent view, on any node.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Seek as _, Write};
+use std::io::{self, BufReader, BufWriter, Seek as _, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use conclave_kernel::Barrier;
 use conclave_kernel::crypto::{Backup, Kind, plain_key};
-use conclave_storage::{StateReader, StorageError};
+use conclave_kernel::restore::{restored_ms, unsaved_state_key};
+use conclave_kernel::{Barrier, View};
+use conclave_storage::{StateReader, StateView, StorageError};
 use sha2::{Digest as _, Sha256};
 
 use super::contents::part_of;
@@ -44,6 +45,14 @@ pub struct Moment {
     pub time_ms: u64,
 }
 
+impl Moment {
+    fn of(view: &StateView<'_>) -> Result<Self, DraftError> {
+        let progress = view.progress()?;
+        let epoch = progress.leader().map_or(0, |leader| epoch::number_of(leader.term));
+        Ok(Self { epoch, index: progress.index(), time_ms: view.time_ms() })
+    }
+}
+
 /// One consistent state, copied to an unnamed temporary file: a slow client that downloads the backup must
 /// not keep a view of the state open.
 pub struct Draft {
@@ -75,11 +84,62 @@ impl Draft {
                     Some(key) => keep(&key, record.expires_at_ms, &record.sealed),
                     None => Ok(()),
                 })?;
-
-                let progress = view.progress()?;
-                let epoch = progress.leader().map_or(0, |leader| epoch::number_of(leader.term));
-                Ok(Moment { epoch, index: progress.index(), time_ms: view.time_ms() })
+                Moment::of(view)
             })
+        })
+    }
+
+    /// Like [`Draft::take`], for the state that the restore at the log index `restored_at` has replaced. Fails unless
+    /// the spare slot still has that state.
+    pub fn take_replaced(
+        reader: &StateReader,
+        barrier: Arc<Barrier>,
+        cluster_id: String,
+        scratch: &Path,
+        restored_at: u64,
+    ) -> Result<Self, DraftError> {
+        Self::from_records(reader, barrier, cluster_id, scratch, |keep| {
+            reader.view(|view| {
+                let marker = view.get(&plain_key(Kind::RestoreMarker))?;
+                let marker = marker.filter(|marker| marker.revision == restored_at);
+                let (Some(marker), Some(unsaved)) = (marker, view.get(&unsaved_state_key())?) else {
+                    return Err(
+                        io::Error::other("the replaced state has been saved or dropped meanwhile").into()
+                    );
+                };
+
+                let in_use = Slot::in_use(Some(&marker.sealed));
+                view.export(|stored_key, record| {
+                    // The keys have moved to the slot in use.
+                    let slot =
+                        if part_of(stored_key) == Some(Backup::Keys) { in_use } else { in_use.other() };
+                    slot.key_at(stored_key)
+                        .map_or(Ok(()), |key| keep(&key, record.expires_at_ms, &record.sealed))
+                })?;
+                Ok(Moment { index: restored_at, time_ms: restored_ms(&unsaved.sealed), ..Moment::of(view)? })
+            })
+        })
+    }
+
+    /// Like [`Draft::take`], for the records of the backup in `file`, but with the keyring and the seal of the state
+    /// `keys`.
+    pub fn with_other_keys(
+        reader: &StateReader,
+        barrier: Arc<Barrier>,
+        (file, meta): (File, &Meta),
+        scratch: &Path,
+        keys: &dyn View,
+    ) -> Result<Self, DraftError> {
+        Self::from_records(reader, barrier, meta.cluster_id.clone(), scratch, |keep| {
+            let copy = &mut |record: file::Record| {
+                let is_key =
+                    part_of(&record.key) == Some(Backup::Keys) && record.key != plain_key(Kind::SealCount);
+                let present = if is_key { keys.get(&record.key).map_err(io::Error::other)? } else { None };
+                let sealed = present.as_ref().map_or(&record.sealed[..], |present| &present.sealed[..]);
+                keep(&record.key, record.expires_at_ms, sealed).map_err(io::Error::other)
+            };
+            file::read(BufReader::new(file), copy).map_err(io::Error::other)?;
+            Ok(Moment { epoch: meta.epoch.unwrap_or(0), index: meta.index, time_ms: meta.time_ms })
         })
     }
 
@@ -119,6 +179,11 @@ impl Draft {
 
     pub fn meta(&self) -> &Meta {
         &self.meta
+    }
+
+    /// Returns the keys that sign the file.
+    pub fn barrier(&self) -> Arc<Barrier> {
+        Arc::clone(&self.barrier)
     }
 
     /// Writes the whole backup file to `out`. Blocks whenever `out` blocks.

@@ -4,6 +4,8 @@
 //! [`verify`] checks that a file is intact and summarizes its contents, without keys or a server. A restore
 //! then gets the records from `read`.
 //!
+//! Every node keeps backups of its own ([`local`]). Schedules write further ones to a [`store`].
+//!
 //! A restore fills the spare [`slot`] and then switches to it. Restoring another cluster's backup also needs
 //! a [`handover`].
 //!
@@ -22,9 +24,11 @@ mod draft;
 mod excerpt;
 mod file;
 pub mod handover;
+pub mod local;
 pub mod room;
 pub mod routes;
 pub mod slot;
+pub mod store;
 pub mod task;
 
 pub use contents::{Contents, part_of, verify};

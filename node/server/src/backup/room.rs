@@ -5,6 +5,9 @@ use std::path::Path;
 
 use conclave_storage::StateReader;
 
+/// The copies that a backup on the data's disk needs: the draft, the backup, and one in reserve.
+pub const COPIES_FOR_BACKUP: u64 = 3;
+
 /// Checks that `folder` has room for `copies` copies of the state.
 ///
 /// # Errors

@@ -3,17 +3,21 @@
 //! A request that needs a newer format than [`format::OLDEST_LIVE`] says so in its reply, and
 //! [`Cluster::require_newest_format`] is called before it is committed. So a format
 //! can refuse a request, but never changes what the request does: the rules cannot see it.
+//!
+//! The first member to adopt a format makes a backup before, because the earlier release refuses the data from then on.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use conclave_proto::peer::StatusResponse;
+use conclave_runtime::blocking::run_blocking;
 use conclave_storage::{blocking, format};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::Cluster;
+use crate::backup::local::Reason;
 use crate::failure::Failure;
 
 /// How long a member may take to answer.
@@ -28,18 +32,21 @@ pub(super) struct AdoptedFormat {
     allowed: u32,
     /// The data directory. The lock is held while the directory is being marked.
     directory: Mutex<PathBuf>,
+    /// Whether the node has data from before this start, which it has not backed up yet. Locked during that backup.
+    needs_backup: Mutex<bool>,
     /// Why the last attempt to mark the directory has failed.
     error: parking_lot::Mutex<Option<String>>,
 }
 
 impl AdoptedFormat {
-    pub fn load(directory: &Path, allowed: Option<u32>) -> Self {
+    pub fn load(directory: &Path, allowed: Option<u32>, has_earlier_data: bool) -> Self {
         // Storage has just opened the directory, and has refused it if its format cannot be read.
         let number = format::of(directory).ok().flatten().unwrap_or(OLDEST);
         Self {
             number: number.into(),
             allowed: allowed.unwrap_or(NEWEST).min(NEWEST),
             directory: directory.to_owned().into(),
+            needs_backup: has_earlier_data.into(),
             error: parking_lot::Mutex::default(),
         }
     }
@@ -95,7 +102,7 @@ impl Cluster {
         }
         Err(Failure::invalid(
             "a member of the cluster runs an earlier release, which does not support this, or cannot be \
-             reached, or has max_storage_format set: upgrade or start all nodes first",
+             reached, or has max_storage_format set, or no member has room for a backup: upgrade or start all nodes first",
         ))
     }
 
@@ -132,11 +139,13 @@ impl Cluster {
         let is_current = members.iter().any(|member| member.node_id == self.node_id);
         let mut common = if is_current { NEWEST } else { OLDEST };
 
+        let mut is_first = true;
         for member in &members {
             let status = self.ask_status(member.node_id, Instant::now() + TIMEOUT).await.unwrap_or_default();
             // This member has already heard from all members, so the others need not be asked.
             if status.adopted_format >= NEWEST {
                 common = NEWEST;
+                is_first = false;
                 break;
             }
 
@@ -150,9 +159,27 @@ impl Cluster {
             common = common.min(status.storage_format.max(OLDEST));
         }
 
+        if is_first && common > self.format.get() && !self.back_up_before_upgrade().await {
+            return self.format.get();
+        }
         if common >= self.format.target() && !self.fence.is_fenced() {
             self.format.adopt(common).await;
         }
         common.max(self.format.get())
+    }
+
+    /// Returns whether the data of the earlier release is in a backup. A sealed node cannot make one.
+    async fn back_up_before_upgrade(&self) -> bool {
+        let mut needs_backup = self.format.needs_backup.lock().await;
+        if *needs_backup
+            && !self.seal.is_sealed()
+            && self.read_index.catch_up(Instant::now() + TIMEOUT).await.is_ok()
+        {
+            let saved = run_blocking(|| self.save_present(Reason::BeforeUpgrade));
+            *needs_backup = saved.is_err();
+            *self.format.error.lock() =
+                saved.err().map(|error| format!("the backup before the upgrade failed: {error}"));
+        }
+        !*needs_backup
     }
 }

@@ -1,7 +1,9 @@
 //! The running Raft node of a member: its replica, its peers, and how to read, propose and find the leader.
 
+pub mod backups;
 pub mod behind;
 pub mod clock;
+pub mod cold_start;
 pub mod contacts;
 pub mod cuts;
 pub mod fault;
@@ -45,6 +47,7 @@ use self::replica::Replica;
 pub use self::replica::record;
 use self::reported::Reported;
 use self::watchers::{WATCHED_KINDS, Watchers};
+use crate::backup::local::LocalBackups;
 use crate::backup::slot::{self, RestoreMarker, Slot};
 use crate::backup::{Draft, DraftError, handover};
 use crate::certificates::{ClusterId, IdentityError, LiveTls, certificate_der};
@@ -109,6 +112,11 @@ pub struct Cluster {
     pub differing: parking_lot::Mutex<std::collections::BTreeSet<u64>>,
     /// The record of the clocks' last jump, as it was last read from the state.
     pub clock_jump: parking_lot::Mutex<Option<clock::RecordedJump>>,
+    /// When this node began to refuse the root key to a member, by the member's ID.
+    pub refused_unseals: parking_lot::Mutex<std::collections::BTreeMap<u64, Instant>>,
+    pub cold_start: cold_start::ColdStart,
+    /// `None` in a simulation.
+    local_backups: Option<LocalBackups>,
     faults: Faults,
     format: format::AdoptedFormat,
     proposer: Proposer,
@@ -138,6 +146,9 @@ impl Cluster {
             options.entries_kept = given.entries_kept;
         }
 
+        let local_backups =
+            environment.is_none().then(|| LocalBackups::new(&config.data_dir, peer.cluster_id.to_string()));
+        let has_earlier_data = storage.reader.applied_index() > 0 && environment.is_none();
         let wall_clock = environment.as_ref().map_or_else(system_clock, |given| given.clock.clone());
         let raft_config = RaftNodeConfig {
             data_dir: config.data_dir.clone(),
@@ -150,6 +161,9 @@ impl Cluster {
 
         storage.reader.changes().follow(WATCHED_KINDS);
         let log = storage.log.reader();
+        let last_index = log.last().map_or(0, |last| last.index).max(storage.reader.applied_index());
+        let data_ms = storage.reader.view(|view| view.time_ms());
+        let cold_start = cold_start::ColdStart::new(has_earlier_data, last_index, data_ms);
         let raft = RaftNode::start(raft_config, storage).await?;
 
         // A failure of Raft is a fault of the node, and so ends the process.
@@ -170,7 +184,14 @@ impl Cluster {
             writers: writers::Writers::default(),
             differing: parking_lot::Mutex::default(),
             clock_jump: parking_lot::Mutex::default(),
-            format: format::AdoptedFormat::load(&config.data_dir, config.max_storage_format),
+            format: format::AdoptedFormat::load(
+                &config.data_dir,
+                config.max_storage_format,
+                has_earlier_data,
+            ),
+            refused_unseals: parking_lot::Mutex::default(),
+            cold_start,
+            local_backups,
             cluster_id: peer.cluster_id,
             node_id: peer.node_id,
             reader: raft.reader().clone(),

@@ -36,6 +36,7 @@ pub fn read(
                 name: name.unwrap_or_else(|| format!("config-{type}")),
                 r#type: r#type.clone(),
                 description,
+                is_limited_by_disk: false,
             };
             let idle = options::remove_idle(&mut enabled, true);
             warnings.extend(idle.iter().map(|warning| block.error("", warning).0));

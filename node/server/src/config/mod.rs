@@ -49,8 +49,8 @@ const NODE_NAME_BYTES_MAX: usize = 64;
 pub const ZONE_SYNTAX: &str = "zone must be at most 64 letters, digits, '-', '_' or '.'";
 /// How long a request waits for a leader, by default.
 const REQUEST_WAIT_MS: u64 = 5_000;
-/// Maximum age of stale reads, by default.
-const STALE_MAX_S: u64 = 3_600;
+/// For how long a node that is cut off still answers what operators need to end an outage.
+const OUTAGE_STALE_MAX: Duration = Duration::from_secs(3_600);
 /// Where Kubernetes mounts a pod's service account, by default.
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
@@ -162,6 +162,11 @@ pub struct Join {
 }
 
 impl Config {
+    /// Like `stale_max`, for the routes that show the nodes' condition, and no secret.
+    pub fn stale_max_of_status(&self) -> Duration {
+        self.stale_max.max(OUTAGE_STALE_MAX)
+    }
+
     pub fn raft_options(&self) -> RaftOptions {
         let defaults = RaftOptions::default();
         let options = RaftOptions {
@@ -322,7 +327,7 @@ impl Config {
             peer_unseal: settings.peer_unseal.unwrap_or(true),
             request_wait: Duration::from_millis(settings.request_wait_ms.unwrap_or(REQUEST_WAIT_MS)),
             is_request_wait_set: settings.request_wait_ms.is_some(),
-            stale_max: Duration::from_secs(settings.stale_max_s.unwrap_or(STALE_MAX_S)),
+            stale_max: Duration::from_secs(settings.stale_max_s.or(settings.stale_fallback_s).unwrap_or(0)),
             max_clock_jump: max_clock_jump(settings.max_clock_jump_s)?,
             max_storage_format: settings.max_storage_format,
             stale_fallback: Duration::from_secs(settings.stale_fallback_s.unwrap_or_default()),

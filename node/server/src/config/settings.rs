@@ -173,11 +173,11 @@ pub(super) struct Settings {
     #[arg(long, env = "CONCLAVE_REQUEST_WAIT_MS")]
     pub request_wait_ms: Option<u64>,
     /// Maximum age of stale reads from a disconnected node, in seconds. Such a node still accepts tokens that
-    /// were revoked after it was disconnected. 0 disables stale reads [default: 3600].
+    /// were revoked after it was disconnected. 0 disables stale reads [default: `stale_fallback_s`].
     #[arg(long, env = "CONCLAVE_STALE_MAX_S")]
     pub stale_max_s: Option<u64>,
     /// For so many seconds, a disconnected node also gives stale answers to clients that have not asked for them, such
-    /// as Vault's. At most `stale_max_s` [default: 0].
+    /// as Vault's [default: 0].
     #[arg(long, env = "CONCLAVE_STALE_FALLBACK_S")]
     pub stale_fallback_s: Option<u64>,
     /// If the clocks are ahead of the cluster's time by more seconds than this, as after a long outage, it follows them only

@@ -38,8 +38,10 @@ fn a_flag_wins_over_the_file() {
 fn stale_answers_for_all_clients_are_off_by_default_and_within_the_limit_of_stale_reads() {
     assert_eq!(with_file("data_dir = '/d'", &[]).unwrap().stale_fallback, Duration::ZERO);
     let text = "data_dir = '/d'\nstale_fallback_s = 7200";
-    assert!(with_file(text, &[]).is_err_and(|error| error.to_string().contains("stale_max_s (3600)")));
-    assert_eq!(with_file(text, &["--stale-max-s", "7200"]).unwrap().stale_fallback.as_secs(), 7200);
+    assert_eq!(with_file("data_dir = '/d'", &[]).unwrap().stale_max, Duration::ZERO);
+    assert_eq!(with_file(text, &[]).unwrap().stale_max.as_secs(), 7200);
+    let refusal = with_file(text, &["--stale-max-s", "3600"]).unwrap_err();
+    assert!(refusal.to_string().contains("stale_max_s (3600)"));
 }
 
 #[test]

@@ -18,6 +18,7 @@ use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
 use crate::doctor::{health, routes};
+use crate::node::Node;
 use crate::pipeline::Service;
 use crate::registry::ENGINES;
 use crate::task::activity::refresh;
@@ -78,7 +79,7 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
         if !is_wanted || !health::lacks_majority(&cluster) {
             outage_at = Some(Instant::now() + INTERVAL);
         } else if outage_at.is_some_and(|at| at <= Instant::now()) {
-            let is_announced = announce_outage(&cluster, &settings).await;
+            let is_announced = announce_outage(service.node(), &cluster, &settings).await;
             outage_at = if is_announced { None } else { Some(Instant::now() + INTERVAL) };
         }
 
@@ -168,8 +169,8 @@ async fn announce(
 
 /// Sends the finding of a lost majority directly, and returns whether a receiver accepted it. Without a
 /// majority there is no leader and no queue, so each remaining node must do this itself.
-async fn announce_outage(cluster: &Cluster, settings: &Settings) -> bool {
-    let finding = routes::check_majority(cluster, &cluster.members()).await;
+async fn announce_outage(node: &Node, cluster: &Cluster, settings: &Settings) -> bool {
+    let finding = routes::check_majority(node, cluster, &cluster.members()).await;
     let Some((finding, unsealed)) = finding.zip(cluster.seal.unsealed()) else { return false };
     let message = cluster.plan(&unsealed, |ctx| findings::message(ctx, &finding.code, &[&finding]));
     let sending = send_unqueued(cluster, &unsealed, settings, Topic::Findings, &message);

@@ -17,7 +17,7 @@ use crate::node::Node;
 const LOGINS_MAX: f64 = 3_000.0;
 /// How far the cluster's time may be ahead of the clocks without a warning.
 const AHEAD_MS_MAX: u64 = 10 * 60 * 1_000;
-/// How long an early deletion of audit files is reported.
+/// How long lost audit records and an early deletion of audit files are reported.
 const AUDIT_DROPPED_TIME: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub struct Warning {
@@ -46,8 +46,8 @@ pub const ALL: [Warning; 10] = [
     },
     Warning {
         code: "audit-dropped",
-        summary: "this node has deleted audit records early, for lack of disk space",
-        find: check_dropped_audit_files,
+        summary: "this node has lost audit records, or deleted them early",
+        find: check_dropped_audit_records,
     },
     Warning {
         code: "diverged",
@@ -111,7 +111,7 @@ fn check_disk_space(_: &Node, cluster: &Cluster) -> Vec<Finding> {
     ]
 }
 
-fn check_dropped_audit_files(node: &Node, _: &Cluster) -> Vec<Finding> {
+fn check_dropped_audit_records(node: &Node, _: &Cluster) -> Vec<Finding> {
     let mut findings = Vec::new();
     for log in node.audit().limited_logs() {
         if log.gave_way_at.is_some_and(|at| at.elapsed() < AUDIT_DROPPED_TIME) {
@@ -121,6 +121,13 @@ fn check_dropped_audit_files(node: &Node, _: &Cluster) -> Vec<Finding> {
             );
             findings
                 .push(finding(problem, "Enlarge the disk or free some space, or lower the device's limits"));
+        }
+    }
+    for (device, at) in node.audit().drops() {
+        if at.elapsed() < AUDIT_DROPPED_TIME {
+            let problem = format!("The audit device {device} has lost records within the last day");
+            findings
+                .push(finding(problem, "Repair its disk or its collector. The node's log names the cause"));
         }
     }
     findings

@@ -280,7 +280,7 @@ impl Failure {
             // The cluster has not answered in time.
             Self::NoLeader { waited } => format!(
                 "no leader can be reached (waited {} ms): a majority of the nodes must be running and \
-                 reachable from this node; reads with 'X-Conclave-Consistency: stale' may still be answered",
+                 reachable from this node",
                 waited.as_millis()
             ),
             Self::OutOfTime { waited } => format!(
@@ -290,20 +290,10 @@ impl Failure {
             ),
             Self::NoQuorum { waited } => format!(
                 "this node's state could not be confirmed as the newest (waited {} ms): no majority answers, \
-                 or this node is still catching up; reads with 'X-Conclave-Consistency: stale' may still be \
-                 answered",
+                 or this node is still catching up",
                 waited.as_millis()
             ),
-            Self::TooStale { age, bound } => match age {
-                Some(age) => format!(
-                    "this node's state may be {} ms old, more than the {} ms that X-Conclave-Max-Stale and this node's stale_max_s allow",
-                    age.as_millis(),
-                    bound.as_millis()
-                ),
-                None => "this node has not yet caught up with the cluster since it started, so the age of \
-                         its state is not known"
-                    .to_owned(),
-            },
+            Self::TooStale { age, bound } => too_stale(*age, *bound),
             Self::Unknown => {
                 "the leader was lost or the request timed out while the change was in progress: \
                               it may or may not have been made. Read it back, or repeat changes safely with \
@@ -423,6 +413,21 @@ fn preflight_messages(path: &str, advice: Option<&str>) -> Vec<String> {
         "preflight capability check returned 403, please ensure client's policies grant access to path \"{path}/\""
     );
     std::iter::once(refusal).chain(advice.map(str::to_owned)).collect()
+}
+
+fn too_stale(age: Option<Duration>, bound: Duration) -> String {
+    match age {
+        _ if bound.is_zero() => "this node is cut off from its cluster, and serves no stale reads: ask another node. An \
+            operator can allow them with stale_max_s"
+            .to_owned(),
+        Some(age) => format!(
+            "this node's state may be {} ms old, more than the {} ms that X-Conclave-Max-Stale and this node's stale_max_s allow",
+            age.as_millis(),
+            bound.as_millis()
+        ),
+        None => "this node has not yet caught up with the cluster since it started, so the age of its state is not known"
+            .to_owned(),
+    }
 }
 
 #[cfg(test)]

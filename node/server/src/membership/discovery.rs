@@ -34,6 +34,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub struct MemberAddress {
     pub node_id: u64,
     pub cluster_addr: String,
+    #[serde(default)]
+    pub sealed: bool,
 }
 
 /// Searches for the other members whenever this node's address differs from the one in the membership. Never

@@ -11,6 +11,8 @@ pub(crate) mod entry;
 pub(crate) mod kubernetes;
 pub mod mark;
 mod member_api;
+pub mod newcomer;
+pub mod outside_mark;
 pub mod patience;
 pub mod progress;
 pub mod proof;
@@ -24,6 +26,7 @@ pub mod vote;
 use std::sync::{Arc, OnceLock};
 
 use conclave_storage::types::Suffrage;
+use conclave_system::seal::Initialized;
 use conclave_system::seal::config::share_lock::Opening;
 use parking_lot::Mutex;
 
@@ -42,6 +45,8 @@ pub struct FormationState {
     /// configuration.
     pub suffrage: Mutex<Option<Suffrage>>,
     pub pending: Mutex<Option<PendingJoin>>,
+    /// The keys that `cluster create` has made, until a quorum of their shares comes back.
+    pub unconfirmed: Mutex<Option<Initialized>>,
     transport: OnceLock<Arc<dyn Transport>>,
 }
 

@@ -52,6 +52,12 @@ pub struct Registry {
     /// The members as they were when strict mode was turned on, by their IDs. The data of release 0.5.0 lacks them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub before_strict: BTreeMap<u64, FormerMember>,
+    /// The only cluster address at which peers unseal a member, by its name: see `seal/routes/peer_unseal.rs`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub homes: BTreeMap<String, String>,
+    /// The key shares that somebody has shown: when their set was made, and their numbers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shown_shares: Option<(u64, BTreeSet<u8>)>,
 }
 
 /// A member's key and addresses at an earlier time.

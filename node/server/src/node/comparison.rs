@@ -29,9 +29,12 @@ use crate::raft::comparison::{Compared, Route};
 use crate::raft::transport::rollback_check::ROLLBACK_CHECK_WAIT;
 use crate::raft::{PeerBook, Rejection};
 use crate::recovery::record;
+use crate::seal::ticket::Ticket;
 
 /// How long a node may take to answer, on a new connection over a long link.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a member that is silent on the cluster port may take to answer at its API.
+const API_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an operator's order to recover holds. It must not act by surprise in a later outage.
 const ORDER_HOLDS: Duration = Duration::from_secs(60);
 /// How long a node does not recover the cluster after it has seen newer data. The node with that data is
@@ -57,6 +60,7 @@ pub struct Comparisons {
     pub advice: Mutex<Option<Advice>>,
     /// The root key from before Raft was stopped. It unseals this node when Raft next starts.
     root_key: Mutex<Option<Arc<RootKey>>>,
+    pub ticket: Ticket,
 }
 
 /// Where the report's description of the data comes from.
@@ -264,6 +268,26 @@ impl Node {
         members.map(|member| member.name).collect()
     }
 
+    /// Returns those of the members `names` that run and are sealed, each with the address of its API. In strict mode,
+    /// such a member is silent on the cluster port, as if it were lost.
+    pub async fn sealed_members(&self, names: &[&str]) -> Vec<(String, String)> {
+        if self.environment.is_some() {
+            return Vec::new();
+        }
+
+        let members = PeerBook::members_at(&self.config.data_dir).unwrap_or_default().into_values();
+        let members =
+            members.filter(|member| member.name != self.config.node_name && names.contains(&&*member.name));
+        let if_sealed = async |member: Address| {
+            let asked = discovery::ask(&self.config, &self.tls, &member.api_addr, Dates::Ignored);
+            let answer = tokio::time::timeout(API_TIMEOUT, asked).await.ok()?.ok()?;
+            // A load balancer may have passed the request to another member.
+            (answer.sealed && answer.cluster_addr == member.cluster_addr)
+                .then_some((member.name, member.api_addr))
+        };
+        join_all(members.map(if_sealed)).await.into_iter().flatten().collect()
+    }
+
     /// Returns the cluster whose Raft runs, also before the node takes part in it.
     fn running_cluster(&self) -> Option<Arc<Cluster>> {
         match &*self.comparisons.source.lock() {
@@ -293,6 +317,7 @@ impl Node {
             is_sealed: true,
             awaits_shares: self.formation.with_pending(self.tls.peer().ok(), |_| ()).is_some(),
             waits_for: self.rejoining().map(|reason| reason.to_string()).unwrap_or_default(),
+            ticket_sha256: comparisons.ticket.sha256().into(),
             ..DataReport::default()
         };
 

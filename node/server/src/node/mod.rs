@@ -39,7 +39,7 @@ use crate::config::{ApiTls, Config};
 use crate::disk::Disk;
 use crate::failure::StartError;
 use crate::membership::entry::{OwnEntry, certificate_names};
-use crate::membership::{FormationState, discovery};
+use crate::membership::{FormationState, discovery, newcomer, outside_mark};
 use crate::raft::roster::epoch;
 use crate::raft::roster::fence::FENCE_FILE;
 use crate::raft::roster::peer_book::{PEER_BOOK_FILE, PeerBook};
@@ -159,6 +159,10 @@ impl Node {
 
         let own_id = own.peer().map(|peer| peer.node_id);
         let entry = OwnEntry::open(&config, own_id.is_some()).map_err(StartError::Entry)?;
+
+        if own_id.is_none() && environment.is_none() {
+            newcomer::create_token(&config.data_dir).map_err(StartError::Entry)?;
+        }
 
         let disk = Disk::default();
         if let Err(error) = disk.measure(&config.data_dir) {
@@ -536,6 +540,11 @@ fn finish_leaving(config: &Config) -> Result<(), StartError> {
     // The marker is removed last, so that a crash in between repeats the erasure.
     Store::erase(&config.data_dir)?;
     IdentityStore::erase(&config.data_dir)?;
+    let backups = config.data_dir.join(crate::backup::local::FOLDER);
+    if backups.exists() {
+        std::fs::remove_dir_all(backups).map_err(StartError::Leaving)?;
+    }
+    outside_mark::remove(config).map_err(StartError::Leaving)?;
     hit(Point::LeaveErased);
     for file in [FENCE_FILE, PEER_BOOK_FILE] {
         durable::remove(&config.data_dir.join(file)).map_err(StartError::Leaving)?;

@@ -32,7 +32,7 @@ impl Service {
     /// Checks the caller's token like [`Service::authorize`], except that a node that is cut off uses its
     /// own state.
     pub(super) async fn authorize_allowing_stale(&self, call: &Call) -> Result<(), Failure> {
-        self.authorize_within(call, Some(self.node.config.stale_max)).await
+        self.authorize_within(call, Some(self.node.config.stale_max_of_status())).await
     }
 
     /// Checks the caller's token, against this node's own state if the node is cut off. That state may be at

@@ -11,6 +11,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::audit::search::Query;
+use crate::backup::local::Reason;
 use crate::cluster::Cluster;
 
 /// How long the leader may take to answer a node that is behind.
@@ -37,6 +38,9 @@ pub enum Question {
         leads: Box<crate::audit::search::Leads>,
         time: Duration,
     },
+    Backups(BackupQuestion),
+    /// Asks what the member knows about its own start. A sealed member answers too.
+    ColdStart,
     Doctor,
     /// Asks for the member's periodic jobs that are not known to work.
     Jobs,
@@ -75,6 +79,23 @@ pub enum Question {
     Outcome(Proposal),
     /// Asks the leader for the current records at these keys, still encrypted.
     Records(Vec<Vec<u8>>),
+}
+
+/// A question about the backups in a member's data directory.
+#[derive(Clone, Serialize, Deserialize)]
+pub enum BackupQuestion {
+    List,
+    /// Asks for the next bytes of a file, in Base64. There are none at its end.
+    Piece {
+        name: String,
+        offset: u64,
+    },
+    /// Asks the member to make a backup. It answers with the name.
+    SavePresent(Reason),
+    /// The same for the state that the restore at this log index has replaced.
+    SaveReplaced {
+        restored_at: u64,
+    },
 }
 
 /// Asks the leader. Returns `None` if no other node leads, or if the leader does not answer.

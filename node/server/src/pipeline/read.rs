@@ -100,13 +100,15 @@ impl Service {
     /// Waits until this node's state is as fresh as the request demands, and returns the basis of the read.
     async fn basis(&self, cluster: &Cluster, route: &Route, call: &Call) -> Result<Basis, Failure> {
         let config = &self.node.config;
+        let stale_max =
+            if route.is(Special::ListsMembers) { config.stale_max_of_status() } else { config.stale_max };
         if let Consistency::Stale { bound } = call.headers.consistency {
             return Ok(match self.try_read_index(cluster).await? {
                 Some(point) => {
                     let age = cluster.read_index.age().unwrap_or_default().min(bound);
                     Basis { stale_for: Some(age), ..Basis::confirmed(point) }
                 }
-                None => Basis::stale(cluster, age(cluster, bound.min(config.stale_max))?),
+                None => Basis::stale(cluster, age(cluster, bound.min(stale_max))?),
             });
         }
 
@@ -118,7 +120,7 @@ impl Service {
         if route.is(Special::ListsMembers) {
             return Ok(match self.try_read_index(cluster).await? {
                 Some(point) => Basis::confirmed(point),
-                None => Basis::stale(cluster, age(cluster, config.stale_max)?),
+                None => Basis::stale(cluster, age(cluster, stale_max)?),
             });
         }
 

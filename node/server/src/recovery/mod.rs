@@ -18,4 +18,5 @@ pub mod loss;
 pub mod promoted;
 pub(crate) mod record;
 pub mod routes;
+pub mod stamp;
 pub mod task;

@@ -144,7 +144,7 @@ pub async fn handle(
     };
 
     let mut warnings = warnings(&found, &provenance, !leak.ids.is_empty());
-    if revokes && plan::read_state(cluster, |ctx| restore::kept_state_warning(ctx))?.is_some() {
+    if revokes && plan::read_state(cluster, |ctx| restore::can_be_undone(ctx))? {
         warnings.push(AFTER_UNDO.to_owned());
     }
     Ok(Answer::from_reply(Reply { warnings, ..Reply::of(&report) }, Shape::Envelope, None))

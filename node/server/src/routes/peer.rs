@@ -12,8 +12,8 @@ use conclave_proto::peer::{
     AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, CompareRequest, DataReport,
     ForwardRequest, ForwardResponse, PeerAddress, ProposeRequest, ProposeResponse, ReadIndexResponse,
     RejoinRequest, RejoinResponse, RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest,
-    ReportActivityResponse, StatusRequest, StatusResponse, UnsealResponse, UpdateAddressRequest,
-    UpdateAddressResponse,
+    ReportActivityResponse, StatusRequest, StatusResponse, UnsealRequest, UnsealResponse,
+    UpdateAddressRequest, UpdateAddressResponse,
 };
 use conclave_storage::types::Node as Member;
 use tokio::time::Instant;
@@ -105,13 +105,18 @@ impl ClusterHandler for PeerService {
         self.cluster()?.own_status().map_err(|error| Status::internal(error.to_string()))
     }
 
-    async fn unseal(&self, peer: u64, address: Option<SocketAddr>) -> Result<UnsealResponse, Status> {
+    async fn unseal(
+        &self,
+        peer: u64,
+        address: Option<SocketAddr>,
+        request: UnsealRequest,
+    ) -> Result<UnsealResponse, Status> {
         let cluster = self.cluster()?;
         let unsealed =
             cluster.seal.unsealed().ok_or_else(|| Status::failed_precondition("this node is sealed"))?;
 
         confirm_membership(&cluster, peer).await?;
-        peer_unseal::admit(&self.0, &cluster, peer, address)
+        peer_unseal::admit(&self.0, &cluster, peer, address, &request.ticket)
             .await
             .map_err(|failure| Status::permission_denied(failure.to_string()))?;
         Ok(UnsealResponse { root_key: Bytes::copy_from_slice(unsealed.root_key.expose()) })

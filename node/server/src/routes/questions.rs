@@ -17,6 +17,7 @@ use crate::membership::routes::{node_key, seal_admission};
 use crate::pipeline::question::{Question, ask_peer};
 use crate::pipeline::{Service, remote_view};
 use crate::recovery::routes::lost;
+use crate::recovery::routes::origin::Origin;
 use crate::seal::auto;
 use crate::seal::routes::{root_key, seals};
 
@@ -54,9 +55,12 @@ pub async fn ask_members(
 /// Returns this node's own answer to a question, or the reason why it has none.
 pub async fn answer(service: &Arc<Service>, question: Question) -> Result<Value, String> {
     let reason = |failure: Failure| failure.messages().concat();
-    let cluster = service.unsealed_cluster().map_err(reason)?;
+    let is_for_sealed_too = matches!(question, Question::ColdStart);
+    let cluster =
+        if is_for_sealed_too { service.cluster() } else { service.unsealed_cluster() }.map_err(reason)?;
 
     match question {
+        Question::ColdStart => Ok(json!(Origin::of(service.node(), &cluster).await)),
         // Give no index while the audit log is blocked, so that no node relays requests that this one
         // would refuse.
         Question::AppliedIndex if service.node().audit().is_blocked() => Err(reason(Failure::Unrecorded)),
@@ -101,6 +105,7 @@ pub async fn answer(service: &Arc<Service>, question: Question) -> Result<Value,
             lost::delete_here(&service.node().config.data_dir, &folder).map(|()| Value::Null).map_err(reason)
         }
 
+        Question::Backups(question) => crate::backup::routes::local::answer(service, cluster, question).await,
         Question::Doctor => crate::doctor::routes::examine_here(service).await,
         Question::Jobs => Ok(json!(service.node().jobs.statuses(cluster.leader() == Some(cluster.node_id)))),
 

@@ -4,7 +4,6 @@ use conclave_api::kv::{
     FolderRequest, ProtectedPaths, TrashBatch, TrashList, TrashRestoreRequest, TrashSelection,
 };
 use conclave_kernel::mount::record::TrashedMount;
-use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_kv::trash::{self as secrets, Selection};
@@ -41,8 +40,7 @@ pub fn purge(
     payload: Payload<'_, TrashSelection>,
 ) -> Result<Plan<TrashBatch>, Error> {
     let selection = payload.parse()?;
-    let mut plan = plan_purge(ctx, request, &selection)?;
-    plan.reply.warnings.extend(kept_state_warning(ctx)?);
+    let plan = plan_purge(ctx, request, &selection)?;
     Ok(plan.with_dry_run(selection.batch.dry_run.get()?))
 }
 

@@ -145,6 +145,16 @@ impl Seal {
         Self { name: name.to_owned(), is_disabled: false, keys: Arc::new(keys) }
     }
 
+    /// Returns the file that has the seal's present key, if there is one.
+    pub fn key_path(&self) -> Option<&Path> {
+        match &*self.keys {
+            Keys::File(KeySource::File(path)) | Keys::Static { current: KeySource::File(path), .. } => {
+                Some(path)
+            }
+            _ => None,
+        }
+    }
+
     pub fn with_disabled(self, is_disabled: bool) -> Self {
         Self { is_disabled, ..self }
     }

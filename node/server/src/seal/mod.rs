@@ -10,6 +10,7 @@ mod folders;
 mod proofs;
 pub mod routes;
 pub(crate) mod task;
+pub mod ticket;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -33,6 +33,7 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
             audit_log.adopt(table).await;
         }
         audit_log.probe_failing();
+        service.record_omitted().await;
 
         if due <= Instant::now() && save_heads(&job, &audit_log, &cluster).await {
             due = Instant::now() + SAVE_PAUSE;

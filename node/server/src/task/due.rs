@@ -92,6 +92,10 @@ pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>) {
             has_led = false;
             continue;
         }
+        if !cluster.cold_start.is_examined() {
+            pace.stay_active();
+            continue;
+        }
         has_led = true;
         executor.release(false);
 

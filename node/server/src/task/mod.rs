@@ -34,12 +34,13 @@ use futures::FutureExt as _;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::backup::task::local;
 use crate::cluster::Cluster;
 use crate::membership::discovery;
 use crate::membership::task::{autopilot, certificates, formation, initialize, introductions, replica};
 use crate::node::Node;
 use crate::pipeline::Service;
-use crate::recovery::task::lost_revocations;
+use crate::recovery::task::{cold_start, lost_revocations};
 use crate::seal::task::{seals, unseal};
 use crate::telemetry::jobs::Job;
 use crate::{backup, doctor, telemetry};
@@ -143,6 +144,11 @@ fn start_member_tasks(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
     if node().prometheus.is_some() {
         // This task ignores its job: the finding `files-deleted` reports its failures.
         tasks.spawn(own("guarding the data directory"), |_| storage::guard_files(node(), cluster()));
+        tasks.spawn(own("examining the start"), |job| cold_start::run(job, service(), cluster()));
+        tasks.spawn(own("making local backups"), |job| local::run(job, service(), cluster()));
+        tasks.spawn(leaders("saving what a restore replaced"), |job| {
+            local::save_after_restores(job, service(), cluster())
+        });
         tasks.spawn(own("freeing disk space"), |job| storage::reclaim_space(job, node(), cluster()));
     }
     tasks.spawn(own("repeating lost revocations"), |job| lost_revocations::run(job, service(), cluster()));

@@ -31,7 +31,7 @@ impl CopiedNode {
 
     async fn ask(&self) -> Result<(), String> {
         self.0
-            .unseal(1, Instant::now() + Duration::from_secs(5))
+            .unseal(1, Default::default(), Instant::now() + Duration::from_secs(5))
             .await
             .map(drop)
             .map_err(|error| error.to_string())
@@ -66,12 +66,9 @@ async fn a_copy_gets_nothing_beside_its_original_nor_after_that_has_replaced_its
     let connected = CopiedNode::of(&older);
     connected.is_refused_for("still connected").await;
 
-    // The limit of the default: the current key of a node that is down.
+    // Even the current key of a node that is down is of no use away from that node's address.
     cluster.stop(2).await;
-    eventually("the current key is a member's", async || connected.ask().await.is_ok()).await;
-    assert!(
-        root.run("conclave audit query 'sys/cluster/unseal/*' || true", 0).contains("sys/cluster/unseal/n3")
-    );
+    connected.is_refused_for("address does not answer").await;
 
     cluster.restart(2);
     cluster.wait_for_health(2, SERVING).await;

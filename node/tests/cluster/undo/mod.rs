@@ -344,7 +344,7 @@ async fn a_part_of_a_backup_overwrites_nothing() {
         cluster.put(0, path, value).await.expect(200);
     }
     root.run("conclave operator snapshot save own.snap; head -c 600 own.snap > cut.snap").await;
-    root.run("conclave kv metadata delete -purge secret/f/a; conclave kv put secret/f/b value=newer").await;
+    root.run("conclave kv metadata delete secret/f/a; conclave kv put secret/f/b value=newer").await;
     let other = Cluster::start(1);
     let foreign = root.folder.path().join("foreign.snap");
     Shell::new(&other, 0, &other.root_token)

@@ -12,6 +12,7 @@ use crate::command::access::Access;
 use crate::command::access_key::AccessKey;
 use crate::command::audit::Audit;
 use crate::command::auth::Auth;
+use crate::command::cluster::ClusterCommand;
 use crate::command::common::one_node::NodeFlag;
 use crate::command::diagnostics::debug::Debug;
 use crate::command::diagnostics::doctor::Doctor;
@@ -195,6 +196,9 @@ pub enum Command {
     Monitor(Monitor),
     /// Write an archive with a node's state, metrics and log, and without secrets
     Debug(Debug),
+    /// Set up a cluster for production
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
     /// List the cluster's nodes
     Members,
     /// Create a single-use token that lets a new node join the cluster

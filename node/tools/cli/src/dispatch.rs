@@ -35,12 +35,10 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
     }
 
     // These commands may well mean the node on this machine, and must not send a password or a key share elsewhere.
-    let is_for_a_node = matches!(command, Command::Operator(_) | Command::Join(_) | Command::Leave(_));
-    if properties.needs_no_token
-        || is_for_a_node
-        || matches!(command, Command::Login(_) | Command::Invitation(_))
-    {
-        session.forgo_only_login();
+    let is_for_a_node =
+        matches!(command, Command::Operator(_) | Command::Cluster(_) | Command::Join(_) | Command::Leave(_));
+    if properties.needs_no_token || is_for_a_node || matches!(command, Command::Login(_)) {
+        session.use_only_home();
     }
     if properties.needs_no_token {
         session.forgo_service_login();
@@ -97,6 +95,7 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Leaked(args) => leak::run(args, &session.client()?).await,
         Command::Monitor(args) => monitor::run(args, session).await,
         Command::Debug(args) => debug::run(args, session, local.version).await,
+        Command::Cluster(command) => crate::command::cluster::run(command, session).await,
         Command::Members => cluster::members(&session.client()?).await,
         Command::JoinToken(join_token) => cluster::join_token(join_token, &session.client()?).await,
         Command::Join(join) => cluster::join(join, session).await,

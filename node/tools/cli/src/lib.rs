@@ -144,6 +144,11 @@ fn evaluate(command: Command, session: &Session, local: &Local) -> Result<Report
 }
 
 fn print(report: &Report, session: &Session) -> Result<(), Failure> {
+    print_to_reader(report, session).map(drop)
+}
+
+/// Prints a report. Returns `false` if the reader of a pipe has exited, which for most commands is not an error.
+pub(crate) fn print_to_reader(report: &Report, session: &Session) -> Result<bool, Failure> {
     let mut text = report.render(session.format, session.field.as_deref())?;
     if session.shows_tables_to_a_person() {
         text = terminal::printable_lines(&text);
@@ -161,10 +166,9 @@ fn print(report: &Report, session: &Session) -> Result<(), Failure> {
     }
 
     match written {
-        // A broken pipe is not an error: it means that the reader has exited.
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(Failure::local(format!("cannot print: {error}")))
         }
-        _ => Ok(()),
+        _ => Ok(written.is_ok()),
     }
 }

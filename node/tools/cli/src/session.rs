@@ -327,34 +327,54 @@ impl Session {
         Ok(self.project_files()?.cluster.as_ref())
     }
 
-    /// Returns the project file's cluster, or else the only one that the user is logged in to.
+    /// Returns the project file's cluster, or else the user's home, or else the only one that they are logged in to.
     fn cluster_in_use(&self) -> Result<Option<&Cluster>, Failure> {
         if let Some((_, cluster)) = self.project_cluster()? {
             return Ok(Some(cluster));
         }
 
-        // Any other token or credential is meant for the default address.
-        let environment = Environment::read()?;
-        let is_meant_for_another = self.has_address_flag()
-            || !environment.addresses.is_empty()
-            || environment.token.is_some()
-            || token_file::path().is_some_and(|path| path.exists())
-            || !matches!(Credential::of_process(), Ok(None));
-        if is_meant_for_another {
+        if self.is_meant_for_another()? {
             return Ok(None);
         }
 
-        let find = || {
+        let only_login = || {
             let cluster = trust::only_login()?;
             eprintln!("Using {}, the only cluster that you are logged in to", cluster.addresses.join(", "));
             Some(cluster)
         };
-        Ok(self.only_login.get_or_init(find).as_ref())
+        Ok(self.only_login.get_or_init(|| trust::home().or_else(only_login)).as_ref())
     }
 
-    /// Makes the command use the default address where nothing names a cluster.
-    pub fn forgo_only_login(&self) {
-        self.only_login.get_or_init(|| None);
+    /// Whether a flag or a variable names an address, or there is a token or credential for the default address.
+    fn is_meant_for_another(&self) -> Result<bool, Failure> {
+        let environment = Environment::read()?;
+        Ok(self.has_address_flag()
+            || !environment.addresses.is_empty()
+            || environment.token.is_some()
+            || token_file::path().is_some_and(|path| path.exists())
+            || !matches!(Credential::of_process(), Ok(None)))
+    }
+
+    /// Whether later commands would go to the user's home, if they had one.
+    pub fn would_use_home(&self) -> Result<bool, Failure> {
+        Ok(self.project_cluster()?.is_none() && !self.is_meant_for_another()?)
+    }
+
+    /// Makes the command use the user's home where nothing names a cluster, and else the default address.
+    pub fn use_only_home(&self) {
+        self.only_login.get_or_init(trust::home);
+    }
+
+    /// Returns a client without a token for `cluster`. Unless it `is_verified`, it accepts any certificate.
+    pub fn client_of(&self, cluster: &Cluster, is_verified: bool) -> Result<Client, Failure> {
+        let environment = Environment {
+            addresses: cluster.addresses.clone(),
+            ca_cert_pem: cluster.ca_cert.clone(),
+            token: None,
+            ..Environment::read()?
+        };
+        let builder = if is_verified { self.builder()? } else { self.builder()?.skip_verify(true) };
+        self.build(builder, environment)
     }
 
     /// Adds the project file's cluster to `environment`, or fails if the user has not agreed to that cluster.
@@ -397,10 +417,13 @@ impl Session {
         Ok(self.holding_back(client).without_stale_fallback())
     }
 
-    /// Returns a client without a token, for a node that is not yet in a cluster. The node's certificate is self-signed. It
-    /// is accepted without verification if the node is on this machine and no flag gives a CA certificate.
+    /// Returns a client for a node that is not yet in a cluster. It sends no token but the one that such a node makes. The
+    /// node's certificate is self-signed. It is accepted without verification if the node is on this machine and no flag gives a CA certificate.
     pub fn client_of_new_node(&self) -> Result<Client, Failure> {
-        let environment = Environment { token: None, ..Environment::read()? };
+        let mut environment = Environment::read()?;
+        environment
+            .token
+            .take_if(|token| !token.expose().starts_with(conclave_proto::wire::INIT_TOKEN_PREFIX));
         let builder = self.builder()?.trust_this_machine(self.global.ca_cert.is_none());
         Ok(self.holding_back(self.build(builder, environment)?))
     }

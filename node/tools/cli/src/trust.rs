@@ -4,6 +4,9 @@
 //! Each trusted cluster has a folder below `~/.config/conclave/clusters`, with its settings and the token of its login. The
 //! folder's name is a hash of all settings that decide which server answers. So a project file with another
 //! address or CA names another cluster, which has no token.
+//!
+//! The user's *home* is the cluster whose invitation they have accepted on a machine that knew no cluster. Commands use
+//! it where nothing names another.
 
 use std::path::{Path, PathBuf};
 
@@ -19,6 +22,8 @@ use crate::terminal;
 
 const CLUSTERS: &str = "conclave/clusters";
 const TOKEN: &str = "token";
+/// A file with the name of the home's folder.
+const HOME: &str = "conclave/home-cluster";
 /// A project file that has only the cluster.
 const SETTINGS: &str = "cluster.toml";
 
@@ -51,9 +56,30 @@ pub fn only_login() -> Option<Cluster> {
     let entries = std::fs::read_dir(platform::config_folder()?.join(CLUSTERS)).ok()?;
     let with_token = entries.flatten().map(|entry| entry.path()).filter(|path| path.join(TOKEN).exists());
     let [only] = &Vec::from_iter(with_token)[..] else { return None };
+    load(only)
+}
 
-    let cluster = ProjectFile::parse(&text_file::read(only.join(SETTINGS)).ok()?).ok()?.cluster?;
-    (folder(&cluster).ok()? == *only).then_some(cluster)
+fn load(path: &Path) -> Option<Cluster> {
+    let cluster = ProjectFile::parse(&text_file::read(path.join(SETTINGS)).ok()?).ok()?.cluster?;
+    (folder(&cluster).ok()? == path).then_some(cluster)
+}
+
+pub fn home() -> Option<Cluster> {
+    let base = platform::config_folder()?;
+    load(&base.join(CLUSTERS).join(text_file::read(base.join(HOME)).ok()?.trim()))
+}
+
+/// Makes `cluster` the user's home. They must have agreed to it.
+pub fn set_home(cluster: &Cluster) -> Result<(), Failure> {
+    let folder = folder(cluster)?;
+    let path = platform::config_folder().unwrap_or_default().join(HOME);
+    platform::write_private(&path, "home-cluster", folder.file_name().unwrap_or_default().as_encoded_bytes())
+        .map_err(|error| Failure::local(format!("cannot write {}: {error}", path.display())))
+}
+
+/// Returns the fingerprint of a CA certificate, as a link has it.
+pub fn fingerprint(ca_pem: &str) -> String {
+    hex::encode(digest(&SHA256, ca_pem.as_bytes()))
 }
 
 /// Fails unless the user has agreed to `cluster`. `file` is the project file that names the cluster.
@@ -96,7 +122,7 @@ fn description(file: &Path, cluster: &Cluster) -> String {
     }
     lines.extend(cluster.tls_server_name.iter().map(|name| format!("with a certificate for {name}")));
     if let Some(pem) = &cluster.ca_cert {
-        lines.push(format!("with a CA of its own, SHA-256 {}", hex::encode(digest(&SHA256, pem.as_bytes()))));
+        lines.push(format!("with a CA of its own, SHA-256 {}", fingerprint(pem)));
     }
     lines.join("\n  ")
 }

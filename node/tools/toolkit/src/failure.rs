@@ -197,11 +197,9 @@ fn describe_harms(heading: &str, harms: impl Iterator<Item = impl std::fmt::Disp
     lines.join("\n")
 }
 
-/// Replaces the headers that a server's message names with the equivalent command line flags.
+/// Replaces the header that a server's message names with the equivalent command line flag.
 pub fn with_flags(message: &str) -> String {
-    message
-        .replace("'X-Conclave-Consistency: stale'", "the flag -stale=any")
-        .replace("X-Conclave-Max-Stale", "-stale")
+    message.replace("X-Conclave-Max-Stale", "-stale")
 }
 
 /// Unwraps an error that Vault has formatted as a list of one: "1 error occurred:\n\t* permission

@@ -34,6 +34,24 @@ pub struct BackupScheduleStatus {
     pub age: u64,
 }
 
+/// The backups that the nodes keep by themselves, the newest first.
+#[derive(Response)]
+pub struct LocalBackupList {
+    pub backups: Vec<LocalBackupRow>,
+    /// The nodes whose backups are missing from the list, each with the reason.
+    pub unanswered: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct LocalBackupRow {
+    pub name: String,
+    pub time: String,
+    /// In bytes.
+    pub size: u64,
+    /// The nodes that have a backup of this name.
+    pub nodes: Vec<String>,
+}
+
 /// The options for restoring a backup, and for undoing a restore.
 #[derive(Request)]
 #[api(client)]
@@ -70,7 +88,7 @@ pub struct RestoreReport {
     pub exact: bool,
     /// Whether the backup is merged with the present state. If it has other keys, it is not, and nothing of the present state is kept.
     pub merged: bool,
-    /// Until when the restore can be undone. Null if the replaced state is not kept.
+    /// Until when the restore can be undone. Null if the backup has other keys.
     pub undo_until: Option<String>,
 }
 
@@ -108,7 +126,8 @@ pub struct PartRestoreQuery {
     pub to: String,
     /// Report what would be restored, and change nothing.
     pub dry_run: bool,
-    /// For a purged mount: also bring back credentials that may have been revoked.
+    /// Also bring back values that were purged or destroyed since, and a purged mount's credentials that may have been
+    /// revoked.
     pub exact: bool,
 }
 

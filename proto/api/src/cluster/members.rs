@@ -157,3 +157,9 @@ pub struct DemotePeerRequest {
     /// Let the node take the place of a voter that dies.
     pub spare: bool,
 }
+
+#[derive(conclave_schema::Request)]
+pub struct MoveApproval {
+    /// The new address of the member's cluster port, as `sys/cluster/members` shows it.
+    pub cluster_addr: String,
+}

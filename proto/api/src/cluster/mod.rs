@@ -3,6 +3,7 @@
 pub mod autopilot;
 pub mod backup;
 pub mod ceremony;
+pub mod create;
 pub mod init;
 pub mod join;
 pub mod members;

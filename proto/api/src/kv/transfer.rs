@@ -53,7 +53,10 @@ pub struct TransferSurvey {
     pub unchanged: u64,
     /// The new paths of the first secrets to write.
     pub paths: Vec<String>,
-    /// Warnings about what is not transferred, or should not be.
+    /// For a restore: describes the first secrets that have values which were destroyed or purged after the backup.
+    #[api(skip)]
+    pub erased: Vec<String>,
+    /// Warnings about what is not transferred.
     #[api(skip)]
     pub warnings: Vec<String>,
 }

@@ -7,7 +7,8 @@ use conclave_proto::peer::{
     AskRequest, AskResponse, CheckMembershipRequest, CheckMembershipResponse, ForwardRequest,
     ForwardResponse, ProposeRequest, ProposeResponse, ReadIndexResponse, RejoinRequest, RejoinResponse,
     RenewCertificateRequest, RenewCertificateResponse, ReportActivityRequest, ReportActivityResponse,
-    StatusRequest, StatusResponse, UnsealResponse, UpdateAddressRequest, UpdateAddressResponse,
+    StatusRequest, StatusResponse, UnsealRequest, UnsealResponse, UpdateAddressRequest,
+    UpdateAddressResponse,
 };
 use tonic::Status;
 
@@ -42,7 +43,12 @@ pub trait ClusterHandler: DataReporter {
 
     async fn status(&self, peer: u64, request: StatusRequest) -> Result<StatusResponse, Status>;
 
-    async fn unseal(&self, peer: u64, address: Option<SocketAddr>) -> Result<UnsealResponse, Status>;
+    async fn unseal(
+        &self,
+        peer: u64,
+        address: Option<SocketAddr>,
+        request: UnsealRequest,
+    ) -> Result<UnsealResponse, Status>;
 
     async fn renew_certificate(
         &self,

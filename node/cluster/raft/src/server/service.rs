@@ -439,7 +439,7 @@ impl Cluster for PeerService {
     async fn unseal(&self, request: Request<UnsealRequest>) -> Result<Response<UnsealResponse>, Status> {
         let peer = self.member_caller(&request)?;
         let address = request.extensions().get::<Caller>().map(|caller| caller.address);
-        Ok(Response::new(self.handler.unseal(peer, address).await?))
+        Ok(Response::new(self.handler.unseal(peer, address, request.into_inner()).await?))
     }
 
     async fn renew_certificate(

@@ -405,6 +405,7 @@ impl ClusterHandler for TestHandler {
         &self,
         _peer: u64,
         _address: Option<std::net::SocketAddr>,
+        _request: conclave_proto::peer::UnsealRequest,
     ) -> Result<UnsealResponse, Status> {
         Err(Status::failed_precondition("this node has no key"))
     }

@@ -107,9 +107,14 @@ impl Peers {
         drop(self.await_answer(node_id, deadline, client.ping(PingRequest::default())).await);
     }
 
-    pub async fn unseal(&self, node_id: u64, deadline: Instant) -> Result<UnsealResponse, PeerError> {
+    pub async fn unseal(
+        &self,
+        node_id: u64,
+        request: UnsealRequest,
+        deadline: Instant,
+    ) -> Result<UnsealResponse, PeerError> {
         let mut client = self.client(node_id, Purpose::Calls);
-        Ok(self.await_answer(node_id, deadline, client.unseal(UnsealRequest {})).await?.into_inner())
+        Ok(self.await_answer(node_id, deadline, client.unseal(request)).await?.into_inner())
     }
 
     pub async fn renew_certificate(

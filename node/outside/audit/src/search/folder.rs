@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::pauses::Pauses;
 use super::query::{nanoseconds, time_text};
 use crate::lines::{self, Lines, Stamp};
+use crate::settings::BUILT_IN;
 
 /// How many lines are read between two checks of whether to stop.
 const LINES_PER_CHECK: u64 = 1_024;
@@ -35,6 +36,8 @@ pub struct Folder {
     /// The names of the file devices that have a filter. Their files are searched, but do not count towards
     /// the period that the search covers.
     pub filtered: Vec<String>,
+    /// When the built-in device last lost a record, in Unix nanoseconds. Requests go on without it.
+    pub dropped_ns: Option<i64>,
 }
 
 /// The period and the amount of data that a node has searched.
@@ -75,20 +78,25 @@ impl Folder {
     ) -> Coverage {
         let mut coverage = Coverage::default();
         if self.current.len() == self.filtered.len() {
-            coverage.gap(
-                "no file records all its requests: run `conclave audit enable file file_path=audit.log`",
-            );
+            coverage.gap("no file records all its requests, since its built-in audit file cannot be opened");
         } else {
             coverage.to_ns = i64::try_from(wall_clock_ns()).ok();
         }
 
         // For each log: its number, and the stamp of the first record in the file that was visited last,
         // which is the next newer file.
-        let mut logs = BTreeMap::<_, (usize, Option<Stamp>)>::new();
+        let mut logs = BTreeMap::<(String, String), (usize, Option<Stamp>)>::new();
         let mut pauses = Pauses::default();
         // For each log that was cut for lack of disk space: the number of the oldest line that was kept.
         let mut cut_at = BTreeMap::<usize, u64>::new();
         for file in self.files(&mut coverage) {
+            // The built-in device records nothing while another file does. If that file has since lost its beginning,
+            // the time between the two is not covered.
+            let is_before_cut = file.first.log.1 == BUILT_IN
+                && logs.iter().any(|((_, device), (_, oldest))| {
+                    let is_cut = oldest.as_ref().is_some_and(|oldest| oldest.number > 1);
+                    is_cut && device != BUILT_IN && !self.filtered.contains(device)
+                });
             let unused_number = logs.len();
             let (log, next) = logs.entry(file.first.log.clone()).or_insert((unused_number, None));
             let next = next.replace(file.first.clone());
@@ -100,7 +108,7 @@ impl Folder {
             let device = &file.first.log.1;
             let is_unfiltered = !self.filtered.contains(device);
             if is_unfiltered {
-                pauses.begin_file(first_ns);
+                pauses.begin_file(device, first_ns);
             }
 
             // The last file before `since_ns` is read too. It may end with the request that disabled its
@@ -135,7 +143,7 @@ impl Folder {
                 }
             }
 
-            if is_unfiltered {
+            if is_unfiltered && !is_before_cut {
                 coverage.from_ns = Some(first_ns.max(since_ns.unwrap_or(first_ns)));
             }
         }
@@ -144,6 +152,10 @@ impl Folder {
             if let Some((oldest, first_kept)) = oldest.zip(cut_at.get(&log)) {
                 coverage.add_cut(&oldest, *first_kept);
             }
+        }
+        if let Some(dropped_ns) = self.dropped_ns.filter(|dropped_ns| Some(*dropped_ns) > since_ns) {
+            let until = jiff::Timestamp::from_nanosecond(dropped_ns.into()).unwrap_or_default();
+            coverage.gap(format!("its built-in file has lost records, the last at {until:.0}"));
         }
         for message in pauses.messages(since_ns) {
             coverage.gap(message);
@@ -180,7 +192,8 @@ impl Folder {
                 Ok(entries) => {
                     let paths = entries.iter().map(|entry| folder.join(entry.file_name()));
                     for name in paths.filter_map(|path| path.into_os_string().into_string().ok()) {
-                        if !self.current.contains(&name) {
+                        // A node keeps a hidden file of its own here.
+                        if !self.current.contains(&name) && !name.starts_with(".conclave-") {
                             add_file(name, false);
                         }
                     }

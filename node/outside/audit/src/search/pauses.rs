@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::query::time_text;
 use super::record::{Record, quick_path};
+use crate::settings::BUILT_IN;
 
 /// Collects pauses. It must be given the files of the unfiltered devices, newest first.
 #[derive(Default)]
@@ -21,6 +22,8 @@ pub(super) struct Pauses {
     open: Option<String>,
     /// The time of each file's first record.
     beginnings_ns: BTreeSet<i64>,
+    /// The time of the built-in device's oldest record. From then on, it has stood in for each disabled device.
+    built_in_ns: Option<i64>,
 }
 
 struct Pause {
@@ -29,8 +32,11 @@ struct Pause {
 }
 
 impl Pauses {
-    /// Begins the next file, whose first record has the time `first_ns`.
-    pub(super) fn begin_file(&mut self, first_ns: i64) {
+    /// Begins the next file, whose first record `device` has written at `first_ns`.
+    pub(super) fn begin_file(&mut self, device: &str, first_ns: i64) {
+        if device == BUILT_IN {
+            self.built_in_ns = Some(first_ns);
+        }
         self.open = None;
         self.beginnings_ns.insert(first_ns);
     }
@@ -64,7 +70,9 @@ impl Pauses {
 
     /// Returns a message for each pause that lasts beyond `since_ns`, oldest first.
     pub(super) fn messages(&self, since_ns: Option<i64>) -> BTreeSet<String> {
-        let pauses = self.found.iter().filter(|(id, _)| !self.covered.contains(*id));
+        let pauses = self.found.iter().filter(|(id, pause)| {
+            !self.covered.contains(*id) && self.built_in_ns.is_none_or(|from_ns| pause.from_ns < from_ns)
+        });
         let message = |Pause { from_ns, to_ns }: &Pause| {
             // A pause ends with the next request in its file, or when a later file begins.
             let next_file_ns = self.beginnings_ns.range(from_ns.saturating_add(1)..).next().copied();

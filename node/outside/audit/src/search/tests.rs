@@ -230,7 +230,12 @@ fn log_files(device: &str, count: u32) -> Vec<Vec<u8>> {
 fn scanned(path: &Path, must_stop: &dyn Fn() -> bool) -> (Value, Coverage) {
     let query = Query { summary: true, limit: 10, ..Query::default() };
     let mut findings = Findings::new(&query, Default::default());
-    let folder = Folder { path: path.to_owned(), current: vec!["a.log".to_owned()], filtered: Vec::new() };
+    let folder = Folder {
+        dropped_ns: None,
+        path: path.to_owned(),
+        current: vec!["a.log".to_owned()],
+        filtered: Vec::new(),
+    };
     let coverage = folder.scan(None, must_stop, |log, line| findings.add(log, line));
     let found = findings.end();
     assert_eq!(found.invalid_lines, 0);

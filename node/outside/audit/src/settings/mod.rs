@@ -33,6 +33,11 @@ const NAME_BYTES_MAX: usize = 64;
 const DEVICES_MAX: usize = 16;
 /// The name of the device that `audit_file` sets up.
 const FILE_DEVICE: &str = "file";
+/// The name of the device that records while no other file does, and the name of its file.
+pub const BUILT_IN: &str = "built-in";
+const BUILT_IN_FILE: &str = "built-in.jsonl";
+/// How long a request waits for the built-in device before it goes on without its record.
+const BUILT_IN_LIMIT: Duration = Duration::from_secs(1);
 /// The default folder of the audit logs, inside the data directory.
 const FOLDER: &str = "audit";
 /// The default permissions of an audit file, for its owner alone. `GROUP_MODE` lets its group read it too.
@@ -63,6 +68,8 @@ pub struct Settings {
     /// The node's data directory, which may be on the same disk as the audit logs.
     pub data_dir: PathBuf,
     pub devices: Vec<DeviceSettings>,
+    /// Whether the node has a [`BUILT_IN`] device.
+    pub has_built_in: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -74,6 +81,21 @@ pub struct DeviceSettings {
     pub target: Target,
     /// Selects the requests that the device records. With `None` it records all requests.
     pub filter: Option<Filter>,
+}
+
+impl DeviceSettings {
+    /// Returns the settings of the built-in device. No operator has asked for it, so it must never stop a request:
+    /// it is not required, and no request waits for a sync.
+    pub(crate) fn built_in(folder: &Path) -> Self {
+        let rotation = Rotation::by_disk(folder);
+        Self {
+            name: BUILT_IN.to_owned(),
+            required: false,
+            limit: BUILT_IN_LIMIT,
+            target: Target::File { name: BUILT_IN_FILE.to_owned(), mode: FILE_MODE, sync: false, rotation },
+            filter: None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -253,6 +275,7 @@ impl Settings {
             extra_folders: Vec::new(),
             data_dir: data_dir.to_owned(),
             devices,
+            has_built_in: true,
         })
     }
 }
@@ -483,13 +506,13 @@ pub fn check_device(device: &DeviceSettings, before: &[DeviceSettings]) -> Resul
         ));
     }
 
-    if before.iter().any(|other| other.name == name) {
+    if name == BUILT_IN || before.iter().any(|other| other.name == name) {
         return Err(fault(name, "another device has this name"));
     }
     if let Target::File { name: path, .. } = &device.target {
         let has_same_file =
             |other: &DeviceSettings| matches!(&other.target, Target::File { name, .. } if name == path);
-        if before.iter().any(has_same_file) {
+        if path == BUILT_IN_FILE || before.iter().any(has_same_file) {
             return Err(fault(name, "another device writes to the same file"));
         }
     }
@@ -547,7 +570,7 @@ mod tests {
         let all = file("rotate_bytes = 100000\nrotate_duration = '1d'\nrotate_max_files = 3").unwrap();
         let Target::File { rotation, .. } = all.devices[0].target else { panic!("it is a file") };
         let age = Some(Duration::from_secs(86_400));
-        assert_eq!(rotation, Rotation { bytes: Some(100_000), age, files_max: Some(3) });
+        assert_eq!(rotation, Rotation { is_by_disk: false, bytes: Some(100_000), age, files_max: Some(3) });
         assert!(!file("filter = 'operation == read'").unwrap().devices[0].required);
         for (more, words) in [
             ("rotate_bytes = 100", "at least 65536"),

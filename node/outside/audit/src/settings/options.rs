@@ -11,7 +11,9 @@ use conclave_schema::Choice as _;
 use conclave_system::audit::Enabled;
 use reqwest::Url;
 
-use crate::settings::{DeviceHeaders, DeviceSection, DeviceSettings, SettingsError, Type, fault, file_mode};
+use crate::settings::{
+    DeviceHeaders, DeviceSection, DeviceSettings, Rotation, SettingsError, Target, Type, fault, file_mode,
+};
 
 /// The option whose values are secrets.
 const HEADERS: &str = "headers";
@@ -91,7 +93,14 @@ pub fn settings(
     folder: &Path,
     extra_folders: &[PathBuf],
 ) -> Result<DeviceSettings, SettingsError> {
-    section(enabled, folder, extra_folders)?.complete()
+    let mut settings = section(enabled, folder, extra_folders)?.complete()?;
+    let by_disk = Rotation::by_disk(settings.target.extra_folder().unwrap_or(folder));
+    if enabled.is_limited_by_disk
+        && let Target::File { rotation, .. } = &mut settings.target
+    {
+        *rotation = by_disk;
+    }
+    Ok(settings)
 }
 
 /// Converts the options of `enabled` into the equivalent `[[audit]]` section of a TOML file.
@@ -265,6 +274,7 @@ mod tests {
             name: "a".to_owned(),
             r#type: r#type.to_owned(),
             description: String::new(),
+            is_limited_by_disk: false,
             options,
         }
     }

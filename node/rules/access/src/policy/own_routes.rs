@@ -90,6 +90,7 @@ pub(super) const BUILT_IN: &[Row] = &[
     ("sys/storage/raft/promote", "", REMOVE_PEER),
     ("sys/storage/raft/snapshot-auto", BELOW, SNAPSHOT),
     ("sys/storage/raft/snapshot-dry-run", "", SNAPSHOT),
+    ("sys/storage/raft/snapshot-local", BELOW, SNAPSHOT),
     ("sys/storage/raft/snapshot-part", BELOW, SNAPSHOT),
     ("sys/storage/raft/snapshot-undo", "", SNAPSHOT),
     ("sys/teams", BELOW, &["identity/group/id/+"]),

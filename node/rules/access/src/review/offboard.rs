@@ -14,7 +14,7 @@ use conclave_api::review::PersonSummary;
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::restore::{end_rolled_back, kept_state_warning};
+use conclave_kernel::restore::{can_be_undone, end_rolled_back};
 use conclave_kernel::{Context, Error, Mount, Operation, PlanOutcome, Query, Request, Stored};
 use conclave_proto::log::Txn;
 use serde_json::Map;
@@ -139,7 +139,7 @@ impl<'a> Person<'a> {
         if standing == Standing::Unknown {
             if only.is_some() || uuid::Uuid::parse_str(name).is_err() {
                 let hint =
-                    kept_state_warning(ctx)?.map_or("", |_| ". If you undo the last restore, offboard again");
+                    if can_be_undone(ctx)? { ". If you undo the last restore, offboard again" } else { "" };
                 return Err(Error::invalid(format!(
                     "there is no user, alias or entity named {name:?}{hint}"
                 )));

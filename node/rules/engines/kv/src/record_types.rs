@@ -10,6 +10,7 @@ use conclave_kernel::restore::Merge;
 use conclave_kernel::{Context, Error, MountTable};
 
 use crate::records;
+use crate::v1::purged;
 use crate::v2::rotation::{self, rotators};
 use crate::v2::{Meta, destroyed};
 
@@ -22,7 +23,8 @@ const TRASHED_VERSIONS: RecordType =
 const LAST_READS: RecordType =
     RecordType::new(Kind::KvLastRead, "times of last reads", Class::Derived(Merge::Backup));
 
-pub(crate) const V1: &[RecordType] = &[UNVERSIONED, TRASHED, TRASHED_VERSIONS, LAST_READS];
+pub(crate) const V1: &[RecordType] =
+    &[UNVERSIONED, TRASHED, TRASHED_VERSIONS, LAST_READS, purged::RECORDS, purged::MOVES];
 
 pub(crate) const V2: &[RecordType] = &[
     UNVERSIONED,
@@ -34,6 +36,8 @@ pub(crate) const V2: &[RecordType] = &[
     RecordType::new(Kind::KvMeta, "secrets", Class::Data(Merge::With(destroyed::merge_metadata)))
         .with_references(references),
     destroyed::RECORDS,
+    purged::RECORDS,
+    purged::MOVES,
     rotators::RECORDS,
     rotation::RECORDS,
     rotation::ENDED_RECORDS,

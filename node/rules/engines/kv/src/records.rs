@@ -9,6 +9,11 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use zeroize::Zeroizing;
 
+/// Maximum number of former paths that a moved secret remembers.
+pub(crate) const FORMER_PATHS_MAX: usize = 8;
+/// How long a tombstone is kept: over a year, so that it outlasts the backups of a year.
+pub(crate) const TOMBSTONE_MS: u64 = 400 * conclave_kernel::time::DAY_MS;
+
 /// A record's key, and the path that is sealed together with its payload.
 pub(crate) struct Address {
     pub(crate) key: Vec<u8>,

@@ -16,9 +16,6 @@ use crate::v2::{Author, Meta, replicas};
 use crate::whole::WholeSecret;
 use crate::{trashed, v1, v2};
 
-/// Maximum number of former paths that a moved secret remembers.
-const FORMER_PATHS_MAX: usize = 8;
-
 /// A secret, a folder or a whole mount.
 #[derive(Clone)]
 pub struct Location<'a> {
@@ -217,7 +214,7 @@ impl<'a> Secret<'a> {
 
         meta.former_paths.retain(|former| *former != shown);
         meta.former_paths.push(shown);
-        meta.former_paths.drain(..meta.former_paths.len().saturating_sub(FORMER_PATHS_MAX));
+        meta.former_paths.drain(..meta.former_paths.len().saturating_sub(crate::records::FORMER_PATHS_MAX));
         whole.metadata = Some(meta.to_payload());
     }
 

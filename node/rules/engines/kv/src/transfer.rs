@@ -26,7 +26,7 @@ use crate::references::Rights;
 use crate::rights::Place;
 use crate::store::{Location, Secret};
 use crate::v2::{self, Author, Meta, Slot, data, expansion, value_authors};
-use crate::{last_read, rights};
+use crate::{last_read, rights, v1};
 
 /// A batch ends after this many secrets, or with the secret that brings it to `BATCH_BYTES`.
 const BATCH_SECRETS: usize = 256;
@@ -162,10 +162,13 @@ impl<'a> Transfer<'a> {
                 self.target.mount.check_changeable(path.as_str())?;
 
                 if survey.warnings.len() < WARNINGS_MAX {
-                    self.add_warnings(ctx, secret, &mut survey.warnings)?;
+                    survey.warnings.extend(self.at_source(ctx, |ctx| self.describe_loss(ctx, secret))?);
                 }
                 if harms.len() < WARNINGS_MAX {
                     self.add_harms(ctx, secret, &path, harms)?;
+                }
+                if survey.erased.len() < WARNINGS_MAX {
+                    survey.erased.extend(self.describe_erased(ctx, secret)?);
                 }
 
                 survey.total += 1;
@@ -221,22 +224,21 @@ impl<'a> Transfer<'a> {
         Ok(())
     }
 
-    /// Adds to `warnings` what the caller may not expect from the transfer of one secret.
-    fn add_warnings(
-        &self,
-        ctx: &mut Context<'_>,
-        secret: &Secret<'_>,
-        warnings: &mut Vec<String>,
-    ) -> Result<(), Error> {
-        warnings.extend(self.at_source(ctx, |ctx| self.describe_loss(ctx, secret))?);
-        if self.backup.is_some()
-            && let Some(meta) = &secret.meta
-            && v2::destroyed::has_any(ctx, secret.mount, &secret.path, meta)?
-        {
-            let shown = secret.shown();
-            warnings.push(format!("{shown} comes back with versions that were destroyed after the backup"));
-        }
-        Ok(())
+    /// Describes a secret of a backup if somebody has erased any of its values since.
+    fn describe_erased(&self, ctx: &mut Context<'_>, secret: &Secret<'_>) -> Result<Option<String>, Error> {
+        let Some(backup) = self.backup else { return Ok(None) };
+        let place = (secret.mount, &secret.path);
+        let is_erased = match &secret.meta {
+            Some(meta) => v2::destroyed::has_any(ctx, backup, place, meta)?,
+            None => {
+                let value = self.at_source(ctx, |ctx| secret.export(ctx))?;
+                v1::purged::is_purged(ctx, backup, place, &value)?
+            }
+        };
+        let shown = secret.shown();
+        Ok(is_erased.then(|| {
+            format!("{shown} comes back with values that were destroyed or purged after the backup")
+        }))
     }
 
     /// Plans the transfer of the next batch of secrets, beginning at the key `from`.
@@ -278,6 +280,14 @@ impl<'a> Transfer<'a> {
             let mut whole = self.at_source(ctx, |ctx| secret.export(ctx))?;
             if self.moves {
                 secret.note_move(&mut whole);
+                if secret.meta.is_none() {
+                    v1::purged::note_move(
+                        ctx,
+                        &mut txn,
+                        (secret.mount, &secret.path),
+                        (self.target.mount, &path),
+                    )?;
+                }
             }
             secret.copy_to(ctx, &mut txn, (self.target.mount, &path), &whole, &author)?;
 

@@ -305,6 +305,7 @@ fn a_purge_removes_every_record_and_spares_the_neighbours() {
     assert_eq!(cluster.purge("v2/a", json!({})).unwrap()["secrets"], 2);
     assert_eq!(cluster.purge("v2/a", json!({ "recursive": true })).unwrap()["secrets"], 1);
     assert_eq!(cluster.purge("v2", json!({ "recursive": true })).unwrap()["secrets"], 1);
+    cluster.harness.forget(&crate::v2::destroyed::RECORDS, "v2/");
     assert_eq!(cluster.harness.view.len(), records);
 }
 

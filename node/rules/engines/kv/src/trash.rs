@@ -21,6 +21,7 @@ use serde_json::{Map, Value};
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
 use crate::trashed::{self, Entry};
+use crate::v2::destroyed;
 use crate::v2::{Author, removal, rotation};
 use crate::whole::WholeSecret;
 use crate::wiped::WipedValue;
@@ -328,6 +329,13 @@ impl<'a> Selection<'a> {
         let mut txn = Txn::default();
         for (path, entries) in &selected {
             for entry in entries {
+                let (mount, place) = (self.source.mount, (self.source.mount, path));
+                match entry.value.metadata(ctx, mount)? {
+                    Some(payload) => {
+                        destroyed::note_purge(ctx, &mut txn, place, crate::v2::Meta::from_payload(&payload)?)?
+                    }
+                    None => crate::v1::purged::note(ctx, &mut txn, place, &entry.value.load(ctx, mount)?)?,
+                }
                 trashed::remove(ctx, &mut txn, self.source.mount, path, entry);
             }
         }
@@ -343,6 +351,7 @@ impl<'a> Selection<'a> {
             && !self.is_recursive
             && let Some(path) = scheduled.pop_first()
         {
+            destroyed::note_purge_at(ctx, &mut txn, (self.source.mount, &path))?;
             purged += usize::from(crate::v2::whole::remove(ctx, &mut txn, self.source.mount, &path)?);
         }
 

@@ -12,7 +12,6 @@ use std::ops::ControlFlow;
 
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::{Kind, after_prefix, parent_key};
-use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::scan::scan;
 use conclave_kernel::trash::{Deletion, undo_hint};
 use conclave_kernel::{Context, Error, Mount, Reply, Request, Stored, stored};
@@ -64,8 +63,7 @@ pub(crate) fn keep_as(
     load: impl FnOnce(&Context<'_>) -> Result<WholeSecret, Error>,
 ) -> Result<Reply, Error> {
     let Some(purge_ms) = deletion.purge_ms(ctx, mount.trash_retention_s) else {
-        let warning = kept_state_warning(ctx)?.or_else(|| deletion.trash_off_warning());
-        return Ok(Reply { warnings: Vec::from_iter(warning), ..Reply::no_content() });
+        return Ok(Reply { warnings: Vec::from_iter(deletion.trash_off_warning()), ..Reply::no_content() });
     };
 
     let secret = load(ctx)?;

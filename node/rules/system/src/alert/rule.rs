@@ -95,7 +95,7 @@ impl Rule {
             Self::Refusals => "Many requests of a client were refused in a short time.",
             Self::RootToken => "A root token was used.",
             Self::NodeKey => {
-                "A copy of a node's key was used, or a node was unsealed without an audit record."
+                "A node's key was used from another address, or a node was unsealed without an audit record."
             }
             Self::AuditChanged => "An audit device was enabled or disabled.",
             Self::RevokedToken => "A token was used after it had been revoked.",

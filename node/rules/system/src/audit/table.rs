@@ -35,6 +35,10 @@ pub struct Enabled {
     pub r#type: String,
     pub description: String,
     pub options: BTreeMap<String, String>,
+    /// Whether a file gets limits that fit its disk, because the options have none. They are not added to the
+    /// options, which clients such as Terraform compare with their own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_limited_by_disk: bool,
 }
 
 /// All enabled devices.
@@ -85,7 +89,8 @@ impl Enabled {
         }
 
         let accessor = format!("audit_{type}_{:08x}", rng.next_u32());
-        Ok(Self { accessor, name: name.to_owned(), r#type, description, options })
+        let is_limited_by_disk = !options.keys().any(|option| option.starts_with("rotate_"));
+        Ok(Self { accessor, name: name.to_owned(), r#type, description, options, is_limited_by_disk })
     }
 }
 

@@ -1,5 +1,4 @@
-//! The names of backup files. Old backups are found and deleted by their names, so a name says which cluster and
-//! schedule the file belongs to.
+//! The names of backup files. A name says when the backup began, and which cluster and schedule it belongs to.
 //!
 //! An example is `vault-snapshot-20261223T184500Z-1a2b3c4d-offsite.snap`.
 
@@ -19,9 +18,8 @@ pub struct Series {
 }
 
 impl Series {
-    /// `cluster`: a prefix of the cluster's id that no other cluster's id has.
-    pub fn new(file_prefix: &str, cluster: &str, schedule: &str) -> Self {
-        Self { prefix: format!("{file_prefix}-"), suffix: format!("-{cluster}-{schedule}{SUFFIX}") }
+    pub fn new(file_prefix: &str, cluster_id: &str, schedule: &str) -> Self {
+        Self { prefix: format!("{file_prefix}-"), suffix: format!("-{cluster_id:.8}-{schedule}{SUFFIX}") }
     }
 
     /// The prefix of the schedule's file names; other schedules' files may have it, too.
@@ -35,30 +33,15 @@ impl Series {
         format!("{}{}{}", self.prefix, at.unwrap_or_default().strftime(TIME_FORMAT), self.suffix)
     }
 
-    /// Returns when the backup in the file `name` began, in Unix seconds, or `None` if the file is not of
-    /// this schedule.
-    pub fn time_of(&self, name: &str) -> Option<i64> {
+    /// Returns the second in which the backup in the file `name` began, in Unix milliseconds, or `None` if the file
+    /// is not of this schedule.
+    pub fn time_of(&self, name: &str) -> Option<u64> {
         let time = name.strip_circumfix(&self.prefix, &self.suffix)?;
         let parsed =
             DateTime::strptime(TIME_FORMAT, time).ok()?.to_zoned_datetime(TimeZone::UTC).ok()?.timestamp();
         // Only the exact form that we write: the parser may be lenient.
-        (parsed.strftime(TIME_FORMAT).to_string() == time).then(|| parsed.as_second())
-    }
-
-    /// Returns the files among `names` to delete, the oldest first. Of the files that are not newer than `newest`,
-    /// the last `retain` are kept. Newer files are left to the retention of a later backup.
-    pub fn surplus<'n>(
-        &self,
-        names: impl IntoIterator<Item = &'n str>,
-        newest: &str,
-        retain: usize,
-    ) -> Vec<&'n str> {
-        let newest = self.time_of(newest);
-        let others = names.into_iter().filter_map(|name| Some((self.time_of(name)?, name)));
-        let mut others: Vec<_> = others.filter(|(time, _)| Some(*time) < newest).collect();
-        others.sort_unstable();
-        let surplus = others.len().saturating_sub(retain.saturating_sub(1));
-        others[..surplus].iter().map(|(_, name)| *name).collect()
+        let is_exact = parsed.strftime(TIME_FORMAT).to_string() == time;
+        u64::try_from(parsed.as_millisecond()).ok().filter(|_| is_exact)
     }
 }
 
@@ -76,7 +59,7 @@ mod tests {
     fn a_name_tells_the_time_and_whose_it_is() {
         let name = series().name_at(AT_MS);
         assert_eq!(name, "vault-snapshot-20261223T184500Z-1a2b3c4d-nightly.snap");
-        assert_eq!(series().time_of(&name), Some(1_798_051_500));
+        assert_eq!(series().time_of(&name), Some(1_798_051_500_000));
     }
 
     #[test]
@@ -97,19 +80,5 @@ mod tests {
         ] {
             assert_eq!(series().time_of(&other), None, "{other}");
         }
-    }
-
-    #[test]
-    fn the_oldest_go_and_nothing_that_is_newer() {
-        let series = series();
-        let names: Vec<String> = (0..5).map(|day| series.name_at(AT_MS + day * 86_400_000)).collect();
-        let all = || names.iter().map(String::as_str).chain(["important.txt"]);
-        let surplus = |newest: usize, retain| series.surplus(all(), &names[newest], retain);
-        assert_eq!(surplus(4, 3), [&names[0], &names[1]]);
-        assert_eq!(surplus(4, 5), Vec::<&str>::new());
-        assert_eq!(surplus(4, 1), [&names[0], &names[1], &names[2], &names[3]]);
-        assert_eq!(surplus(2, 2), [&names[0]]);
-        assert_eq!(surplus(0, 1), Vec::<&str>::new());
-        assert_eq!(series.surplus(all(), "important.txt", 1), Vec::<&str>::new());
     }
 }

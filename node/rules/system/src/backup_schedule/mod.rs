@@ -1,11 +1,12 @@
 //! Scheduled backups: when, where to, how many are kept, and how the last ones went.
 //!
 //! ```text
-//! api:      schedules are written, read and deleted, each with its status
-//! schedule: the settings of one; also read from a node's configuration
-//! settings: the same as requests and responses spell them
-//! file:     the names of its files, by which retention knows its own
-//! status:   which node makes the next backup, and when; the results of the last ones
+//! api:       schedules are written, read and deleted, each with its status
+//! schedule:  the settings of one; also read from a node's configuration
+//! settings:  the same as requests and responses spell them
+//! file:      the names of its files
+//! retention: which backups are kept
+//! status:    which node makes the next backup, and when; the results of the last ones
 //! ```
 //!
 //! Schedules and statuses are records of the replicated state. A node claims a backup by a transaction that
@@ -14,6 +15,7 @@
 
 pub mod api;
 pub mod file;
+mod retention;
 mod schedule;
 mod settings;
 pub mod status;
@@ -24,6 +26,7 @@ use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Barrier, Context, Error, View, stored};
 use conclave_proto::log::Txn;
 
+pub use self::retention::Retention;
 pub use self::schedule::{Destination, Encryption, Keys, S3, Schedule};
 pub use self::settings::{BackupSchedule, FIELDS};
 pub use self::status::{Good, Run, Status};

@@ -15,7 +15,8 @@ pub struct ScheduleRequest {
     /// The time between two backups. A new schedule needs it.
     #[api(duration)]
     pub interval: Option<i64>,
-    /// The number of backups to keep. Default: 1.
+    /// The number of backups to keep, besides all that are younger than so many intervals. The default, 0, keeps those
+    /// of the last 7 intervals, and one for each of the last 7 days and 4 weeks.
     pub retain: Option<i64>,
     /// Where backups go. A new schedule needs it.
     #[api(with = storage_type)]
@@ -84,6 +85,7 @@ pub struct S3Request {
 pub struct BackupSchedule {
     /// In seconds.
     pub interval: u64,
+    /// 0 if backups are kept by age.
     pub retain: u32,
     pub path_prefix: String,
     pub file_prefix: String,

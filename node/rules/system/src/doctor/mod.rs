@@ -189,9 +189,16 @@ fn backups(ctx: &Context<'_>, configured: Option<&Schedule>) -> Result<Vec<Findi
     let all: Vec<_> = named.chain(configured.map(|schedule| (CONFIGURED, schedule))).collect();
     if all.is_empty() {
         let remedy = "Schedule backups, to a folder on shared storage or to a bucket";
-        let command = "conclave write sys/storage/raft/snapshot-auto/config/daily interval=24h retain=7 \
+        let command = "conclave write sys/storage/raft/snapshot-auto/config/daily interval=24h \
                        storage_type=local path_prefix=FOLDER";
-        return Ok(vec![Finding::new("backup", "No backups are scheduled", remedy).with_command(command)]);
+        return Ok(vec![
+            Finding::new(
+                "backup",
+                "No backups are scheduled, and those of the nodes are lost with their disks",
+                remedy,
+            )
+            .with_command(command),
+        ]);
     }
 
     let mut findings = Vec::new();

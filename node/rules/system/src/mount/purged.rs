@@ -50,6 +50,12 @@ fn purge_id(ctx: &Context<'_>, uuid: &str) -> Result<Option<String>, Error> {
     Ok(stored::load(ctx.view, ctx.barrier, &purge_key(ctx, uuid), ctx.now_ms)?.map(|found| found.value))
 }
 
+/// Whether a mount was purged in the time for which these records are kept, or is being purged.
+pub fn has_any(ctx: &Context<'_>) -> Result<bool, Error> {
+    let first = scan(ctx.view, &plain_key(Kind::PurgedRecord), None, |_, _| Ok(ControlFlow::Break(())))?;
+    Ok(first.is_some() || !MountTable::load(ctx.view, ctx.barrier)?.dropped.is_empty())
+}
+
 fn hash(purge_id: &str, record: &Record) -> String {
     blake3::Hasher::new().update(purge_id.as_bytes()).update(&record.sealed).finalize().to_string()
 }

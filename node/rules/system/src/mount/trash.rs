@@ -11,7 +11,6 @@ use conclave_kernel::context::new_uuid;
 use conclave_kernel::mount::auth::{AUTH_PREFIX, TOKEN_PATH, is_below};
 use conclave_kernel::mount::record::{MountRecord, TrashedMount};
 use conclave_kernel::mount::{DROPPED_MAX, with_slash};
-use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::sorted_page::SortedPage;
 use conclave_kernel::time::{DAY_MS, time_text};
 use conclave_kernel::trash::{Deletion, undo_hint};
@@ -39,7 +38,7 @@ pub(super) fn dispose(
     let now_ms = ctx.now_ms;
     let Some(purge_ms) = deletion.purge_ms(ctx, table.trash_retention_s) else {
         drop_records(table, mount.uuid().to_owned())?;
-        return Ok(Reply { warnings: Vec::from_iter(kept_state_warning(ctx)?), ..Reply::no_content() });
+        return Ok(Reply::no_content());
     };
 
     let mut reply = Reply { warnings: vec![undo_hint(mount.path(), purge_ms)], ..Reply::no_content() };

@@ -347,7 +347,7 @@ impl Merger {
             }
             report => {
                 let gains = report?;
-                self.report.harms = gains.lifted_denials;
+                self.report.harms.extend(gains.lifted_denials);
                 gains.warnings
             }
         });

@@ -11,7 +11,7 @@ use conclave_kernel::crypto::Kind;
 use conclave_kernel::mount::auth::AUTH_PREFIX;
 use conclave_kernel::restore::{Outcome, rolled_back_key};
 use conclave_kernel::view::Record;
-use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, View, due};
+use conclave_kernel::{Barrier, Context, Error, Harm, HarmKind, Mount, MountTable, View, due};
 use conclave_proto::log::Txn;
 
 use super::views::WITHHELD;
@@ -144,11 +144,16 @@ impl Merger {
         for mount in with_trashed(&table) {
             self.note_rolled_back(ctx, &note_key(ctx.barrier, mount.uuid()), None)?;
             if self.mode.is_known && self.fate(present, Some(&mount)) == Fate::Purged {
+                let comes_back =
+                    format!("{} was deleted for good after the backup, and comes back", mount.path());
                 self.report.warn(format!(
-                    "{} was deleted for good after the backup, and comes back. The restore may undo \
-                     revocations, replacements and destructions in it since the backup: repeat them",
-                    mount.path()
+                    "{comes_back}. The restore may undo revocations, replacements and destructions in it since the \
+                     backup: repeat them"
                 ));
+                let harm = Harm::new(HarmKind::LiftedSafeguard, format!("{comes_back} with its secrets"));
+                if mount.is_kv() && !self.report.harms.contains(&harm) {
+                    self.report.harms.push(harm);
+                }
             }
         }
 

@@ -9,7 +9,6 @@ use conclave_faults::{Bug, planted};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::plan::Requester;
-use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::trash::{Deletion, undo_hint};
 use conclave_kernel::{Context, Error, MountTable, Query, stored};
 use conclave_proto::log::Txn;
@@ -221,7 +220,7 @@ impl Tracker<'_> {
         };
         match purge_ms {
             Some(purge_ms) => Ok(Some([lead, &undo_hint(&self.realm.full_path(path), purge_ms)].concat())),
-            None => Ok(kept_state_warning(ctx)?.or_else(|| deletion.trash_off_warning())),
+            None => Ok(deletion.trash_off_warning()),
         }
     }
 

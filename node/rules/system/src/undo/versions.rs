@@ -4,7 +4,6 @@ use conclave_api::kv::{
     HistoryDiff, HistoryDiffRequest, HistoryPurge, HistoryRequest, HistoryRollback, HistoryRollbackRequest,
     ObjectAuthorship, ObjectHistory, ObjectVersion,
 };
-use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, ErrorCode, MountTable, Operation, Plan, Reply, Stored, stored};
@@ -249,7 +248,7 @@ impl<'a> Undo<'a> {
         }
 
         let reply = Reply::of(&HistoryPurge { path: subject.path, purged: purged as u64 });
-        Ok(Plan { txn, reply: Reply { warnings: Vec::from_iter(kept_state_warning(ctx)?), ..reply } })
+        Ok(Plan { txn, reply })
     }
 }
 

@@ -91,7 +91,7 @@ pub fn plan(
     if !review.acl.is_root() {
         warnings.push(ONLY_LISTED.to_owned());
     }
-    if restore::kept_state_warning(ctx)?.is_some() {
+    if restore::can_be_undone(ctx)? {
         warnings.push(BEFORE_RESTORE.to_owned());
     }
     if dry_run && revoke_created && !request.contains_key("after") {

@@ -1,9 +1,9 @@
-//! Restores a backup, or the state that the last restore replaced.
+//! Restores a backup.
 //!
 //! The whole file is verified first. Then [`Staging`] writes it to the spare slot and switches slots. Before
-//! the switch nothing that is served has changed, and after it every node has the whole backup. The replaced
-//! state is kept for the trash's retention or until the next restore begins, and then deleted
-//! (`backup/task/sweep.rs`).
+//! the switch nothing that is served has changed, and after it every node has the whole backup. The nodes then
+//! save the replaced state as a local backup, for an [undo](super::undo), and empty its slot (`backup/task/sweep.rs`).
+//! That backup has every write up to the switch.
 //!
 //! A backup that this cluster's keys do not open replaces them with its own keys. Every node is then sealed,
 //! and the cluster's own records wait until the backup's keys are unsealed ([`crate::backup::handover`]). A
@@ -12,29 +12,26 @@
 
 use std::fs::File;
 use std::io::{BufReader, Seek as _};
-use std::path::Path;
 use std::sync::Arc;
 
 use conclave_access::policy::{Right, store};
-use conclave_api::cluster::backup::{
-    KeptStateDeletion, RestoreDryRunQuery, RestoreOptions, RestoreQuery, RestoreReport,
-};
+use conclave_api::cluster::backup::{RestoreDryRunQuery, RestoreOptions, RestoreQuery, RestoreReport};
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::restore::{kept_state_key, kept_state_warning};
 use conclave_kernel::time::time_text;
-use conclave_kernel::view::Record;
-use conclave_kernel::{Context, Error, Operation, Plan, Reply, View};
-use conclave_proto::log::Txn;
+use conclave_kernel::{Context, Error, Operation, View};
 use conclave_proto::secret::Secret;
 use conclave_runtime::blocking::run_blocking;
-use conclave_schema::field::Fields;
-use conclave_schema::{Encode as _, Response};
+use conclave_schema::Encode as _;
+use conclave_system::mount::purged;
 use conclave_system::restore::{Lineage, Merger, Mode, Report};
 
-use super::staging::{Staging, kept_until_ms, next_batch, nothing_restored, unreadable};
+use super::local;
+use super::staging::{Staging, next_batch, nothing_restored, unreadable};
 use super::upload::{self, is_own, newest_keys};
+use crate::backup::local::Reason;
 use crate::backup::slot::RestoreMarker;
 use crate::backup::{self, Contents, Excerpt, room};
+use crate::cluster::backups::replaced_state_ms;
 use crate::cluster::cuts::Cuts;
 use crate::cluster::{Cluster, long_read};
 use crate::failure::Failure;
@@ -42,27 +39,25 @@ use crate::fair::Resource;
 use crate::membership::routes::node_key::KeySettings;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::queueing::queue_caller;
-use crate::pipeline::{Answer, Call, LazyPayload, Service, plan};
+use crate::pipeline::{Answer, Call, Service, plan};
 use crate::recovery::promoted;
 use crate::registry::{METHODS, RECORD_TYPES};
 use crate::routes::TABLE;
 use crate::seal::auto::open_backup;
 
 const PATH: &str = "sys/storage/raft/snapshot";
-/// Copies of the state that must fit on the disk: the restored records, and their log entries.
-const COPIES: u64 = 2;
+/// Copies of the state that must fit on the disk: the restored records, their log entries, and the backup of the
+/// replaced state.
+const COPIES: u64 = 3;
 /// How far a backup's time may be ahead of the cluster's without a warning.
 const CLOCK_LEAD_MS_MAX: u64 = 3_600_000;
 
-const OTHER_KEYS: &str = "The backup has other keys than this cluster, so nothing of the present state is merged or kept: the \
-    present keys and secrets are lost, unless you have saved a backup of them. What was revoked, \
+const OTHER_KEYS: &str = "The backup has other keys than this cluster, so nothing of the present state is merged. \
+    The nodes keep that state as a backup, which needs the present key shares or seal. What was revoked, \
     replaced or destroyed after the backup is not known: repeat those changes";
 const NOT_DESCENDED: &str = "This cluster has not seen what happened after the backup, which is newer than its state or from \
     another cluster. So the backup's credentials and passwords become valid: repeat what was revoked, \
     replaced or destroyed since";
-const REPLACES_KEPT: &str =
-    "This deletes the state from before the previous restore, so that restore cannot be undone any more";
-const UNDO_LOST: &str = "The state from before the previous restore is already deleted, so that restore cannot be undone any more";
 
 /// The route by which a backup was uploaded.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,7 +68,7 @@ pub enum Variant {
 }
 
 pub async fn restore(
-    service: &Service,
+    service: &Arc<Service>,
     cluster: &Arc<Cluster>,
     call: &Call,
     variant: Variant,
@@ -115,151 +110,80 @@ pub async fn restore(
         check_reversible(cluster, &contents).await?;
     }
 
-    let data_dir = &service.node().config.data_dir;
-    room::check(&cluster.reader, data_dir, COPIES).map_err(|error| Failure::invalid(error.to_string()))?;
-
-    let mut job = Job::new(cluster, call, mode)?;
+    let mut job = Job::new(service, cluster, call, mode)?;
     cluster.plan(&unsealed, |ctx| job.place_backup(ctx, &contents, is_own))?;
     if is_own && let Some(warning) = upload::old_root_key_warning(&contents, &unsealed) {
         job.warnings.push(warning);
     }
 
-    // The prediction takes about as long as the restore, so it is made only where a deny could be lost.
-    // A policy that cannot be read counts as none, because the damage may be the reason for the restore.
+    // The prediction takes about as long as the restore, so it is made only where a deny could be lost, or a purged
+    // mount could come back. A record that cannot be read counts as none, because the damage may be the reason for the
+    // restore.
     let accepts_harms = is_forced || call.headers.is_forced || mode.is_exact;
-    let has_denials = || cluster.plan(&unsealed, |ctx| store::any_denies(ctx)).unwrap_or(false);
+    let may_harm = |ctx: &mut Context<'_>| Ok::<_, Error>(store::any_denies(ctx)? || purged::has_any(ctx)?);
     let mut predicted = None;
-    if is_own && (mode.is_dry_run || (!accepts_harms && has_denials())) {
-        let predict = || job.predict_backup(&file, data_dir);
-        predicted = Some(
-            long_read::run(&cluster.queues, Resource::LongReads, queue_caller(cluster, call), predict)
-                .await?,
-        );
+    if is_own && (mode.is_dry_run || (!accepts_harms && cluster.plan(&unsealed, may_harm).unwrap_or(false))) {
+        predicted = Some(job.predict(call, &file).await?);
     }
 
     let report = if mode.is_dry_run {
         job.finish(predicted)?
     } else {
         plan::admit(predicted.map(|report| report.harms).unwrap_or_default(), false)?;
-        job.spawn(Source::Backup { file, contents: Box::new(contents), is_own }).await?
+        job.spawn(Source { file, contents, is_own }).await?
     };
 
     // Vault's clients expect no body.
     Ok(if is_reported { Answer::data(&report, Shape::Envelope) } else { Answer::no_content() })
 }
 
-/// Brings back the state that the last restore replaced.
-pub async fn undo(
-    cluster: &Arc<Cluster>,
-    call: &Call,
-    payload: LazyPayload<'_, RestoreOptions>,
-) -> Result<Answer<RestoreReport>, Failure> {
-    let mut options = call.query.fields();
-    options.extend(payload.read()?.json().clone());
-    // Refuse unknown fields, so that a misspelt `dry_run` does not cause a real undo.
-    if options.keys().any(|name| !Fields(&[RestoreOptions::FIELDS]).has(name)) {
-        return Err(Failure::invalid("an undo takes only the fields dry_run and exact: nothing was changed"));
-    }
-    check_may_restore(cluster, call).await?;
-
-    let mut job = Job::new(cluster, call, requested_mode(&RestoreOptions::parse(&options)?))?;
-    job.mode.is_undo = true;
-    job.mode.older_until = job.marker.revision;
-    let kept = cluster.view_now(kept_state)?.ok_or_else(|| {
-        Failure::invalid(
-            "there is no restore to undo: the state that a restore replaces is kept only for the trash's \
-             retention period, or until it is dropped or the next restore begins",
-        )
-    })?;
-    job.mode.backup_ms = restored_ms(&kept);
-
-    let report = if job.mode.is_dry_run {
-        let predict = || cluster.view_slot(job.marker.slot.other(), |view| job.predict(view));
-        job.finish(Some(
-            long_read::run(&cluster.queues, Resource::LongReads, queue_caller(cluster, call), predict)
-                .await?,
-        ))?
-    } else {
-        job.spawn(Source::Kept { revision: kept.revision }).await?
-    };
-    Ok(Answer::data(&report, Shape::Envelope))
-}
-
-#[derive(Response)]
-pub struct KeptState {
-    restore_time: String,
-    undo_until: String,
-    warning: Option<String>,
-}
-
-pub fn read_kept_state(ctx: &Context<'_>) -> Result<Reply<KeptState>, Error> {
-    let kept = kept_state(ctx.view, ctx.now_ms)?.ok_or(Error::NotFound)?;
-    Ok(Reply::of(&KeptState {
-        restore_time: time_text(restored_ms(&kept)),
-        undo_until: time_text(kept.expires_at_ms),
-        warning: kept_state_warning(ctx)?,
-    }))
-}
-
-/// Gives up the state that the last restore has replaced. The leader then deletes its records.
-pub fn drop_kept_state(ctx: &Context<'_>) -> Result<Plan<KeptStateDeletion>, Error> {
-    let kept = kept_state(ctx.view, ctx.now_ms)?;
-    let mut txn = Txn::default();
-    if let Some(kept) = &kept {
-        txn.require(kept_state_key(), kept.revision);
-        txn.delete(kept_state_key());
-    }
-    Ok(Plan { txn, reply: Reply::of(&KeptStateDeletion { dropped: kept.is_some() }) })
-}
-
-/// Returns the record that marks the *kept state*: the state from before the last restore, which stays in the
-/// spare slot for an undo. Returns `None` if there is no such record, or if it has expired.
-fn kept_state(view: &dyn View, now_ms: u64) -> Result<Option<Record>, Error> {
-    Ok(view.get(&kept_state_key())?.filter(|kept| kept.expires_at_ms > now_ms))
-}
-
-/// Returns the time of the last restore, which is the content of the kept state's record.
-fn restored_ms(kept: &Record) -> u64 {
-    kept.sealed.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
-}
-
-fn requested_mode(options: &RestoreOptions) -> Mode {
+pub(super) fn requested_mode(options: &RestoreOptions) -> Mode {
     Mode { is_exact: options.exact, is_dry_run: options.dry_run, ..Mode::default() }
 }
 
 /// Requires the right to write to the path of restores. An undo and a dry run have paths of their own, but
 /// need this right too: an undo acts like a restore, and a dry run shows what a restore would do.
-async fn check_may_restore(cluster: &Cluster, call: &Call) -> Result<(), Failure> {
+pub(super) async fn check_may_restore(cluster: &Cluster, call: &Call) -> Result<(), Failure> {
     plan::as_caller(&TABLE, cluster, call, |_, caller, _| {
         caller.identity.acl().require(&Right::new(Operation::Write, PATH))
     })
     .await
 }
 
-/// What a job restores.
-enum Source {
-    /// An uploaded backup. `is_own` says whether this cluster's keys open it.
-    Backup { file: File, contents: Box<Contents>, is_own: bool },
-    /// The state that the last restore replaced. `revision` is the revision of the kept state's record.
-    Kept { revision: u64 },
+/// The verified backup that a job restores.
+pub(super) struct Source {
+    pub file: File,
+    pub contents: Contents,
+    /// Whether this cluster's keys open it.
+    pub is_own: bool,
 }
 
 /// One restore or undo.
-struct Job {
+pub(super) struct Job {
+    service: Arc<Service>,
     cluster: Arc<Cluster>,
     request_id: String,
     caller: Secret<String>,
     /// The restore marker that `mode` was decided from. The restore fails if another restore switches slots
     /// first.
-    marker: RestoreMarker,
-    mode: Mode,
+    pub marker: RestoreMarker,
+    pub mode: Mode,
     /// The record of which backups the present state descends from.
     lineage: Lineage,
     warnings: Vec<&'static str>,
 }
 
 impl Job {
-    fn new(cluster: &Arc<Cluster>, call: &Call, mode: Mode) -> Result<Self, Failure> {
+    pub fn new(
+        service: &Arc<Service>,
+        cluster: &Arc<Cluster>,
+        call: &Call,
+        mode: Mode,
+    ) -> Result<Self, Failure> {
+        let data_dir = &service.node().config.data_dir;
+        room::check(&cluster.reader, data_dir, COPIES)
+            .map_err(|error| Failure::invalid(error.to_string()))?;
+
         let marker = cluster.marker()?;
         let mut lineage = cluster.view(Lineage::load)?;
         let mode = Mode { follows_exact: lineage.exact_ms.is_some(), ..mode };
@@ -267,6 +191,7 @@ impl Job {
         let request_id = call.request_id.clone();
         let caller = Secret::new(call.token()?.to_owned());
         Ok(Self {
+            service: Arc::clone(service),
             cluster: Arc::clone(cluster),
             request_id,
             caller,
@@ -310,9 +235,6 @@ impl Job {
             self.lineage = Lineage { replaced_ms: ctx.now_ms, ..Lineage::default() };
         } else if !self.mode.is_known {
             self.warnings.push(NOT_DESCENDED);
-        }
-        if kept_state(ctx.view, ctx.now_ms)?.is_some() {
-            self.warnings.push(REPLACES_KEPT);
         }
 
         // Record this restore in the lineage.
@@ -370,26 +292,28 @@ impl Job {
             .with_restored_names(conclave_teams::project::moved::plan_restored_names))
     }
 
-    /// Runs the merge without committing it. Blocks the thread.
-    fn predict(&self, restored: &dyn View) -> Result<Report, Failure> {
-        let mut merger = self.merger(restored, Mode { is_dry_run: true, ..self.mode })?;
-        while !merger.is_done() {
-            next_batch(&self.cluster, restored, &mut merger)?;
-        }
-        Ok(merger.report)
-    }
+    /// Runs the merge of `file` without committing it, and rewinds the file.
+    pub async fn predict(&self, call: &Call, mut file: &File) -> Result<Report, Failure> {
+        let predict = move || {
+            let scratch =
+                tempfile::tempfile_in(&self.service.node().config.data_dir).map_err(Failure::internal)?;
+            let backup = Excerpt::collect(scratch, |keep| backup::read(BufReader::new(file), keep).map(drop));
+            file.rewind().map_err(Failure::internal)?;
+            let backup = backup.map_err(unreadable)?;
 
-    /// Like [`Self::predict`], for an uploaded file, which is then rewound.
-    fn predict_backup(&self, mut file: &File, data_dir: &Path) -> Result<Report, Failure> {
-        let scratch = tempfile::tempfile_in(data_dir).map_err(Failure::internal)?;
-        let backup = Excerpt::collect(scratch, |keep| backup::read(BufReader::new(file), keep).map(drop));
-        file.rewind().map_err(Failure::internal)?;
-        self.predict(&backup.map_err(unreadable)?)
+            let mut merger = self.merger(&backup, Mode { is_dry_run: true, ..self.mode })?;
+            while !merger.is_done() {
+                next_batch(&self.cluster, &backup, &mut merger)?;
+            }
+            Ok(merger.report)
+        };
+        long_read::run(&self.cluster.queues, Resource::LongReads, queue_caller(&self.cluster, call), predict)
+            .await
     }
 
     /// Runs the job in a task of its own, so that a restore does not stop halfway if the client or a proxy
     /// disconnects.
-    async fn spawn(mut self, source: Source) -> Result<RestoreReport, Failure> {
+    pub async fn spawn(mut self, source: Source) -> Result<RestoreReport, Failure> {
         let restored = tokio::spawn(async move {
             let request_id = self.request_id.clone();
             let Mode { is_exact, is_undo, .. } = self.mode;
@@ -416,34 +340,26 @@ impl Job {
     async fn run(&mut self, source: Source) -> Result<RestoreReport, Failure> {
         let cluster = Arc::clone(&self.cluster);
         super::merge_after_earlier_release(&cluster).await.map_err(nothing_restored)?;
-        let kept = if let Source::Kept { revision } = source { Some(revision) } else { None };
-        let deletes_kept_state = kept.is_none() && cluster.view_now(kept_state)?.is_some();
-        let mut staging = Staging::begin(&cluster, std::mem::take(&mut self.marker), kept).await?;
+        local::save_replaced(&self.service, &cluster).await.map_err(nothing_restored)?;
+        let mut staging = Staging::begin(&cluster, std::mem::take(&mut self.marker)).await?;
         let report = self.stage_and_switch(&mut staging, source).await;
         staging.end(report.is_ok()).await;
-        let report = if deletes_kept_state { report.map_err(with_lost_undo)? } else { report? };
+        let report = report?;
 
         // Refresh before answering, because the restore may have replaced the keys that this node holds.
         cluster.refresh_keys()?;
         self.finish(report)
     }
 
-    /// Fills the spare slot, unless it holds the kept state, and switches to it. Returns the report of the merge,
+    /// Fills the spare slot, and switches to it. Returns the report of the merge,
     /// or `None` if the backup has other keys, so that nothing was merged.
     async fn stage_and_switch(
         &mut self,
         staging: &mut Staging<'_>,
-        source: Source,
+        Source { file, contents, is_own }: Source,
     ) -> Result<Option<Report>, Failure> {
-        let mut is_foreign = false;
-        let mut with_other_keys = None;
-        if let Source::Backup { file, contents, is_own } = source {
-            staging.fill(file, is_own).await?;
-            is_foreign = self.is_foreign(&contents);
-            if !is_own {
-                with_other_keys = Some(contents);
-            }
-        }
+        staging.fill(file, is_own).await?;
+        let is_foreign = self.is_foreign(&contents);
 
         // The new lineage also names the backups from which the restored state descends.
         let theirs = self.cluster.view_slot(staging.target(), Lineage::load)?;
@@ -454,7 +370,12 @@ impl Job {
             self.lineage.add_restored(cluster_id, time_ms);
         }
 
-        if let Some(contents) = with_other_keys {
+        if !is_own {
+            // After the switch, no node has the keys for a backup of the replaced state.
+            if self.cluster.marker()?.is_whole() {
+                let reason = Reason::BeforeRestore(self.cluster.reader.applied_index());
+                local::save_present(&self.service, &self.cluster, reason).await?;
+            }
             staging.hand_over(&contents, &self.lineage, is_foreign).await?;
             return Ok(None);
         }
@@ -466,15 +387,13 @@ impl Job {
     }
 
     /// Builds the answer. `merged` is `None` if the backup has other keys.
-    fn finish(&self, merged: Option<Report>) -> Result<RestoreReport, Failure> {
-        let cluster = &self.cluster;
+    pub fn finish(&self, merged: Option<Report>) -> Result<RestoreReport, Failure> {
         let is_merged = merged.is_some();
-        let until_ms = if !is_merged {
-            None
-        } else if self.mode.is_dry_run {
-            cluster.plan(&*newest_keys(cluster)?, |ctx| kept_until_ms(ctx))?
+        let undo_until = |ctx: &mut Context<'_>| Ok::<_, Error>(ctx.now_ms + replaced_state_ms(ctx)?);
+        let until_ms = if is_merged {
+            Some(self.cluster.plan(&*newest_keys(&self.cluster)?, undo_until)?)
         } else {
-            cluster.view_now(kept_state)?.map(|kept| kept.expires_at_ms)
+            None
         };
 
         let mut report = merged.unwrap_or_default();
@@ -489,29 +408,6 @@ impl Job {
             merged: is_merged,
             undo_until: until_ms.map(time_text),
         })
-    }
-}
-
-/// Adds to the failure of a restore that the previous restore cannot be undone any more.
-fn with_lost_undo(failure: Failure) -> Failure {
-    let extend = |text: &str| format!("{text}. {UNDO_LOST}");
-    match failure {
-        Failure::Rule(Error::Invalid(message)) => Failure::Rule(Error::Invalid(message.reword(extend))),
-        Failure::Overloaded(text) => Failure::Overloaded(extend(&text)),
-        Failure::Internal(text) => Failure::Internal(extend(&text)),
-        // The usual messages of these two failures say that nothing was changed.
-        Failure::OutOfTime { .. } => {
-            Failure::Overloaded(extend("the cluster is overloaded, so nothing was restored: try again"))
-        }
-        Failure::NoSpace(shortage) => Failure::invalid(format!(
-            "{}. Nothing was restored. {UNDO_LOST}. {}",
-            shortage.describe(),
-            shortage.remedy()
-        )),
-        Failure::NoLeader { .. } | Failure::NoQuorum { .. } => Failure::Overloaded(extend(
-            "no majority of the nodes answers, so nothing was restored: try again",
-        )),
-        failure => failure,
     }
 }
 
@@ -556,32 +452,4 @@ async fn check_reversible(cluster: &Cluster, contents: &Contents) -> Result<(), 
              unseals the backup, or restore into a cluster that has key shares"
         ))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn a_failure_after_the_kept_state_was_deleted_says_that_the_undo_is_lost() {
-        for failure in [
-            nothing_restored(Failure::Unknown),
-            Failure::invalid("this restore would leave no administrator"),
-            Failure::OutOfTime { waited: Duration::from_secs(1) },
-            Failure::NoLeader { waited: Duration::from_secs(1) },
-        ] {
-            let status = failure.status();
-            let failure = with_lost_undo(failure);
-            let text = failure.messages().concat();
-            assert!(text.ends_with(UNDO_LOST) && !text.contains("was changed"), "{text}");
-            assert_eq!(failure.status(), status, "{text}");
-        }
-    }
-
-    #[test]
-    fn a_switch_whose_outcome_is_unknown_stays_unknown() {
-        assert_eq!(with_lost_undo(Failure::Unknown), Failure::Unknown);
-    }
 }

@@ -32,27 +32,28 @@ pub fn answer_with(draft: Result<Draft, DraftError>) -> Result<Answer, Failure> 
         error => Failure::Internal(format!("the backup could not be created: {error}")),
     })?;
 
-    let index = draft.meta().index;
+    let index = Some(draft.meta().index);
+    Ok(Answer { index, ..stream(move |out| draft.write_to(out)) })
+}
+
+/// Returns an answer that streams the file that `write` writes, on a thread that may block.
+pub(super) fn stream(write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static) -> Answer {
     let (sender, pieces) = mpsc::channel(PIECES_WAITING_MAX);
-    tokio::task::spawn_blocking(move || send(draft, sender));
+    tokio::task::spawn_blocking(move || {
+        let mut out = BufWriter::with_capacity(PIECE_BYTES, Pieces(sender));
+        if let Err(error) = write(&mut out).and_then(|()| out.flush()) {
+            // Send the error on, so that the client sees a body that breaks off, and not a shorter one that looks
+            // complete.
+            tracing::warn!(%error, "a backup was not sent completely");
+            drop(out.get_ref().0.blocking_send(Err(error)));
+        }
+    });
 
     let mut answer = Answer::new(200, Bytes::new());
     answer.body = Body::Stream(pieces);
     answer.content_type = "application/gzip".into();
     answer.attachment = Some("conclave.snap");
-    answer.index = Some(index);
-    Ok(answer)
-}
-
-fn send(draft: Draft, sender: mpsc::Sender<Result<Bytes, io::Error>>) {
-    let mut out = BufWriter::with_capacity(PIECE_BYTES, Pieces(sender));
-    let written = draft.write_to(&mut out).and_then(|()| out.flush());
-    if let Err(error) = written {
-        // Send the error on, so that the client sees a body that breaks off, and not a shorter one that looks
-        // complete.
-        tracing::warn!(%error, "a backup was not sent completely");
-        drop(out.get_ref().0.blocking_send(Err(error)));
-    }
+    answer
 }
 
 /// A writer that passes its bytes to the answer's body, and blocks while the client is behind.

@@ -22,9 +22,9 @@ use conclave_faults::failpoint::{Point, hit};
 use conclave_faults::{Bug, planted};
 use conclave_kernel::crypto::{Backup, Kind, plain_key};
 use conclave_kernel::hold::{self, Hold};
-use conclave_kernel::restore::kept_state_key;
+use conclave_kernel::restore::{undo_key, unsaved_state_key};
 use conclave_kernel::stored::has_expired;
-use conclave_kernel::{Context, Error, MountTable, View};
+use conclave_kernel::{Context, Error, View};
 use conclave_proto::backoff;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
@@ -40,6 +40,7 @@ use crate::backup::handover::Handover;
 use crate::backup::slot::{self, PAUSE_KEY, RestoreMarker, Slot};
 use crate::backup::{self, Contents, FormatError, Record, part_of};
 use crate::cluster::Cluster;
+use crate::cluster::backups::replaced_state_ms;
 use crate::failure::Failure;
 
 /// The approximate size of the records in one transaction. Other writes wait while one is applied.
@@ -86,12 +87,9 @@ pub(super) struct Staging<'a> {
 
 impl<'a> Staging<'a> {
     /// Begins a restore by writing its note. Each transaction requires that `marker` is unchanged, because
-    /// after another switch of slots it would delete the records being served.
-    pub(super) async fn begin(
-        cluster: &'a Cluster,
-        marker: RestoreMarker,
-        kept: Option<u64>,
-    ) -> Result<Self, Failure> {
+    /// after another switch of slots it would delete the records being served. The state that the last restore
+    /// replaced must be saved.
+    pub(super) async fn begin(cluster: &'a Cluster, marker: RestoreMarker) -> Result<Self, Failure> {
         let changed = cluster.reader.changes().collect_keys(match marker.slot {
             Slot::First => |key| slot::has_slots(key) && !slot::is_second(key),
             Slot::Second => slot::is_second,
@@ -109,13 +107,8 @@ impl<'a> Staging<'a> {
 
         let mut txn = Txn::default();
         txn.delete(PAUSE_KEY);
-        if let Some(revision) = kept {
-            txn.require(kept_state_key(), revision);
-        } else {
-            txn.delete(kept_state_key());
-            // Delete the spare slot's mount table, so that the half-filled slot is never taken for a complete state.
-            txn.delete(plain_key(Kind::Mounts));
-        }
+        // Delete the spare slot's mount table, so that the half-filled slot is never taken for a complete state.
+        txn.delete(plain_key(Kind::Mounts));
         staging.write(staging.target().place(txn)).await?;
         hit(Point::RestoreMarked);
         Ok(staging)
@@ -314,10 +307,11 @@ impl<'a> Staging<'a> {
             Hold { since_ms: ctx.now_ms, ..held }.put(ctx, &mut txn)?;
         }
 
-        match kept_until_ms(ctx)? {
-            Some(until_ms) => txn.put_until(kept_state_key(), ctx.now_ms.to_be_bytes().to_vec(), until_ms),
-            None => txn.delete(kept_state_key()),
-        }
+        txn.put_until(
+            unsaved_state_key(),
+            ctx.now_ms.to_be_bytes().to_vec(),
+            ctx.now_ms + replaced_state_ms(ctx)?,
+        );
 
         for kind in Kind::ALL.iter().filter(|kind| part_of(&[kind.byte()]) == Some(Backup::Keys)) {
             let key = plain_key(*kind);
@@ -361,6 +355,7 @@ impl<'a> Staging<'a> {
         let mut txn = Txn::default();
         txn.require(key.clone(), self.marker.revision);
         txn.put(key, content);
+        txn.delete(undo_key());
         txn
     }
 
@@ -424,13 +419,6 @@ impl<'a> Staging<'a> {
     }
 }
 
-/// Returns until when the replaced state would be kept for an undo if a restore happened now, or `None` if it
-/// would not be kept.
-pub(super) fn kept_until_ms(ctx: &Context<'_>) -> Result<Option<u64>, Error> {
-    let retention_s = MountTable::load(ctx.view, ctx.barrier)?.trash_retention_s;
-    Ok((retention_s > 0).then(|| ctx.now_ms + retention_s * 1_000))
-}
-
 /// Plans the next batch of a merge into `restored`. Blocks the thread.
 pub(super) fn next_batch(
     cluster: &Cluster,
@@ -456,7 +444,7 @@ fn kept_changing() -> Failure {
 }
 
 /// Reports an unknown outcome as "nothing was restored", because no step before the switch changes what is
-/// served. A restore's first step does give up the state that was kept for an undo.
+/// served.
 pub(super) fn nothing_restored(failure: Failure) -> Failure {
     match failure {
         Failure::Unknown => Failure::Overloaded(

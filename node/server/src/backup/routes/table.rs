@@ -26,13 +26,25 @@ pub(crate) const ROUTES: &[Route] = &[
         .local(&|service, cluster, call, _| Box::pin(super::restore(service, cluster, call, Variant::DryRun)))
         .upload()
         .parameters(&[RestoreDryRunQuery::FIELDS]),
+    route(
+        Sys,
+        &[Read],
+        "sys/storage/raft/snapshot-local",
+        "List the backups that the nodes keep by themselves.",
+    )
+    .local(&|service, cluster, _, _| Box::pin(super::local::list(service, cluster))),
+    route(Sys, &[Read], "sys/storage/raft/snapshot-local/{name}", "Download a backup that a node keeps.")
+        .local(&|service, cluster, _, name| Box::pin(super::local::download(service, cluster, name)))
+        .raw_answer(),
     route(Sys, &[Read], UNDO, "Read until when the last restore can be undone.")
-        .on(&|ctx, _| super::read_kept_state(ctx)),
+        .on(&|ctx, _| super::undo::read(ctx)),
     route(Sys, &[Write], UNDO, "Bring back the state that the last restore replaced.")
-        .local_with_payload(&|_, cluster, call, _, payload| Box::pin(super::undo(cluster, call, payload)))
+        .local_with_payload(&|service, cluster, call, _, payload| {
+            Box::pin(super::undo::run(service, cluster, call, payload))
+        })
         .parameters(&[RestoreOptions::FIELDS]),
     route(Sys, &[Delete], UNDO, "Delete the state that the last restore replaced.")
-        .on(&|ctx, _| super::drop_kept_state(ctx))
+        .on(&|ctx, _| super::undo::give_up(ctx))
         .sudo(),
     route(Sys, &[List], "sys/storage/raft/snapshot-auto/config", "List all backup schedules.")
         .on(&|ctx, request| api::list(ctx, configured_schedule(request)))

@@ -23,11 +23,15 @@ const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How much is written to the disk at a time.
 const WRITE_BYTES: usize = 256 * 1024;
 
-/// Receives the request's body as a file and verifies it. The file is returned rewound to its beginning.
+/// Receives the request's body as a file and verifies it.
 pub(super) async fn take(service: &Service, call: &Call) -> Result<(File, Contents), Failure> {
     let upload =
         call.take_unread().ok_or_else(|| Failure::invalid("the request has no body: send a backup file"))?;
-    let mut file = receive(service, upload).await?;
+    verified(receive(service, upload).await?).await
+}
+
+/// Verifies a backup. The file is returned rewound to its beginning.
+pub(super) async fn verified(mut file: File) -> Result<(File, Contents), Failure> {
     let read = tokio::task::spawn_blocking(move || {
         let contents = backup::verify(BufReader::new(&file))?;
         file.rewind()?;

@@ -1,5 +1,8 @@
-//! The background work of backups: making them on schedule, and emptying the spare slot.
+//! The background work of backups: making them on schedule and every day, and emptying the spare slot.
 
 mod job;
+pub(crate) mod local;
 pub(crate) mod schedule;
 pub mod sweep;
+
+pub(crate) use self::job::Job;

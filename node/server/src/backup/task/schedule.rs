@@ -8,14 +8,14 @@ use std::time::Duration;
 use conclave_kernel::{Context, Error, hold};
 use conclave_proto::log::Txn;
 use conclave_proto::txn;
-use conclave_system::backup_schedule::status::{self, CLAIM_MS, Candidate, Outcome, Run};
+use conclave_system::backup_schedule::status::{self, CLAIM_MS, Candidate, Outcome, Run, Status};
 use conclave_system::backup_schedule::{CONFIGURED, Schedule, Schedules};
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::job::{Job, Stop};
+use super::job::Job;
+use crate::backup::store::{Stop, on_own_thread};
 use crate::cluster::Cluster;
 use crate::cluster::pace::tick;
 use crate::node::Node;
@@ -35,8 +35,6 @@ const RESERVE: Duration = Duration::from_secs(10);
 const RUN_MAX: Duration = Duration::from_secs(6 * 3600);
 /// How long this node may take to catch up with the cluster.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The nice value of the backup's thread, so that it gives way to the threads that answer requests.
-const NICENESS: i32 = 10;
 
 pub async fn run(starting: jobs::Job, node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut running = BTreeMap::<String, AbortOnDropHandle<()>>::new();
@@ -77,7 +75,7 @@ async fn knows_time(cluster: &Cluster) -> bool {
 }
 
 /// Returns the schedules in the replicated state, and the schedule in this node's configuration.
-fn schedules(cluster: &Cluster) -> Result<Vec<(String, Schedule)>, Error> {
+pub fn schedules(cluster: &Cluster) -> Result<Vec<(String, Schedule)>, Error> {
     cluster.refresh_keys()?;
     let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Vec::new()) };
     let written = cluster.view(|view| Schedules::load(view, &unsealed.barrier))?.by_name;
@@ -112,7 +110,7 @@ async fn claim(
 
     let claimed = change_status(cluster, |ctx| {
         // A copy of a cluster may have its original's configuration file, and with it the same bucket.
-        if hold::is_copy(ctx)? || !cluster.is_settled(ctx.view)? {
+        if !cluster.cold_start.is_examined() || hold::is_copy(ctx)? || !cluster.is_settled(ctx.view)? {
             return Ok(None);
         }
         status::plan_claim(ctx, name, schedule, candidate, url)
@@ -139,11 +137,10 @@ async fn is_claimed(cluster: &Cluster, name: &str, run_id: u64) -> Result<bool, 
     Ok(status.and_then(|status| status.run).is_some_and(|run| run.id == run_id))
 }
 
-/// Returns when the schedule's last verified backup began, or `None` if that is not known.
-fn last_verified_ms(cluster: &Cluster, name: &str) -> Option<u64> {
+/// Returns the status of a schedule, or `None` if it has none or it cannot be read.
+pub fn status_of(cluster: &Cluster, name: &str) -> Option<Status> {
     let unsealed = cluster.seal.unsealed()?;
-    let (status, _) = cluster.view(|view| status::load(view, &unsealed.barrier, name)).ok()?;
-    Some(status?.last?.began_ms)
+    cluster.view(|view| status::load(view, &unsealed.barrier, name)).ok()?.0
 }
 
 /// Makes one backup and notes the result.
@@ -156,7 +153,7 @@ async fn make(node: Arc<Node>, cluster: Arc<Cluster>, name: String, schedule: Sc
     };
 
     match &outcome {
-        Outcome::Good { bytes, index, rotation_error } => {
+        Outcome::Good { bytes, index, rotation_error, .. } => {
             let elapsed_ms = began.elapsed().as_millis() as u64;
             tracing::info!(schedule = name, bytes, index, elapsed_ms, "made a backup and verified it");
             if !rotation_error.is_empty() {
@@ -180,6 +177,9 @@ async fn supervise(
     run: &Run,
     held_until: &mut Instant,
 ) -> Outcome {
+    let Some(status) = status_of(cluster, name) else {
+        return Outcome::Failed("the schedule was deleted, or this node was sealed".to_owned());
+    };
     // Cancel the backup however this task ends, so that the thread does not go on alone.
     let stop = std::mem::DropGuard::new(Stop::default(), |stop| stop.set());
     let job = Job {
@@ -187,32 +187,17 @@ async fn supervise(
         scratch: node.config.data_dir.clone(),
         schedule: schedule.clone(),
         series: Job::series(cluster, name, schedule),
-        began_ms: run.began_ms,
-        last_verified_ms: last_verified_ms(cluster, name).unwrap_or_default(),
+        run: run.clone(),
+        status,
         stop: stop.clone(),
         runtime: Handle::current(),
     };
 
-    let (sender, mut done) = oneshot::channel();
-    let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(move || {
-        // Affects this thread only. If it fails, requests merely wait a little longer.
-        let _as_before = rustix::process::nice(NICENESS);
-        drop(sender.send(job.run()));
-    });
-    if let Err(error) = thread {
-        return Outcome::Failed(format!("no thread can be started: {error}"));
-    }
-
+    let mut done = std::pin::pin!(on_own_thread(move || job.make()));
     let began = Instant::now();
     loop {
-        match tokio::time::timeout(RENEWAL, &mut done).await {
-            Ok(Ok(outcome)) => return outcome,
-            Ok(Err(_)) => {
-                return Outcome::Failed(
-                    "the backup's thread ended before the backup was complete".to_owned(),
-                );
-            }
-            Err(_) => {}
+        if let Ok(made) = tokio::time::timeout(RENEWAL, &mut done).await {
+            return made.unwrap_or_else(|error| Outcome::Failed(error.to_string()));
         }
 
         if began.elapsed() > RUN_MAX {

@@ -1,4 +1,4 @@
-//! Deletes the records in the spare slot ([`crate::backup::slot`]): the state from before a restore once it is no longer kept,
+//! Deletes the records in the spare slot ([`crate::backup::slot`]): the state from before a restore once it is in a backup,
 //! or what an abandoned restore has left.
 
 use std::collections::VecDeque;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use conclave_kernel::Error;
 use conclave_kernel::crypto::{Kind, plain_key};
-use conclave_kernel::restore::kept_state_key;
+use conclave_kernel::restore::unsaved_state_key;
 use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_system::restore::Lineage;
@@ -68,10 +68,10 @@ impl Sweep {
 
     /// Plans the next transaction of deletions. Returns `None` if the spare slot is empty or still needed.
     fn next_piece(&mut self, cluster: &Cluster, marker: &RestoreMarker) -> Result<Option<Txn>, Error> {
-        let guards = [slot::note_key(), kept_state_key()];
+        let guards = [slot::note_key(), unsaved_state_key()];
         for key in &guards {
             if !marker.is_whole() || cluster.optimistic_now(|view, _| view.stamp(key))?.is_some() {
-                // The spare slot is still needed: a restore is filling it, or it holds the state for an undo.
+                // The spare slot is still needed: a restore is filling it, or no node has saved its state yet.
                 self.from.clear();
                 self.found_empty = None;
                 return Ok(None);

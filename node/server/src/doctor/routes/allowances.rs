@@ -70,7 +70,8 @@ impl FolderDisk {
     }
 }
 
-/// Returns a finding for each disk of this node whose allowances do not fit together.
+/// Returns a finding for each disk of this node whose allowances do not fit together, and one if all backups share the
+/// data's disk.
 pub fn examine(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
     let Ok(_examining) = EXAMINATIONS.try_acquire() else {
         let problem = "The disk space for audit files and backups was not examined: a disk does not respond";
@@ -78,15 +79,28 @@ pub fn examine(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> 
     };
 
     let audit_allowances = node.audit().limited_logs().into_iter().filter_map(audit_log_allowance);
+    let (backups, schedules) = backup_allowances(cluster)?;
+    let shares_disk = |backups: &Allowance| {
+        FolderDisk::measure(&backups.folder, node, cluster).is_some_and(|disk| disk.is_data_disk)
+    };
+    let mut findings = Vec::new();
+    if !backups.is_empty() && backups.len() == schedules && backups.iter().all(shares_disk) {
+        let problem = "All scheduled backups are on the same disk as the node's data, and are lost with it";
+        findings.push(Finding::new(
+            "backup-disk",
+            problem,
+            "Schedule backups to a bucket, or to a folder on shared storage",
+        ));
+    }
+
     let mut by_disk = BTreeMap::<u64, (i64, Vec<Allowance>)>::new();
-    for allowance in audit_allowances.chain(backup_allowances(cluster)?) {
+    for allowance in audit_allowances.chain(backups) {
         if let Some(disk) = FolderDisk::measure(&allowance.folder, node, cluster) {
             by_disk.entry(disk.device).or_insert((disk.spare, Vec::new())).1.push(allowance);
         }
     }
 
     let enabled = plan::audit_devices(cluster, None)?.unwrap_or_default().devices;
-    let mut findings = Vec::new();
     for (spare, allowances) in by_disk.into_values() {
         let Some(problem) = excess(&allowances, spare) else { continue };
         let remedy = "Enlarge the disk, or lower rotate_bytes and rotate_max_files of an audit device, or retain \
@@ -142,10 +156,10 @@ fn excess(allowances: &[Allowance], spare: i64) -> Option<String> {
     Some(format!("The disk of {folder} has room for {} MiB, but {}", room / MIB, described.join(", and ")))
 }
 
-/// Returns the allowance of an audit log, or `None` if it rotates only by age, so that its size is unknown.
+/// Returns the allowance that an operator has given an audit log, or `None` if its settings name no size.
 fn audit_log_allowance(log: LimitedLog) -> Option<Allowance> {
     Some(Allowance {
-        bytes: log.bytes_max?,
+        bytes: log.rotation.bytes_of_all().filter(|_| !log.rotation.is_by_disk)?,
         used: bytes_of_log(&log.path),
         folder: log.path.parent()?.to_owned(),
         owner: Owner::AuditDevice(log.device),
@@ -153,12 +167,13 @@ fn audit_log_allowance(log: LimitedLog) -> Option<Allowance> {
 }
 
 /// Returns the allowances of the schedules whose last backup this node has written to a folder. That node
-/// makes the next backups too.
-fn backup_allowances(cluster: &Cluster) -> Result<Vec<Allowance>, Failure> {
-    let made_here = plan::read_state(cluster, |ctx| {
+/// makes the next backups too. Also returns the number of all schedules.
+fn backup_allowances(cluster: &Cluster) -> Result<(Vec<Allowance>, usize), Failure> {
+    let (made_here, count) = plan::read_state(cluster, |ctx| {
         let mut schedules = Schedules::load(ctx.view, ctx.barrier)?.by_name;
         schedules.extend(cluster.backup.clone().map(|schedule| (CONFIGURED.to_owned(), schedule)));
 
+        let count = schedules.len();
         let mut made_here = Vec::new();
         for (name, schedule) in schedules {
             if let Some(last) = status::load(ctx.view, ctx.barrier, &name)?.0.and_then(|status| status.last)
@@ -167,14 +182,14 @@ fn backup_allowances(cluster: &Cluster) -> Result<Vec<Allowance>, Failure> {
                 made_here.push((name, schedule, last.bytes));
             }
         }
-        Ok(made_here)
+        Ok((made_here, count))
     })?;
 
     let mut allowances = Vec::new();
     for (name, schedule, last_bytes) in made_here {
         let Destination::Local { max_bytes } = schedule.place else { continue };
         // The oldest backup is deleted only after a new one was written.
-        let retained_bytes = last_bytes.saturating_mul(u64::from(schedule.retain) + 1);
+        let retained_bytes = last_bytes.saturating_mul(schedule.retention().usual_count() + 1);
         let folder = PathBuf::from(&schedule.path_prefix);
         allowances.push(Allowance {
             owner: Owner::BackupSchedule(name),
@@ -183,7 +198,7 @@ fn backup_allowances(cluster: &Cluster) -> Result<Vec<Allowance>, Failure> {
             folder,
         });
     }
-    Ok(allowances)
+    Ok((allowances, count))
 }
 
 fn bytes_with_prefix(folder: &Path, prefix: &str) -> u64 {
@@ -217,7 +232,7 @@ pub fn enable_again(node: &Node, cluster: &Cluster, device: &Enabled) -> [String
 }
 
 /// Formats the options of a file device as command arguments, with limits that fit the file's disk.
-pub fn with_rotation(node: &Node, cluster: &Cluster, mut options: Options) -> String {
+fn with_rotation(node: &Node, cluster: &Cluster, mut options: Options) -> String {
     let path = node.config.audit.folder.join(file_path(&options).unwrap_or_default());
     let disk = path.parent().and_then(|folder| FolderDisk::measure(folder, node, cluster));
     let room = disk.map_or(u64::MAX, |disk| {
@@ -248,7 +263,8 @@ fn fitting_limits(room: u64, bytes: Option<u64>, files: Option<u64>) -> (u64, u6
 /// Whether a device writes to a disk, and deletes nothing there.
 pub fn grows_without_limit(device: &Enabled) -> bool {
     let is_stream = file_path(&device.options).is_some_and(|path| Stream::of_file_path(path).is_some());
-    device.r#type == "file" && !is_stream && number(&device.options, "rotate_max_files").is_none()
+    let is_limited = device.is_limited_by_disk || number(&device.options, "rotate_max_files").is_some();
+    device.r#type == "file" && !is_stream && !is_limited
 }
 
 fn file_path(options: &Options) -> Option<&str> {

@@ -1,13 +1,14 @@
 //! `sys/doctor`: adds what the members know about themselves to the findings from the state ([`conclave_system::doctor`]).
 
 pub mod allowances;
+mod audit;
 mod jobs;
 mod node_keys;
 mod placement;
 mod resources;
 pub(crate) mod table;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -24,9 +25,7 @@ use conclave_system::doctor::{Examiner, Finding, described, examine_contents, ex
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use self::allowances::with_rotation;
 pub use self::jobs::JobSurvey;
-use crate::audit::settings::Target;
 use crate::cluster::Cluster;
 use crate::doctor::health;
 use crate::failure::Failure;
@@ -43,6 +42,7 @@ use crate::recovery::routes::recover;
 use crate::registry::{METHODS, RECORD_TYPES};
 use crate::routes::objects::place_of;
 use crate::routes::questions::ask_members;
+use crate::seal::routes::shown_shares;
 
 /// How long the members may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -145,6 +145,7 @@ pub async fn check_nodes(service: &Arc<Service>, cluster: &Cluster) -> Result<Ve
     let settings = KeySettings::load(cluster)?;
     node_keys::withhold_key_shares(cluster, &settings, &mut findings);
     findings.extend(node_keys::examine(cluster, &settings));
+    findings.extend(plan::read_state(cluster, |ctx| shown_shares::finding(ctx))?);
     Ok(findings)
 }
 
@@ -152,7 +153,7 @@ async fn check_members(service: &Arc<Service>, cluster: &Cluster) -> Findings {
     let members = cluster.members();
     let voters = members.iter().filter(|member| member.role != Role::Learner).count();
     let mut all = Findings { findings: Vec::from_iter(check_voter_count(voters)) };
-    all.findings.extend(check_majority(cluster, &members).await);
+    all.findings.extend(check_majority(service.node(), cluster, &members).await);
     all.findings.extend(placement::examine(cluster));
 
     for (name, answer) in ask_members(service, cluster, &Question::Doctor, ANSWER_TIMEOUT).await {
@@ -215,7 +216,16 @@ async fn silent_member_finding(node: &Node, cluster: &Cluster, member: &Member, 
         return finding;
     }
 
+    let is_sealed = match &status {
+        Some(status) => status.sealed,
+        None => !node.sealed_members(&[&member.node.name]).await.is_empty(),
+    };
     match status {
+        _ if is_sealed => {
+            let remedy = "Run this once for each key share that is needed";
+            Finding::new("node-sealed", "The node is sealed", remedy)
+                .with_command(unseal_command(&member.node.api_addr))
+        }
         None if member.node.suffrage == Suffrage::NonVoter => {
             let remedy = "Start it, or repair its network link. Remove it only if it is certainly lost: a site \
                 that has removed the other site's nodes never learns that the other site was promoted";
@@ -230,16 +240,15 @@ async fn silent_member_finding(node: &Node, cluster: &Cluster, member: &Member, 
             let command = format!("conclave operator raft remove-peer {}", quoted(&member.node.name));
             Finding::new("node-down", "The node does not respond", remedy).with_command(command)
         }
-        Some(status) if status.sealed => {
-            let command = format!("conclave operator unseal -address={}", quoted(&member.node.api_addr));
-            let remedy = "Run this once for each key share that is needed";
-            Finding::new("node-sealed", "The node is sealed", remedy).with_command(command)
-        }
         Some(_) => {
             let remedy = "Upgrade it if it runs an earlier release. Otherwise see its log";
             Finding::new("incomplete", format!("The node was not examined: {reason}"), remedy)
         }
     }
+}
+
+fn unseal_command(api_addr: &str) -> String {
+    format!("conclave operator unseal -address={}", quoted(api_addr))
 }
 
 /// This node's answer to `Question::Doctor`.
@@ -257,7 +266,7 @@ pub async fn examine_here(service: &Arc<Service>) -> Result<Value, String> {
     let examine = move || {
         let mut findings = check_condition(&node, &cluster);
         findings.extend(seal_findings);
-        findings.extend(check_audit(&node, &cluster).map_err(|failure| failure.messages().concat())?);
+        findings.extend(audit::examine(&node, &cluster).map_err(|failure| failure.messages().concat())?);
         findings.extend(allowances::examine(&node, &cluster).map_err(|failure| failure.messages().concat())?);
         findings.extend(check_certificates(&node));
         findings.extend(cluster.queues.heavy.list().iter().map(heavy_caller_finding));
@@ -297,7 +306,6 @@ fn check_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     let mut findings: Vec<_> = health::problems(node).into_iter().map(not_serving).collect();
     findings.extend(resources::examine(node, cluster));
     findings.extend(crate::doctor::warnings::ALL.iter().flat_map(|warning| warning.findings(node, cluster)));
-    findings.extend(check_remote_audit(node, cluster));
     if let Some(max) = node.config.max_storage_format {
         findings.push(kept_format_finding(max, cluster.storage_format()));
     }
@@ -311,29 +319,22 @@ fn check_condition(node: &Node, cluster: &Cluster) -> Vec<Finding> {
     findings
 }
 
-/// Reports a remote audit device that is the only required one. One working required device is enough for a
-/// request, so two collectors are not a single point of failure.
-fn check_remote_audit(node: &Node, cluster: &Cluster) -> Option<Finding> {
-    let devices = node.audit().devices()?;
-    let required: Vec<_> = devices.iter().filter(|(.., is_required)| *is_required).collect();
-    let [(name, "socket" | "http" | "syslog", _)] = required.as_slice() else { return None };
-
-    let problem =
-        format!("{name} is the only required audit device: without its collector, every request is refused");
-    let options = BTreeMap::from([("file_path".to_owned(), "fallback.jsonl".to_owned())]);
-    let command =
-        format!("conclave audit enable -path=fallback file {}", with_rotation(node, cluster, options));
-    Some(
-        Finding::new("audit-collector", problem, "Enable a file audit device as a fallback")
-            .with_command(command),
-    )
-}
-
 /// Reports a lost majority, and how far the log of each member that answers reaches.
-pub async fn check_majority(cluster: &Cluster, members: &[Member]) -> Option<Finding> {
+pub async fn check_majority(node: &Node, cluster: &Cluster, members: &[Member]) -> Option<Finding> {
     let problem = health::without_leader(cluster)?;
     if !health::lacks_majority(cluster) {
         return None;
+    }
+
+    let silent = members.iter().filter(|member| !cluster.contacts.is_reached(member.node_id));
+    let sealed = node.sealed_members(&Vec::from_iter(silent.map(|member| member.node.name.as_str()))).await;
+    if !sealed.is_empty() {
+        let remedy = "Unseal the nodes that run: that loses nothing. Run each command once for each key share that is needed";
+        let commands = sealed.iter().map(|(_, address)| unseal_command(address)).collect();
+        return Some(Finding {
+            commands,
+            ..Finding::new("no-majority", format!("There is {}", problem.message()), remedy)
+        });
     }
 
     let deadline = tokio::time::Instant::now() + STATUS_TIMEOUT;
@@ -370,37 +371,6 @@ fn heavy_caller_finding(heavy: &HeavyCaller) -> Finding {
         (entity_id, _) => format!("conclave read identity/entity/id/{}", quoted(entity_id)),
     };
     Finding::new("heavy-caller", problem, remedy).with_command(command)
-}
-
-fn check_audit(node: &Node, cluster: &Cluster) -> Result<Vec<Finding>, Failure> {
-    if node.audit().devices().is_none() {
-        let problem = "There is no audit device: nobody can tell who has read or changed a secret";
-        let options = BTreeMap::from([("file_path".to_owned(), "audit.jsonl".to_owned())]);
-        let command = format!("conclave audit enable file {}", with_rotation(node, cluster, options));
-        return Ok(vec![Finding::new("audit", problem, "Enable one").with_command(command)]);
-    }
-
-    let unbounded = |name: &str, remedy: &str| {
-        let problem = format!("The files of the audit device {name} grow until their disk is full");
-        Finding::new("audit-rotation", problem, remedy)
-    };
-    let mut findings = Vec::new();
-    // Checking `files_max` is enough, because it cannot be set without a size or an age.
-    for device in &node.config.audit.devices {
-        if matches!(&device.target, Target::File { rotation, .. } if rotation.files_max.is_none()) {
-            let remedy = "Configure it as a section [[audit]] with rotate_bytes and rotate_max_files, and restart the node";
-            findings.push(unbounded(&device.name, remedy));
-        }
-    }
-
-    let enabled = plan::audit_devices(cluster, None)?.unwrap_or_default().devices;
-    for device in enabled.iter().filter(|device| allowances::grows_without_limit(device)) {
-        let remedy = "Enable it again with rotation, which deletes the oldest records. The device does not record \
-            requests made between the two commands";
-        let commands = allowances::enable_again(node, cluster, device).into();
-        findings.push(Finding { commands, ..unbounded(&device.name, remedy) });
-    }
-    Ok(findings)
 }
 
 fn check_certificates(node: &Node) -> Vec<Finding> {

@@ -16,6 +16,7 @@ pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
     let members = cluster.members();
     let mut findings =
         Vec::from_iter(members.iter().filter_map(|member| check_member_key(cluster, settings, member)));
+    findings.extend(members.iter().filter_map(|member| check_home(cluster, settings, member)));
 
     if settings.authorities.trusts_both() {
         let problem = "The nodes still trust the CA that is being replaced, and do not unseal each other until that \
@@ -41,6 +42,32 @@ pub fn examine(cluster: &Cluster, settings: &KeySettings) -> Vec<Finding> {
         );
     }
     findings
+}
+
+/// Reports a member that waits, sealed, at an address where it has never been unsealed.
+fn check_home(cluster: &Cluster, settings: &KeySettings, member: &Member) -> Option<Finding> {
+    let is_sealed = cluster.contacts.get(member.node_id).is_none_or(|contact| contact.sealed);
+    if !is_sealed || !has_left_home(settings, member) {
+        return None;
+    }
+
+    let (name, address) = (&member.node.name, &member.node.cluster_addr);
+    let problem = format!(
+        "{name} has moved from {} to {address}, so it may be a copy of that member's disk. The others do not unseal it",
+        settings.home_of(member)
+    );
+    let remedy = "If you have moved the node yourself, run this. If not, give it no key shares, and start the real \
+        node, or remove this member";
+    let command = format!("conclave write sys/cluster/moved/{name} cluster_addr={}", quoted(address));
+    Some(Finding {
+        nodes: vec![name.clone()],
+        ..Finding::new("node-moved", problem, remedy).with_command(command)
+    })
+}
+
+/// In strict mode, peers unseal nobody, so homes do not matter.
+fn has_left_home(settings: &KeySettings, member: &Member) -> bool {
+    !settings.is_strict && settings.has_moved(member)
 }
 
 /// Reports a member whose key would let a copy of its disk act as that member: a key that is on the disk in spite
@@ -111,9 +138,12 @@ fn remedy(cluster: &Cluster, member: &Member) -> &'static str {
 pub fn withhold_key_shares(cluster: &Cluster, settings: &KeySettings, findings: &mut [Finding]) {
     for finding in findings.iter_mut().filter(|finding| finding.code == "node-sealed") {
         let mut members = finding.nodes.iter().filter_map(|name| cluster.find_member(name));
-        if members.any(|member| settings.has_moved_with_disk_key(&member)) {
-            "The node may be a copy of a member: read the finding 'node-key' before you give it key shares"
-                .clone_into(&mut finding.remedy);
+        if members.any(|member| settings.has_moved_with_disk_key(&member) || has_left_home(settings, &member))
+        {
+            let code = if settings.is_strict { "node-key" } else { "node-moved" };
+            finding.remedy = format!(
+                "The node may be a copy of a member: read the finding '{code}' before you give it key shares"
+            );
             finding.commands.clear();
         }
     }

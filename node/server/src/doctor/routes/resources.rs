@@ -72,7 +72,7 @@ fn check_supply(
     let (left, remedy) = match unit {
         Unit::Bytes => (
             format!("{} of {} MiB free{trend}. {}", free / MIB, size / MIB, content()),
-            "Free some space, or enlarge the disk: requests are refused when it is full",
+            "Free some space, or enlarge the disk: when it is full, requests are refused or go unrecorded",
         ),
         Unit::Inodes => {
             (format!("{free} of {size} inodes free{trend}. Each new file needs one"), FREE_INODES)

@@ -422,6 +422,7 @@ fn plan_id(
                 registry.forget(&replaced);
             }
             let node_id = registry.admit(name, ctx.now_ms, unused.expires_at_ms())?;
+            registry.homes.insert(request.name.clone(), request.cluster_addr.clone());
             registry.put(ctx, &mut txn)?;
             unused.use_up(ctx, node_id, &mut txn)?;
             Ok((txn, node_id))

@@ -408,5 +408,6 @@ pub async fn cast_vote(node: &Node, vote: Vote) -> Result<Option<Vote>, String> 
     if node.tls.peer().is_ok() {
         return Ok(None);
     }
+    crate::membership::outside_mark::check_is_first_start(&node.config, Some(vote.cluster_id))?;
     vote.cast(&node.config.data_dir).map(Some)
 }

@@ -27,10 +27,10 @@ use crate::certificates::{ClusterCa, ClusterId, Identity, NodeKey, PeerIdentity}
 use crate::cluster::Cluster;
 use crate::cluster::clock::RecordedJump;
 use crate::failure::Failure;
-use crate::membership::patience;
 use crate::membership::registry::Registry;
+use crate::membership::{newcomer, patience};
 use crate::node::{Bootstrap, Node};
-use crate::pipeline::{Answer, Bare, LazyPayload, Service};
+use crate::pipeline::{Answer, Bare, Call, LazyPayload, Service};
 use crate::seal::routes::seals::refusal;
 
 /// The founding node's id in the Raft group.
@@ -43,8 +43,36 @@ pub fn status(service: &Service) -> Answer<Bare<InitStatus>> {
     Answer::bare(200, &InitStatus { initialized })
 }
 
+/// Refuses a caller who is neither on this node's machine nor has its token: see [`newcomer`].
+pub fn check_owner(node: &Node, call: &Call) -> Result<(), Failure> {
+    // A proxy on this machine passes on the requests of others.
+    let is_forwarded = ["x-forwarded-for", "forwarded", "x-real-ip"]
+        .iter()
+        .any(|name| call.headers.sent.contains_key(*name));
+    let is_local = !is_forwarded && call.client.is_none_or(|client| newcomer::is_this_machine(client.ip()));
+    let data_dir = &node.config.data_dir;
+    if is_local
+        || node.environment.is_some()
+        || call.token().is_ok_and(|token| newcomer::is_token(data_dir, token))
+    {
+        return Ok(());
+    }
+
+    tracing::warn!(
+        client = call.client.map(|client| client.ip().to_string()),
+        "refused to set this node up for a stranger"
+    );
+    Err(Error::refused(format!(
+        "permission denied: a new node takes this request only from its own machine. From another one, set VAULT_TOKEN \
+         to the content of the file {} in the node's data directory",
+        newcomer::TOKEN_FILE
+    ))
+    .into())
+}
+
 pub async fn init(
     service: &Service,
+    call: &Call,
     payload: LazyPayload<'_, InitRequest>,
 ) -> Result<Answer<Bare<InitResult>>, Failure> {
     let node = service.node();
@@ -53,30 +81,44 @@ pub async fn init(
     }
 
     let payload = payload.read()?;
-    let is_automatic = node.config.seals.iter().any(|seal| !seal.is_disabled());
-    let Sealing { mut parameters, peer_unseal } = sealing(payload, is_automatic)?;
+    let is_automatic = is_automatic(node);
+    let Sealing { parameters, peer_unseal } = sealing(payload, is_automatic)?;
 
     let mut bootstrap = node.lock_bootstrap().await;
-    check_is_new(node)?;
-    super::seal_join::check_init(node)?;
+    check_may_initialize(node, call)?;
 
-    // Parse the PGP keys only after those checks, since that takes long and anybody may ask. But do it before
-    // anything is created that a refusal would leave behind.
+    // Parse the PGP keys only after those checks, since that takes long. But do it before anything is created that a
+    // refusal would leave behind.
     let recipients =
         run_blocking(|| Recipients::of(payload.json(), parameters.shares, is_automatic, wall_clock_ms()))?;
 
+    let mut keys = new_keys(node, parameters).await?;
+    keys.config.peer_unseal = peer_unseal;
+    let (cluster, ca) = start_alone(node, &mut bootstrap, ClusterId::new(keys.config.cluster_id)).await?;
+    let fixed = node.config.dev_root_token.as_ref();
+    let (root_token, txn) = first_records(node, &cluster, (&keys, &ca), fixed, |_, _| Ok(Txn::default()))?;
+    let answer = run_blocking(|| answer(&keys, &root_token, &recipients, is_automatic))?;
+    commit(&cluster, keys, txn).await?;
+    Ok(Answer::bare(200, &answer))
+}
+
+pub(super) fn is_automatic(node: &Node) -> bool {
+    node.config.seals.iter().any(|seal| !seal.is_disabled())
+}
+
+pub(super) fn check_may_initialize(node: &Node, call: &Call) -> Result<(), Failure> {
+    check_is_new(node)?;
+    check_owner(node, call)?;
+    super::seal_join::check_init(node)
+}
+
+/// Makes the keys of a new cluster, with a slot for each of this node's automatic seals. Stores nothing.
+pub(super) async fn new_keys(node: &Node, mut parameters: Parameters) -> Result<Initialized, Failure> {
     // An earlier attempt may have died after the node became a member: this attempt then completes
     // the same cluster.
     let cluster_id = node.tls.identity().peer().map_or_else(ClusterId::random, |peer| peer.cluster_id);
     parameters.slots = new_slots(node, cluster_id).await?;
-    let (cluster, ca) = start_alone(node, &mut bootstrap, cluster_id).await?;
-
-    let mut keys = seal::initialize(&parameters, *cluster_id.as_bytes(), wall_clock_ms(), &mut rand::rng())?;
-    keys.config.peer_unseal = peer_unseal;
-    let (root_token, txn) = first_records(node, &cluster, &keys, &ca, |_, _| Ok(Txn::default()))?;
-    let answer = run_blocking(|| answer(&keys, &root_token, &recipients, is_automatic))?;
-    commit(&cluster, keys, txn).await?;
-    Ok(Answer::bare(200, &answer))
+    Ok(seal::initialize(&parameters, *cluster_id.as_bytes(), wall_clock_ms(), &mut rand::rng())?)
 }
 
 /// Initializes a cluster that has this node's automatic seals and no key shares, and returns its root token, with the node
@@ -101,7 +143,7 @@ pub async fn initialize_unattended(
 
     let (cluster, ca) = start_alone(node, &mut bootstrap, cluster_id).await?;
     let keys = seal::initialize(&parameters, *cluster_id.as_bytes(), wall_clock_ms(), &mut rand::rng())?;
-    let (root_token, txn) = first_records(node, &cluster, &keys, &ca, extra)?;
+    let (root_token, txn) = first_records(node, &cluster, (&keys, &ca), None, extra)?;
     commit(&cluster, keys, txn).await?;
     Ok(root_token)
 }
@@ -139,7 +181,7 @@ async fn new_slots(node: &Node, cluster_id: ClusterId) -> Result<Vec<NewSlot>, F
 }
 
 /// Makes this node the only member and the leader of a cluster that has no records yet.
-async fn start_alone(
+pub(super) async fn start_alone(
     node: &Arc<Node>,
     bootstrap: &mut Bootstrap,
     cluster_id: ClusterId,
@@ -155,7 +197,7 @@ async fn start_alone(
 }
 
 /// Commits the first records, and unseals the node if the cluster has an automatic seal.
-async fn commit(cluster: &Cluster, keys: Initialized, txn: Txn) -> Result<(), Failure> {
+pub(super) async fn commit(cluster: &Cluster, keys: Initialized, txn: Txn) -> Result<(), Failure> {
     hit(Point::InitRecords);
     // Wait for the entries of the election first, so that they do not use up the commit's time. If the commit
     // timed out, the new keys would be lost with its answer.
@@ -296,16 +338,16 @@ async fn wait_for_leadership(cluster: &Cluster) -> Result<(), Failure> {
 
 /// Plans all records that a cluster begins with in one transaction. Returns the root token and the
 /// transaction.
-fn first_records(
+pub(super) fn first_records(
     node: &Node,
     cluster: &Cluster,
-    keys: &Initialized,
-    ca: &ClusterCa,
+    (keys, ca): (&Initialized, &ClusterCa),
+    fixed_root_token: Option<&Secret<String>>,
     extra: impl Fn(&mut Context<'_>, &Secret<String>) -> Result<Txn, Error>,
 ) -> Result<(Secret<String>, Txn), Failure> {
     let barrier = Barrier::new(keys.config.cluster_id, keys.keyring.clone());
     let plan = |ctx: &mut Context<'_>| {
-        let fixed = node.config.dev_root_token.as_ref().map(|token| token.expose().as_str());
+        let fixed = fixed_root_token.map(|token| token.expose().as_str());
         let (root_token, root_txn) = plan_root_token(ctx, fixed)?;
         let mut txn = keys.txn();
         txn.preconditions.extend(root_txn.preconditions);

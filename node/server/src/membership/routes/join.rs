@@ -27,10 +27,11 @@ use crate::membership::config::NO_AUTO_JOIN;
 use crate::membership::member_api::{self, MemberApiError};
 use crate::membership::{patience, release};
 use crate::node::Node;
-use crate::pipeline::{Answer, Bare, LazyPayload, Service};
+use crate::pipeline::{Answer, Bare, Call, LazyPayload, Service};
 
 pub async fn join(
     service: &Service,
+    call: &Call,
     payload: LazyPayload<'_, RaftJoinRequest>,
 ) -> Result<Answer<Bare<RaftJoinResult>>, Failure> {
     let request = payload.parse()?;
@@ -45,6 +46,10 @@ pub async fn join(
     {
         // Clients repeat this call, so it succeeds for a node that has already joined.
         return Ok(answer(true));
+    }
+    // A former member accepts only the join tokens of its own cluster.
+    if node.tls.peer().is_err() {
+        super::init::check_owner(node, call)?;
     }
     if request.leader_api_addr.is_empty() {
         return Err(Failure::invalid(

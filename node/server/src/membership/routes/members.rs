@@ -235,7 +235,8 @@ pub fn address(service: &Service) -> Result<Answer<Bare<MemberAddress>>, Failure
     if node.cluster().is_some_and(|cluster| cluster.fence.is_fenced()) {
         return Err(Failure::Fenced);
     }
-    let body = MemberAddress { node_id: peer.node_id, cluster_addr: node.address().cluster_addr };
+    let sealed = node.cluster().is_some_and(|cluster| cluster.seal.is_sealed());
+    let body = MemberAddress { node_id: peer.node_id, cluster_addr: node.address().cluster_addr, sealed };
     Ok(Answer::bare(200, &body))
 }
 

@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod autopilot;
 pub mod cluster_ca;
+pub mod create;
 pub mod handshake;
 pub mod init;
 pub mod join;

@@ -28,6 +28,7 @@ pub struct KeySettings {
     pub authorities: Authorities,
     pub is_strict: bool,
     before_strict: BTreeMap<u64, FormerMember>,
+    homes: BTreeMap<String, String>,
 }
 
 /// A key for the cluster port that is on a disk in spite of strict mode. Its member has not been unsealed since
@@ -47,9 +48,19 @@ impl KeySettings {
         cluster.refresh_keys()?;
         let unsealed = cluster.seal.unsealed().ok_or(Failure::Sealed)?;
         cluster.plan(&unsealed, |ctx| {
-            let Registry { is_strict, before_strict, .. } = Registry::load(ctx)?.0;
-            Ok(Self { authorities: load_ca(cluster, ctx)?, is_strict, before_strict })
+            let Registry { is_strict, before_strict, homes, .. } = Registry::load(ctx)?.0;
+            Ok(Self { authorities: load_ca(cluster, ctx)?, is_strict, before_strict, homes })
         })
+    }
+
+    /// Returns the only cluster address at which peers unseal the member.
+    pub fn home_of<'a>(&'a self, member: &'a Member) -> &'a str {
+        self.homes.get(&member.node.name).unwrap_or(&member.node.cluster_addr)
+    }
+
+    /// Whether the member has announced a new address, and has not been unsealed there.
+    pub fn has_moved(&self, member: &Member) -> bool {
+        self.home_of(member) != member.node.cluster_addr
     }
 
     /// Returns the member's key on disk, if strict mode is on and the member has not replaced that key yet.

@@ -17,6 +17,7 @@
 use std::sync::Arc;
 
 use conclave_api::cluster::join::BarredNodes;
+use conclave_api::cluster::members::MoveApproval;
 use conclave_kernel::Operation;
 use conclave_proto::log::Txn;
 use futures::StreamExt as _;
@@ -225,6 +226,7 @@ async fn replace_and_add(
                 registry.forget(&former.node.name);
             }
             let node_id = registry.admit(name, ctx.now_ms, ctx.now_ms + RESERVED_MS)?;
+            registry.homes.insert(request.name.clone(), request.cluster_addr.clone());
             registry.put(ctx, &mut txn)?;
             Ok((txn, admission::certify(cluster, &load_ca(cluster, ctx)?, &request, node_id)?))
         })
@@ -234,6 +236,31 @@ async fn replace_and_add(
     tracing::info!(node_id = response.node_id, name, former, "admitting a node that has proven the seal");
     admission::seat(cluster, response.node_id, request.into_address(), former.as_slice()).await?;
     Ok(response)
+}
+
+/// Handles `sys/cluster/moved/NAME` at the leader: makes the address at which a member now runs its home.
+pub async fn approve_move(
+    cluster: &Cluster,
+    name: &str,
+    payload: LazyPayload<'_, MoveApproval>,
+) -> Result<Answer, AttemptError> {
+    let unsealed = cluster.seal.unsealed().ok_or(AttemptError::NotLeader)?;
+    let MoveApproval { cluster_addr } = payload.parse()?;
+    // The address is named, so that a copy which announces its own meanwhile is not approved instead.
+    if cluster.find_member(name).is_none_or(|member| member.node.cluster_addr != cluster_addr) {
+        let message = "no member has this name and this cluster_addr: 'conclave members' shows both";
+        return Err(Failure::invalid(message).into());
+    }
+
+    let plan = || {
+        cluster.plan(&unsealed, |ctx| {
+            let (mut registry, mut txn) = Registry::load(ctx)?;
+            registry.homes.insert(name.to_owned(), cluster_addr.clone());
+            registry.put(ctx, &mut txn)?;
+            Ok((txn, ()))
+        })
+    };
+    commit(cluster, plan).await.map(|()| Answer::no_content())
 }
 
 /// Handles `sys/cluster/barred` at the leader.

@@ -6,7 +6,9 @@ use conclave_api::cluster::members::{ClusterMembers, HaStatus, RaftConfiguration
 use conclave_kernel::Operation::{Delete, Read, Write};
 use conclave_kernel::{Context, Error, Reply};
 
-use super::{admission, autopilot, cluster_ca, handshake, init, join, members, placement, seal_admission};
+use super::{
+    admission, autopilot, cluster_ca, create, handshake, init, join, members, placement, seal_admission,
+};
 use crate::cluster::Cluster;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::plan::Permitted;
@@ -19,10 +21,36 @@ pub(crate) const ROUTES: &[Route] = &[
         .when_sealed(&|service, _| ready(Ok(init::status(service))))
         .unrecorded(),
     route(Sys, &[Write], "sys/init", "Initialize a new cluster with this node.")
-        .when_sealed_with_payload(&|service, _, payload| Box::pin(init::init(service, payload)))
+        .when_sealed_with_payload(&|service, call, payload| Box::pin(init::init(service, call, payload)))
         .allow_unknown_fields(),
+    route(
+        Sys,
+        &[Write],
+        "sys/cluster/create",
+        "Make the key shares of a new cluster, which exists once they are confirmed.",
+    )
+    .when_sealed_with_payload(&|service, call, payload| {
+        Box::pin(create::begin(service.node(), call, payload))
+    })
+    .allow_unknown_fields(),
+    route(
+        Sys,
+        &[Write],
+        "sys/cluster/create/confirm",
+        "Found the cluster with a quorum of its new key shares.",
+    )
+    .when_sealed_with_payload(&|service, call, payload| Box::pin(create::confirm(service, call, payload)))
+    .allow_unknown_fields(),
+    route(
+        Sys,
+        &[Read],
+        "sys/cluster/connection",
+        "Report the nodes' addresses, and the CA that clients need.",
+    )
+    .when_sealed(&|service, _| ready(create::connection(service)))
+    .unrecorded(),
     route(Sys, &[Write], "sys/storage/raft/join", "Join this node to a cluster.")
-        .when_sealed_with_payload(&|service, _, payload| Box::pin(join::join(service, payload)))
+        .when_sealed_with_payload(&|service, call, payload| Box::pin(join::join(service, call, payload)))
         .allow_unknown_fields(),
     route(Sys, &[Write], "sys/cluster/join", "Admit a node that has a join token.")
         .at_leader_with_payload(&|node, cluster, _, _, payload| {
@@ -69,6 +97,11 @@ pub(crate) const ROUTES: &[Route] = &[
     )
     .at_leader(&|_, cluster, call, name| Box::pin(seal_admission::set_barred(cluster, call, name)))
     .sudo(),
+    route(Sys, &[Write], "sys/cluster/moved/{name}", "Let the members unseal a node at its new address.")
+        .at_leader_with_payload(&|_, cluster, _, name, payload| {
+            Box::pin(seal_admission::approve_move(cluster, name, payload))
+        })
+        .sudo(),
     route(Sys, &[Write], "sys/cluster/join-token", "Create a join token.")
         .with_payload(&|ctx, request, payload| {
             members::plan_join_token(request.decision.cluster, ctx, payload)

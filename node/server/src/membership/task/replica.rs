@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
+use crate::membership::registry::Registry;
 use crate::node::Node;
 use crate::raft::Rejection;
 use crate::raft::roster::is_quorum;
@@ -34,7 +35,7 @@ pub async fn run(address_job: Job, node: Arc<Node>, cluster: Arc<Cluster>) {
             continue;
         }
         keyring_job.note(cluster.refresh_keys());
-        address_job.note(report_address(&node, &cluster).await);
+        address_job.note(report_address(&node, &cluster).await.and(save_homes(&node, &cluster).await));
 
         if next_comparison <= Instant::now() {
             next_comparison = Instant::now() + COMPARE_EVERY;
@@ -71,6 +72,36 @@ async fn report_address(node: &Node, cluster: &Cluster) -> Result<(), JobError> 
         cluster.peers.update_address(leader, request, deadline).await?;
     }
     tracing::info!("saved this node's new address in the cluster");
+    Ok(())
+}
+
+/// Makes the address of this node its home, once it is unsealed there. The leader also gives the members of an
+/// earlier release theirs.
+async fn save_homes(node: &Node, cluster: &Cluster) -> Result<(), JobError> {
+    let Some(unsealed) = cluster.seal.unsealed() else { return Ok(()) };
+    if !cluster.has_newest_format() || !cluster.marker()?.is_whole() {
+        return Ok(());
+    }
+
+    let txn = cluster.plan(&unsealed, |ctx| {
+        let (mut registry, mut txn) = Registry::load(ctx)?;
+        let before = registry.homes.clone();
+        if cluster.leader() == Some(cluster.node_id) {
+            for member in cluster.members() {
+                registry.homes.entry(member.node.name).or_insert(member.node.cluster_addr);
+            }
+        }
+        if let Some(own) = cluster.node(cluster.node_id) {
+            registry.homes.insert(own.name, node.address().cluster_addr);
+        }
+        if registry.homes != before {
+            registry.put(ctx, &mut txn)?;
+        }
+        Ok::<_, conclave_kernel::Error>(txn)
+    })?;
+    if !txn.is_empty() {
+        cluster.propose(txn).await?;
+    }
     Ok(())
 }
 

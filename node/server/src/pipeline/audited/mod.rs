@@ -4,12 +4,14 @@
 //! the caller's identity and the verdict of the policies in a [`Trace`]. The request's record is written just
 //! before any step that may have an effect: proposing a transaction, asking the leader to decide, or an
 //! action of the node itself. A request without an effect has no such step, so both of its records are
-//! written together, before the answer is sent.
+//! written together, before the answer is sent. `strangers.rs` has the exception for floods without a token.
 
 mod observed;
 mod response;
+mod strangers;
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -29,7 +31,7 @@ use super::answer::Answer;
 use super::call::Call;
 use super::route::{Route, Scope};
 use super::{Service, names, plan};
-use crate::audit::{Devices, Offered, Records, Salts};
+use crate::audit::{Devices, Offered, Records, STRANGER_RECORD_BYTES_MAX, Salts};
 use crate::failure::Failure;
 use crate::pipeline::envelope::Shape;
 use crate::pipeline::limit::RateLimited;
@@ -107,6 +109,10 @@ pub struct Trace {
     seen: Mutex<Option<AuditContext>>,
     /// The request's record for each device. Set once the devices have accepted these records.
     records: OnceLock<Vec<Record>>,
+    /// Whether the request has come to a step that may change the state or another system.
+    may_have_effect: AtomicBool,
+    /// Whether the request has got room in the strangers' share of the log, once it has asked for that.
+    has_strangers_room: OnceLock<bool>,
 }
 
 impl Service {
@@ -128,6 +134,8 @@ impl Service {
             below_auth: lookup.as_ref().is_ok_and(|route| route.is_login_method()),
             seen: Mutex::default(),
             records: OnceLock::new(),
+            may_have_effect: AtomicBool::new(false),
+            has_strangers_room: OnceLock::new(),
         })
     }
 
@@ -177,24 +185,21 @@ impl Service {
         }
     }
 
-    /// Returns a function that makes, for a device's index, the records to write once there is an answer: the
-    /// response's record, and before it the request's record if that has not been written yet.
-    fn last_records(
-        &self,
-        call: &Call,
-        trace: &Trace,
-        response: &Response<'_>,
-    ) -> impl FnMut(usize) -> Records {
+    /// Offers the records to write once there is an answer: the response's record, and before it the request's
+    /// record if that has not been written yet. Returns `None` if the request is only counted.
+    fn offer_last<'t>(&self, call: &Call, trace: &'t Trace, answer: &Answer) -> Option<Offered<'t>> {
         let earlier = trace.records.get();
         if earlier.is_none() {
             self.look_up_caller(call, trace);
         }
+        let bytes_max = trace.last_bytes_max(self.node.audit(), call, answer)?;
 
+        let response = Response::from_answer(answer, trace.records_data);
         let error = trace.denial(call);
         let made = if earlier.is_none() { trace.request_records(call) } else { Vec::new() };
         let is_login = trace.is_login();
 
-        move |device| {
+        Some(self.offer(&trace.devices, &call.path, Some(answer), |device| {
             let record = &earlier.unwrap_or(&made)[device];
             let seen = trace.seen.lock();
             let mount = seen.as_ref().and_then(|seen| seen.mounts.as_ref()?.resolve_shown(&call.path));
@@ -205,8 +210,8 @@ impl Service {
                 records.add(|out| record.request(trace.arrived_ns, error, out));
             }
             records.add(|out| response.record(record, trace.salt(device), plain, is_login, out));
-            records
-        }
+            records.shorten(bytes_max)
+        }))
     }
 
     /// Offers the records of a request to the devices. Filters match every name of the request's path, and of
@@ -237,16 +242,24 @@ impl Service {
     /// may have an effect. Does nothing for a request without a trace.
     pub(crate) async fn record_before_effect(&self, call: &Call) -> Result<(), Failure> {
         let Some(trace) = &call.trace else { return Ok(()) };
+        self.record_request(call, trace).await?;
+        trace.may_have_effect.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn record_request(&self, call: &Call, trace: &Trace) -> Result<(), Failure> {
         if trace.records.get().is_some() {
             return Ok(());
         }
 
         self.look_up_caller(call, trace);
+        let Some(bytes_max) = trace.first_bytes_max(self.node.audit()) else { return Ok(()) };
         let records = trace.request_records(call);
         let error = trace.denial(call);
 
-        let request =
-            |device: usize| Records::of(|out| records[device].request(trace.arrived_ns, error, out));
+        let request = |device: usize| {
+            Records::of(|out| records[device].request(trace.arrived_ns, error, out)).shorten(bytes_max)
+        };
         let offered = self.offer(&trace.devices, &call.path, None, request);
         offered.taken().await.map_err(|_| Failure::Unrecorded)?;
         let _only_once = trace.records.set(records);
@@ -263,7 +276,7 @@ impl Service {
             self.catch_up().await;
             *trace.seen.lock() = None;
         }
-        self.record_before_effect(call).await
+        self.record_request(call, trace).await
     }
 
     /// Refuses a request that could not be parsed, and writes its audit records. It counts for the rate
@@ -278,11 +291,13 @@ impl Service {
     /// Writes the audit records of a refused request, and returns its answer.
     async fn refuse_and_record(&self, rejected: &RejectedRequest<'_>, failure: &Failure) -> Answer {
         let answer = Answer::failure(failure);
-        if self.record_undecided(rejected, &answer).await {
-            answer
-        } else {
-            Answer::failure(&Failure::Unrecorded)
+        let audit_log = self.node.audit();
+        if audit_log.devices().is_some_and(|devices| !audit_log.admits_stranger(&devices)) {
+            audit_log.strangers.omit();
+        } else if !self.record_undecided(rejected, &answer).await {
+            return Answer::failure(&Failure::Unrecorded);
         }
+        answer
     }
 
     /// Writes both audit records of a request that reaches no route. Returns `false` if no required device
@@ -311,8 +326,8 @@ impl Service {
         }
     }
 
-    /// Writes the request's and the response's record together. Returns whether they were accepted, or `true`
-    /// if there is no audit device.
+    /// Writes the request's and the response's record together, for a request without a caller. Returns whether they
+    /// were accepted, or `true` if there is no audit device.
     async fn record_both(&self, asked: &AuditedRequest<'_>, answer: &Answer) -> bool {
         let Some(devices) = self.node.audit().devices() else { return true };
         let salts = self.salts(&devices);
@@ -324,7 +339,7 @@ impl Service {
             let record = asked.write(salt(device));
             let mut records = Records::of(|out| record.request(now_ns, None, out));
             records.add(|out| response.record(&record, salt(device), &[], false, out));
-            records
+            records.shorten(STRANGER_RECORD_BYTES_MAX)
         });
         offered.taken().await.is_ok()
     }
@@ -465,22 +480,16 @@ impl AuditGuard<'_> {
     /// Writes the remaining audit records and returns `answer`, or a failure if they are not accepted.
     async fn record(mut self, answer: Answer) -> Answer {
         self.is_answered = true;
-        let unrecorded = match self.trace.records.get() {
-            Some(_) => Failure::AnswerUnrecorded,
-            // A request is recorded before any effect. This one is not recorded yet, so it has had no effect.
-            None => Failure::Unrecorded,
-        };
-
-        let offered = {
-            let response = Response::from_answer(&answer, self.trace.records_data);
-            let records = self.service.last_records(self.call, self.trace, &response);
-            self.service.offer(&self.trace.devices, &self.call.path, Some(&answer), records)
-        };
+        let has_acted =
+            self.trace.records.get().is_some() || self.trace.may_have_effect.load(Ordering::Relaxed);
+        let offered = self.service.offer_last(self.call, self.trace, &answer);
         observed::count(&self.service.node, self.call, self.trace, &answer);
 
+        let Some(offered) = offered else { return answer };
         match offered.taken().await {
             Ok(()) => answer,
-            Err(_) => Answer::failure(&unrecorded),
+            Err(_) if has_acted => Answer::failure(&Failure::AnswerUnrecorded),
+            Err(_) => Answer::failure(&Failure::Unrecorded),
         }
     }
 }
@@ -488,10 +497,8 @@ impl AuditGuard<'_> {
 impl Drop for AuditGuard<'_> {
     fn drop(&mut self) {
         if !self.is_answered {
-            let answer = Answer::failure(&Failure::Unknown);
-            let response = Response::from_answer(&answer, self.trace.records_data);
-            let records = self.service.last_records(self.call, self.trace, &response);
-            let _nobody_waits = self.service.offer(&self.trace.devices, &self.call.path, None, records);
+            let _nobody_waits =
+                self.service.offer_last(self.call, self.trace, &Answer::failure(&Failure::Unknown));
         }
     }
 }

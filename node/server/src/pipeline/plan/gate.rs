@@ -49,6 +49,7 @@ impl Permitted<'_> {
         let passed = gate(ctx.view, self.caller, self.mounts, self.captured).pass(ctx, &mut plan.txn)?;
         self.decision.has_passed_gate.set(true);
         plan.reply.warnings.extend(passed.warnings);
+        plan.reply.harms.extend(passed.harms);
         Ok(plan.with_dry_run(GatedRequest::parse(self.fields)?.dry_run))
     }
 }

@@ -40,6 +40,13 @@ pub async fn recover(
             "members that run a release before 0.6.0 may still be serving, so nothing was changed: upgrade {outdated}"
         )));
     }
+    if let Some((name, address)) = node.sealed_members(&survey.silent_voters()).await.first() {
+        return Err(Failure::invalid(format!(
+            "{name} runs, and is only sealed, so nothing was changed. Unseal it, which loses nothing: conclave operator \
+             unseal -address={}. If it cannot be unsealed, stop it",
+            quoted(address)
+        )));
+    }
     let newest = survey.newest().and_then(|report| Some((&report.name, report.data.as_ref()?)));
     let (name, data) = newest.ok_or_else(|| Failure::invalid("no node that answers has usable data"))?;
 

@@ -1,4 +1,5 @@
-//! The background work of recovery: rejoining the cluster, and repeating lost revocations.
+//! The background work of recovery: examining a cold start, rejoining the cluster, and repeating lost revocations.
 
+pub(crate) mod cold_start;
 pub(crate) mod lost_revocations;
 pub mod rejoin;

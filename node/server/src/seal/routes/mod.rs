@@ -4,6 +4,7 @@ pub mod keys;
 pub mod peer_unseal;
 pub mod root_key;
 pub mod seals;
+pub mod shown_shares;
 pub mod strict_mode;
 pub(crate) mod table;
 pub mod unseal;

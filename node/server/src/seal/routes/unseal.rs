@@ -8,6 +8,7 @@ use conclave_kernel::Reply;
 use conclave_system::seal::load_config;
 use tokio::time::Instant;
 
+use super::shown_shares;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -77,6 +78,9 @@ pub async fn unseal(
     cluster.take_over().await?;
     if !cluster.seal.is_sealed() {
         tracing::info!("unsealed by key shares");
+        // This node may have to wait for a leader.
+        let all = (1..=config.shares()).collect();
+        tokio::spawn(shown_shares::note(Arc::clone(&cluster), config, all));
     } else {
         tracing::info!(progress = attempt.progress, threshold = config.threshold(), "accepted a key share");
     }
@@ -98,12 +102,12 @@ pub async fn check_share(
     let is_current = service.try_read_index(&cluster).await?.is_some();
     let config = cluster.seal_config().ok_or(Failure::NotInitialized)?;
 
-    let mut reply = Reply::of(&CheckedShare {
-        number: config.check_share(&share)?,
-        shares: config.shares(),
-        threshold: config.threshold(),
-    });
-    if !is_current {
+    let number = config.check_share(&share)?;
+    let mut reply =
+        Reply::of(&CheckedShare { number, shares: config.shares(), threshold: config.threshold() });
+    if is_current {
+        let _reported_by_doctor = shown_shares::note(cluster, config, vec![number]).await;
+    } else {
         let warning =
             "this node reaches no majority: the key shares may have been replaced without its knowledge";
         reply.warnings.push(warning.to_owned());

@@ -15,7 +15,7 @@ use crate::node::Node;
 /// Pause between rounds over all peers.
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long one peer may take to answer.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 pub async fn run(node: Arc<Node>, cluster: Arc<Cluster>) {
     let mut sealed = cluster.seal.watch();
@@ -50,7 +50,9 @@ async fn ask_peers(node: &Node, cluster: &Cluster) {
         if member.node_id == cluster.node_id {
             continue;
         }
-        let Ok(response) = cluster.peers.unseal(member.node_id, Instant::now() + TIMEOUT).await else {
+        let request = node.comparisons.ticket.request();
+        let Ok(response) = cluster.peers.unseal(member.node_id, request, Instant::now() + TIMEOUT).await
+        else {
             continue;
         };
         let opened = RootKey::from_bytes(&response.root_key)

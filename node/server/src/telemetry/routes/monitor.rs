@@ -44,7 +44,7 @@ pub fn stream(service: &Service, call: &Call) -> Result<Answer, Failure> {
     request_copy.headers.token = call.headers.token.clone();
     request_copy.client = call.client;
     let cluster = service.cluster()?;
-    let stale_max = service.node().config.stale_max;
+    let stale_max = service.node().config.stale_max_of_status();
 
     let monitor = Monitor::open(level, format).ok_or_else(|| {
         Failure::Overloaded(format!("this node has {MONITORS_MAX} monitors already: end one of them"))

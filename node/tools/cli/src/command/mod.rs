@@ -14,6 +14,7 @@ pub mod access;
 pub mod access_key;
 pub mod audit;
 pub mod auth;
+pub mod cluster;
 pub mod common;
 pub mod diagnostics;
 pub mod identity;

@@ -13,7 +13,7 @@ use crate::command::common::pages::cell;
 use crate::input;
 use crate::output::{Report, table};
 
-const API: &str = "sys/alerts/receivers";
+pub const API: &str = "sys/alerts/receivers";
 
 #[derive(Subcommand)]
 pub enum Receiver {
@@ -104,7 +104,7 @@ pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> 
 
 /// Parses a receiver's settings. The file of `url=@FILE` is decoded and trimmed, because editors differ in their
 /// encodings and line ends.
-fn settings(fields: &[String]) -> Result<Value, Failure> {
+pub fn settings(fields: &[String]) -> Result<Value, Failure> {
     let with_url = |field: &String| {
         let Some(file) = field.strip_prefix("url=@") else { return Ok(field.clone()) };
         let text = text_file::read_with_line_feeds(file.as_ref())

@@ -10,7 +10,7 @@ const GROUPS: [(&str, &str); 6] = [
     ("administrators", "auth policy token access-key audit receiver"),
     (
         "operators of the cluster",
-        "dev server status doctor operator members join-token join leave monitor debug plugin version-history",
+        "dev server cluster status doctor operator members join-token join leave monitor debug plugin version-history",
     ),
     ("scripts and the API", "read write patch delete list path-help unwrap print version"),
 ];

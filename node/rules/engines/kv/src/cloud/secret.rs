@@ -273,6 +273,7 @@ impl<'a> Secret<'a> {
     pub(crate) fn purge(&self, ctx: &mut Context<'_>) -> Result<Txn, Error> {
         let mut txn = Txn::default();
         whole::remove(ctx, &mut txn, self.mount, &self.path)?;
+        crate::v2::destroyed::note_purge_at(ctx, &mut txn, (self.mount, &self.path))?;
         Ok(txn)
     }
 
@@ -283,7 +284,8 @@ impl<'a> Secret<'a> {
         ctx: &mut Context<'_>,
         request: &conclave_kernel::Request<'_>,
     ) -> Result<Txn, Error> {
-        let mut txn = self.purge(ctx)?;
+        let mut txn = Txn::default();
+        whole::remove(ctx, &mut txn, self.mount, &self.path)?;
         let load = |ctx: &Context<'_>| whole::export(ctx, self.mount, &self.path)?.ok_or(Error::NotFound);
         trashed::keep(ctx, &mut txn, (self.mount, &self.path), request, load)?;
         Ok(txn)

@@ -4,6 +4,7 @@
 //! payload = [format: 1][lease in seconds: 8, big endian][JSON text of the map]
 //! ```
 
+pub(crate) mod purged;
 pub(crate) mod replaced;
 
 use conclave_kernel::Operation::{Delete, List, Read, Scan, Write};
@@ -160,6 +161,9 @@ fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result
 
     // A final deletion must not leave the secret's previous value in the trash.
     let deletion = Deletion::of(request.query, request.requester)?;
+    if deletion.skips_trash {
+        purged::note_present(ctx, &mut txn, (mount, &path))?;
+    }
     if deletion.purge_ms(ctx, mount.trash_retention_s).is_none() {
         replaced::purge(ctx, &mut txn, mount, &path)?;
     }

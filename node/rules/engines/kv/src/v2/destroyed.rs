@@ -1,4 +1,5 @@
-//! Keeps destroyed versions from coming back with a restored backup or an import.
+//! Keeps destroyed versions from coming back with a restored backup or an import, and purged secrets from
+//! coming back with a backup. What merely expires in the trash may come back, since nobody has asked to erase it.
 //!
 //! ```text
 //! EngineRecord [mount, "destroyed", path, id]  a tombstone: which versions one request has destroyed
@@ -14,8 +15,7 @@ use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::context::new_uuid;
 use conclave_kernel::restore::{Difference, Merge, Outcome};
 use conclave_kernel::scan::scan;
-use conclave_kernel::time::DAY_MS;
-use conclave_kernel::{Context, Error, Mount, MountTable, stored};
+use conclave_kernel::{Context, Error, Mount, MountTable, View, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde::{Deserialize, Serialize};
@@ -29,9 +29,6 @@ pub(crate) const RECORDS: RecordType = RecordType::engine(
     Class::Revocation(Merge::With(merge_tombstone)),
 );
 
-/// How long a tombstone is kept: over a year, so that it outlasts the backups of a year.
-const KEPT_MS: u64 = 400 * DAY_MS;
-
 #[derive(Serialize, Deserialize)]
 struct Tombstone {
     path: String,
@@ -40,6 +37,9 @@ struct Tombstone {
     /// Each destroyed version's number and creation time. The time distinguishes it from a version with the
     /// same number of another secret at the path.
     versions: Vec<(u64, u64)>,
+    /// For a purge: when the secret was created. All of its versions are meant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    purged: Option<u64>,
 }
 
 /// Adds a tombstone to `txn` for the versions that the change from `before` to `after` destroys.
@@ -55,17 +55,51 @@ pub(crate) fn note(
     if tombstone.versions.is_empty() {
         return Ok(());
     }
+    put(ctx, txn, (slot.mount, slot.path), tombstone)
+}
 
+/// Adds to `txn` the tombstone of a purged secret with the metadata `meta`.
+pub(crate) fn note_purge(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    place: (&Mount, &SecretPath),
+    meta: Meta,
+) -> Result<(), Error> {
+    let purged = Some(meta.created_ms);
+    put(
+        ctx,
+        txn,
+        place,
+        Tombstone { path: String::new(), former_paths: meta.former_paths, versions: Vec::new(), purged },
+    )
+}
+
+/// Like [`note_purge`], for the secret that is at the path now.
+pub(crate) fn note_purge_at(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    place: (&Mount, &SecretPath),
+) -> Result<(), Error> {
+    Slot::load(ctx, place.0, place.1)?.meta.map_or(Ok(()), |meta| note_purge(ctx, txn, place, meta))
+}
+
+fn put(
+    ctx: &mut Context<'_>,
+    txn: &mut Txn,
+    (mount, path): (&Mount, &SecretPath),
+    mut tombstone: Tombstone,
+) -> Result<(), Error> {
     let id = new_uuid(ctx);
-    let expires_ms = ctx.now_ms + KEPT_MS;
-    let mut places = BTreeSet::from([(slot.mount.uuid(), slot.path.as_str())]);
+    let expires_ms = ctx.now_ms + records::TOMBSTONE_MS;
+    let former_paths = tombstone.former_paths.clone();
+    let mut places = BTreeSet::from([(mount.uuid(), path.as_str())]);
 
     // Each former path gets a tombstone too, because an import brings the secret to the path that it was
     // moved from.
     let table;
-    if !after.former_paths.is_empty() {
+    if !former_paths.is_empty() {
         table = MountTable::load(ctx.view, ctx.barrier)?;
-        for (mount, path) in after.former_paths.iter().filter_map(|former| table.resolve(former)) {
+        for (mount, path) in former_paths.iter().filter_map(|former| table.resolve(former)) {
             if mount.is_versioned() {
                 places.insert((mount.uuid(), path));
             }
@@ -87,26 +121,33 @@ pub(super) fn repeat(ctx: &Context<'_>, slot: &Slot<'_>, imported: &mut Meta) ->
     let prefix = RECORDS.key(ctx.barrier, slot.mount.uuid(), &[slot.path.as_str()]);
     let mut numbers = Vec::new();
     stored::each_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms, |_, tombstone: Tombstone| {
-        numbers.extend(tombstone.destroy(imported, slot.meta.as_ref()));
+        // A caller who purges a secret and imports it again wants it back.
+        if tombstone.purged.is_none() {
+            numbers.extend(tombstone.destroy(imported, slot.meta.as_ref()));
+        }
         Ok(())
     })?;
     numbers.sort_unstable();
     Ok(numbers)
 }
 
-/// Whether a secret in a backup has a version that has since been destroyed at its path.
+/// Whether a secret in `backup`, with the metadata `saved`, has a version that has since been destroyed or purged at its
+/// path.
 pub(crate) fn has_any(
     ctx: &Context<'_>,
-    mount: &Mount,
-    path: &SecretPath,
+    backup: &dyn View,
+    (mount, path): (&Mount, &SecretPath),
     saved: &Meta,
 ) -> Result<bool, Error> {
     let prefix = RECORDS.key(ctx.barrier, mount.uuid(), &[path.as_str()]);
     let found = scan(ctx.view, &prefix, None, |key, _| {
         let tombstone = stored::load::<Tombstone>(ctx.view, ctx.barrier, key, ctx.now_ms)?;
-        let destroys_saved_version = tombstone
-            .is_some_and(|found| found.value.versions.iter().any(|version| is_stored(saved, *version)));
-        Ok(if destroys_saved_version { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        let applies = tombstone.is_some_and(|found| !found.value.stored_in(saved).is_empty());
+        Ok(if applies && backup.get(key)?.is_none() {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        })
     })?;
     Ok(found.is_some())
 }
@@ -181,7 +222,22 @@ impl Tombstone {
     fn new(path: &SecretPath, meta: &Meta) -> Self {
         let destroyed = meta.versions().filter(|version| version.destroyed);
         let versions = destroyed.map(|version| (version.number, version.created_ms)).collect();
-        Self { path: path.as_str().to_owned(), former_paths: meta.former_paths.clone(), versions }
+        Self {
+            path: path.as_str().to_owned(),
+            former_paths: meta.former_paths.clone(),
+            versions,
+            purged: None,
+        }
+    }
+
+    /// Returns the tombstone's versions that `meta` still stores.
+    fn stored_in(&self, meta: &Meta) -> Vec<(u64, u64)> {
+        let mut versions = self.versions.clone();
+        if self.purged == Some(meta.created_ms) {
+            versions.extend(meta.versions().map(|version| (version.number, version.created_ms)));
+        }
+        versions.retain(|version| is_stored(meta, *version));
+        versions
     }
 
     /// Destroys the tombstone's versions wherever the restored state has the secret: at its path, at former
@@ -193,7 +249,7 @@ impl Tombstone {
         difference: &mut Difference<'_>,
     ) -> Result<(), Error> {
         let Some(own_mount) = difference.mount else { return Ok(()) };
-        if self.versions.is_empty() {
+        if self.versions.is_empty() && self.purged.is_none() {
             return Ok(());
         }
 
@@ -243,7 +299,12 @@ impl Tombstone {
         }
 
         if count > 0 {
-            difference.count(Outcome::StaysEnded, "destroyed versions of secrets", count as u64);
+            let name = if self.purged.is_some() {
+                "versions of purged secrets"
+            } else {
+                "destroyed versions of secrets"
+            };
+            difference.count(Outcome::StaysEnded, name, count as u64);
         }
         Ok(())
     }
@@ -252,9 +313,8 @@ impl Tombstone {
     /// Returns the numbers of the versions that had data.
     fn destroy(&self, meta: &mut Meta, spared: Option<&Meta>) -> Vec<u64> {
         let mut numbers = Vec::new();
-        for &(number, created_ms) in &self.versions {
-            let version = (number, created_ms);
-            if is_stored(meta, version) && !spared.is_some_and(|copy| is_stored(copy, version)) {
+        for version @ (number, _) in self.stored_in(meta) {
+            if !spared.is_some_and(|copy| is_stored(copy, version)) {
                 meta.destroy(number);
                 numbers.push(number);
             }

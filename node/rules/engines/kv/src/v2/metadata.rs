@@ -200,6 +200,9 @@ pub(super) fn delete(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>
 
     let load = |ctx: &Context<'_>| whole::export(ctx, mount, path)?.ok_or(Error::NotFound);
     let deletion = Deletion::of(request.query, request.requester)?;
+    if deletion.skips_trash {
+        super::destroyed::note_purge_at(ctx, &mut txn, (mount, path))?;
+    }
     let reply = trashed::keep_as(ctx, &mut txn, (mount, path), deletion, load)?;
     Ok(Plan { txn, reply })
 }

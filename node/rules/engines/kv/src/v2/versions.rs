@@ -1,6 +1,5 @@
 //! Deletes and undeletes versions, and destroys their data permanently.
 
-use conclave_kernel::restore::kept_state_warning;
 use conclave_kernel::{Consent, Context, Error, Mount, Plan, Reply, Request};
 use conclave_proto::path::SecretPath;
 use conclave_schema::{Invalid, Object, Payload, Request, lenient};
@@ -90,9 +89,6 @@ pub(crate) fn destroy_numbers(
     mount.check_deletable(path.as_str())?;
     let mut plan = change_each(ctx, slot, numbers, Meta::destroy)?;
     plan.reply.consent = Consent::ToLockouts;
-    if !plan.txn.is_empty() {
-        plan.reply.warnings.extend(kept_state_warning(ctx)?);
-    }
     Ok(plan)
 }
 

@@ -24,7 +24,7 @@ const ATTACHED_MAX: usize = 25;
 const FINDINGS_MAX: usize = 2_000;
 /// The codes of findings about a condition that an operator may intend, or that ends by itself. All others are
 /// serious, so findings with a new code are sent.
-const NOT_SERIOUS: &str = "audit audit-collector audit-rotation github-services heavy-caller incomplete leader-zone long-link open-files \
+const NOT_SERIOUS: &str = "audit-collector audit-rotation github-services heavy-caller incomplete leader-zone long-link open-files \
     preview-services project-drift recovery-keys root-token seal-disabled seal-unused storage-format trash two-sites unguarded-reference versions voters \
     zone-loss zone-missing zone-spelling";
 

@@ -18,8 +18,6 @@ use super::{BackupSchedule, CONFIGURED, FIELDS, SCHEDULES_MAX, Schedule, Schedul
 
 /// Longest name of a schedule, in bytes: it is a part of file names, and a label of metrics.
 const NAME_BYTES_MAX: usize = 64;
-const ONE_RETAINED: &str = "Only the newest backup is kept, so the first one after a mistake replaces the last good one. \
-    To keep more, set retain, such as retain=7";
 
 /// The body of a write: the settings of all storage types.
 pub struct ScheduleSettings;
@@ -138,9 +136,6 @@ pub fn write(
     let mut reply =
         if warnings.is_empty() { Reply::no_content() } else { Reply { warnings, ..Reply::empty(200) } };
     reply.warnings.extend(IgnoredCa::check(schedule.ignored_ca(), before.and_then(Schedule::ignored_ca))?);
-    if before.is_none() && !body.contains_key("retain") {
-        reply.warnings.push(ONE_RETAINED.to_owned());
-    }
 
     let mut txn = Txn::default();
     if before != Some(&schedule) {
@@ -148,10 +143,13 @@ pub fn write(
         schedules.plan_save(ctx, &mut txn)?;
 
         // Make the next backup due at once, so that it shows whether the settings are right. A backup that is still
-        // being made with the old settings is no longer recorded.
+        // being made with the old settings is given up.
         let (status, revision) = status::load(ctx.view, ctx.barrier, named)?;
-        let status = status.unwrap_or_else(|| Status::new(ctx.now_ms));
-        let status = Status { next_ms: ctx.now_ms, run: None, failure: None, ..status };
+        let mut status = status.unwrap_or_else(|| Status::new(ctx.now_ms));
+        if let Some(run) = status.run.take() {
+            status.files.note_unverified(&run);
+        }
+        let status = Status { next_ms: ctx.now_ms, failure: None, ..status };
         status::put(ctx, &mut txn, named, &status, revision)?;
     }
     Ok(Plan { txn, reply })

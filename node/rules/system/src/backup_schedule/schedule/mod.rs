@@ -12,13 +12,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use url::{Host, Url};
 
+use super::retention::{RETAIN_MAX, Retention};
 use super::settings::{
     BackupSchedule, LocalRequest, LocalSettings, S3Request, S3Settings, ScheduleRequest, StorageType, trimmed,
 };
 
 const INTERVAL_S_MAX: i64 = 366 * 86_400;
-const RETAIN_DEFAULT: u32 = 1;
-const RETAIN_MAX: i64 = 10_000;
 const FILE_PREFIX_DEFAULT: &str = "vault-snapshot";
 const FILE_PREFIX_BYTES_MAX: usize = 128;
 /// The region for S3-compatible stores that have no regions.
@@ -27,8 +26,11 @@ const REGION_DEFAULT: &str = "us-east-1";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     pub interval_s: u64,
-    /// How many backups are kept.
-    pub retain: u32,
+    /// See [`Schedule::retention`].
+    retain: u32,
+    /// Tells a `retain` of 1 that somebody has asked for from the default of earlier releases.
+    #[serde(default)]
+    is_retain_set: bool,
     pub path_prefix: String,
     pub file_prefix: String,
     pub place: Destination,
@@ -96,10 +98,11 @@ impl Schedule {
             Some(_) => return Err(Error::invalid("'interval' must be from 1s to 366 days")),
             None => before.map(|before| before.interval_s).ok_or_else(|| missing("interval", "24h"))?,
         };
-        let retain = match request.retain {
-            Some(given @ 1..=RETAIN_MAX) => u32::try_from(given).unwrap_or(RETAIN_DEFAULT),
-            Some(_) => return Err(Error::invalid(format!("'retain' must be from 1 to {RETAIN_MAX}"))),
-            None => before.map_or(RETAIN_DEFAULT, |before| before.retain),
+        let count = match request.retain.map(u32::try_from) {
+            Some(Ok(0)) => None,
+            Some(Ok(given @ ..=RETAIN_MAX)) => Some(given),
+            Some(_) => return Err(Error::invalid(format!("'retain' must be from 0 to {RETAIN_MAX}"))),
+            None => before.and_then(|before| before.retention().count),
         };
 
         let file_prefix = request
@@ -125,7 +128,13 @@ impl Schedule {
             (Destination::Local { .. }, folder) => check_folder(folder)?,
             (Destination::S3(_), prefix) => check_prefix(&prefix)?,
         };
-        Ok(Self { interval_s, retain, path_prefix, file_prefix, place })
+        let retain = count.unwrap_or(1);
+        Ok(Self { interval_s, retain, is_retain_set: count == Some(1), path_prefix, file_prefix, place })
+    }
+
+    pub fn retention(&self) -> Retention {
+        let count = (self.retain > 1 || self.is_retain_set).then_some(self.retain);
+        Retention { interval_ms: self.interval_s.saturating_mul(1_000), count }
     }
 
     /// Reports the configured CA as ignored if the store is reached without TLS.
@@ -145,7 +154,7 @@ impl Schedule {
         };
         BackupSchedule {
             interval: self.interval_s,
-            retain: self.retain,
+            retain: self.retention().count.unwrap_or(0),
             path_prefix: self.path_prefix.clone(),
             file_prefix: self.file_prefix.clone(),
             storage_type: storage_type.into(),

@@ -56,7 +56,7 @@ fn what_is_missing_or_wrong_is_named_with_what_to_do() {
         (json!({ "interval": "1h", "storage_type": "google-gcs" }), "S3-compatible endpoint"),
         (json!({ "interval": "1h", "storage_type": "local" }), "absolute path"),
         (json!({ "interval": "1h", "storage_type": "local", "path_prefix": "backups" }), "absolute path"),
-        (json!({ "interval": "1h", "storage_type": "local", "path_prefix": "/b", "retain": 0 }), "'retain'"),
+        (json!({ "interval": "1h", "storage_type": "local", "path_prefix": "/b", "retain": -1 }), "'retain'"),
         (
             json!({ "interval": "1h", "storage_type": "local", "path_prefix": "/b", "file_prefix": "a/b" }),
             "file_prefix",

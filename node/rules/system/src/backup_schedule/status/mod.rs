@@ -5,6 +5,8 @@
 //! requires the record to be unchanged. So exactly one of the nodes that want to begin does so, and a node
 //! that was cut off meanwhile can no longer change the status.
 
+use std::collections::BTreeSet;
+
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Barrier, Context, Error, View, stored};
 use conclave_proto::backoff;
@@ -24,6 +26,8 @@ const PRECEDENCE_MS: u64 = 5_000;
 const PRECEDENCE_PART: u64 = 8;
 /// Longest error that is kept, in bytes.
 const ERROR_BYTES_MAX: usize = 500;
+/// The most failed runs whose files are looked for.
+const UNVERIFIED_MAX: usize = 100;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -42,6 +46,29 @@ pub struct Status {
     pub failures: u64,
     /// Why older files were not deleted after the last successful backup. Empty if they were.
     pub rotation_error: String,
+    pub files: Files,
+}
+
+/// The backups that this state knows to be its own, by the second in which they began. No other file is ever deleted:
+/// it may be from a copy of the cluster, or from the time that a restored machine has lost.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Files {
+    /// `None` if an earlier release has made the last backup. Then the files up to that one count as verified.
+    pub verified: Option<BTreeSet<u64>>,
+    /// The runs that may have left a file without verifying it.
+    pub unverified: BTreeSet<u64>,
+    /// The newest file that is known to be not its own, or 0.
+    pub foreign_ms: u64,
+}
+
+impl Files {
+    pub(super) fn note_unverified(&mut self, run: &Run) {
+        self.unverified.insert(run.second_ms());
+        if self.unverified.len() > UNVERIFIED_MAX {
+            self.unverified.pop_first();
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +81,13 @@ pub struct Run {
     /// When the node's claim expires.
     pub until_ms: u64,
     pub url: String,
+}
+
+impl Run {
+    /// Returns the time in the name of the run's file.
+    pub fn second_ms(&self) -> u64 {
+        self.began_ms - self.began_ms % 1_000
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,7 +126,7 @@ pub struct Candidate<'a> {
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    Good { bytes: u64, index: u64, rotation_error: String },
+    Good { bytes: u64, index: u64, files: Files, rotation_error: String },
     Failed(String),
 }
 
@@ -137,7 +171,21 @@ impl Status {
         now_ms.saturating_sub(self.last.as_ref().map_or(self.since_ms, |last| last.began_ms))
     }
 
+    /// Whether a file of the schedule, with this time in its name, is newer than all that this state knows of.
+    pub fn is_older_than(&self, second_ms: u64) -> bool {
+        let runs = [
+            self.last.as_ref().map(|last| last.began_ms),
+            self.run.as_ref().map(|run| run.began_ms),
+            self.files.unverified.last().copied(),
+            Some(self.files.foreign_ms),
+        ];
+        // An earlier release has not recorded when its failed runs began.
+        let is_complete = self.files.verified.is_some() || self.failure.is_none();
+        is_complete && second_ms > runs.into_iter().flatten().fold(self.since_ms, u64::max)
+    }
+
     fn fail(&mut self, run: &Run, error: &str, now_ms: u64, interval_s: u64) {
+        self.files.note_unverified(run);
         let before = self.failure.take();
         let in_a_row = before.as_ref().map_or(0, |before| before.in_a_row).saturating_add(1);
         self.failures = self.failures.saturating_add(1);
@@ -156,7 +204,8 @@ impl Status {
     fn end(&mut self, run: Run, outcome: Outcome, now_ms: u64, interval_s: u64) {
         match outcome {
             Outcome::Failed(error) => self.fail(&run, &error, now_ms, interval_s),
-            Outcome::Good { bytes, index, rotation_error } => {
+            Outcome::Good { bytes, index, files, rotation_error } => {
+                self.files = files;
                 self.next_ms = run.began_ms.saturating_add(interval_s.saturating_mul(1_000));
                 self.failure = None;
                 self.rotation_error = truncate_error(&rotation_error);
@@ -206,6 +255,13 @@ pub(super) fn delete(ctx: &Context<'_>, txn: &mut Txn, name: &str, revision: u64
     let key = key(ctx.barrier, name);
     txn.require(key.clone(), revision);
     txn.delete(key);
+}
+
+/// Notes that the schedule's place has a file with the time `second_ms` that this state has not made.
+pub fn plan_foreign(ctx: &mut Context<'_>, txn: &mut Txn, name: &str, second_ms: u64) -> Result<(), Error> {
+    let (Some(mut status), revision) = load(ctx.view, ctx.barrier, name)? else { return Ok(()) };
+    status.files.foreign_ms = second_ms;
+    put(ctx, txn, name, &status, revision)
 }
 
 /// Claims the next backup for `candidate` if it is due. `url` returns where a backup that begins at a given time

@@ -36,7 +36,7 @@ fn end(harness: &mut Harness, run: &Run, outcome: &Outcome) -> bool {
 }
 
 fn good() -> Outcome {
-    Outcome::Good { bytes: 10, index: 7, rotation_error: String::new() }
+    Outcome::Good { bytes: 10, index: 7, files: Files::default(), rotation_error: String::new() }
 }
 
 fn status(harness: &mut Harness) -> Status {

@@ -277,6 +277,7 @@ fn make_shares(
         rekey.made = Some(PendingShares { nonce: new_nonce(ctx.rng), config, shown, backup });
         plan_keep(ctx, seal, &rekey, ends_ms)?
     } else {
+        config.mark_shares_unverified();
         plan_seal(ctx, seal, &config, backup.as_ref())?
     };
     Ok(Plan { txn, reply: new_shares_reply(&rekey, handout, ceremony.form) })

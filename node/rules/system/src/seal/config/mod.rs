@@ -112,6 +112,9 @@ pub(super) struct ShareSlot {
     /// that nobody can substitute their own. Empty for shares of earlier releases.
     #[serde(default, with = "hex", skip_serializing_if = "Vec::is_empty")]
     wrapped_public_key: Vec<u8>,
+    /// Whether the shares have replaced others without any proof that somebody has received them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_unverified: bool,
 }
 
 /// The root key, wrapped by a static key of the operator.
@@ -214,6 +217,17 @@ impl SealConfig {
         self.shares.as_ref().map(|slot| slot.created_ms)
     }
 
+    /// Whether a rekey has made the present shares, and did not ask for a quorum of them in return.
+    pub fn has_unverified_shares(&self) -> bool {
+        self.shares.as_ref().is_some_and(|slot| slot.is_unverified)
+    }
+
+    pub(super) fn mark_shares_unverified(&mut self) {
+        if let Some(slot) = &mut self.shares {
+            slot.is_unverified = true;
+        }
+    }
+
     /// The name of the static key that opens this cluster.
     pub fn static_key_id(&self) -> Option<&str> {
         self.static_key.as_ref().map(|slot| slot.key_id.as_str())
@@ -269,6 +283,7 @@ impl SealConfig {
         let share_key = random_key(rng);
         let dealt = shamir::split(share_key.expose(), shares, threshold, rng)?;
         let mut slot = ShareSlot {
+            is_unverified: false,
             set_id: *dealt.first().expect("a split has at least one share").set_id(),
             shares,
             threshold,

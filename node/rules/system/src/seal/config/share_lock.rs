@@ -26,8 +26,12 @@ pub struct ShareLock {
 
 impl SealConfig {
     pub fn share_lock(&self) -> Option<ShareLock> {
-        let slot =
-            ShareSlot { share_hashes: Vec::new(), wrapped_public_key: Vec::new(), ..self.shares.clone()? };
+        let slot = ShareSlot {
+            share_hashes: Vec::new(),
+            wrapped_public_key: Vec::new(),
+            is_unverified: false,
+            ..self.shares.clone()?
+        };
         Some(ShareLock { cluster_id: self.cluster_id, slot })
     }
 

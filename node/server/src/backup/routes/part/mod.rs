@@ -13,7 +13,7 @@ use conclave_access::review::{Review, lock_out};
 use conclave_access::token::{Identified, load_caller};
 use conclave_api::cluster::backup::{PartRestoreQuery, RestoredPart};
 use conclave_kernel::crypto::{Backup, Kind, Owner, plain_key};
-use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Reply};
+use conclave_kernel::{Barrier, Context, Error, Harm, HarmKind, Mount, MountTable, Reply};
 use conclave_kv::Location;
 use conclave_kv::transfer::{Selection, Transfer};
 use conclave_proto::log::Txn;
@@ -292,12 +292,14 @@ impl Part<'_> {
                     ));
                 }
 
-                if self.is_dry_run {
+                let admitted = plan::admit(gate_report.harms, self.is_dry_run || self.call.headers.is_forced);
+                if self.is_dry_run || admitted.is_err() {
                     txn = Txn::default();
                 }
-                Ok((txn, (realm.full_path(below), batch)))
+                Ok((txn, (realm.full_path(below), batch, admitted)))
             });
-            let (to, batch) = step.await?;
+            let (to, batch, admitted) = step.await?;
+            restored.warnings.extend(admitted?);
 
             restored.objects += batch.paths.len();
             restored.unchanged += batch.skipped;
@@ -378,6 +380,8 @@ impl Part<'_> {
             let transfer = self.transfer(ctx, table, (caller, &rights), target)?;
             let mut harms = Audiences::load(ctx)?.harms(self.path, self.to, true);
             let survey = transfer.survey(ctx, &mut harms)?;
+            let erased = survey.erased.into_iter().filter(|_| !self.is_exact);
+            harms.extend(erased.map(|text| Harm::new(HarmKind::LiftedSafeguard, text)));
             let restored = RestoredPart {
                 to: transfer.target.shown(),
                 secrets: survey.total,

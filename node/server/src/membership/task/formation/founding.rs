@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use super::{describe, is_this_node};
 use crate::certificates::{ClusterId, PeerIdentity};
 use crate::membership::mark::Mark;
+use crate::membership::outside_mark;
 use crate::membership::progress::Progress;
 use crate::membership::routes::handshake::{Peer, cast_vote, greet, try_ports};
 use crate::membership::routes::init::{FIRST_NODE_ID, check_may_found, initialize_unattended};
@@ -60,6 +61,7 @@ pub async fn found(node: &Arc<Node>, peers: &[Peer], vote: Option<Vote>) -> Resu
     check_may_found(node)?;
 
     let resumed = vote.map(|vote| vote.cluster_id);
+    outside_mark::check_is_first_start(config, resumed)?;
     // Check everything before any vote, so that no node is bound to a founding that cannot succeed, and
     // `operator init` stays possible.
     all_agree(node, peers, resumed, false)?;

@@ -17,6 +17,17 @@ pub fn for_outdated(names: &[String]) -> Option<Advice> {
     })
 }
 
+/// Advises to unseal the voters that only seem to be lost. Each comes with the address of its API.
+pub fn for_sealed(voters: &[(String, String)]) -> Option<Advice> {
+    let names = Vec::from_iter(voters.iter().map(|(name, _)| name.as_str())).join(", ");
+    let unseal =
+        |(_, address): &(String, String)| format!("conclave operator unseal -address={}", quoted(address));
+    (!voters.is_empty()).then(|| Advice {
+        waits_for: format!("for {names} to be unsealed"),
+        commands: voters.iter().map(unseal).collect(),
+    })
+}
+
 pub fn for_verdict(survey: &Survey, verdict: &Verdict<'_>) -> Option<Advice> {
     match verdict {
         Verdict::NeedsOperator => Some(for_lost_majority(survey, &survey.unknown_voters())),

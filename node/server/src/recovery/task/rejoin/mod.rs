@@ -216,8 +216,11 @@ async fn act_on<'a>(node: &Node, survey: &'a Survey) -> Verdict<'a> {
     }
 
     node.comparisons.set_proposal(matches!(verdict, Verdict::Propose(_)));
-    let advice =
-        advice::for_outdated(&node.outdated_members()).or_else(|| advice::for_verdict(survey, &verdict));
+    let mut advice = advice::for_verdict(survey, &verdict);
+    if advice.is_some() {
+        advice = advice::for_sealed(&node.sealed_members(&survey.silent_voters()).await).or(advice);
+    }
+    let advice = advice::for_outdated(&node.outdated_members()).or(advice);
     *node.comparisons.advice.lock() = advice;
     verdict
 }
@@ -245,7 +248,8 @@ async fn can_unseal(node: &Node, survey: &Survey, serving: &DataReport) -> bool 
     let Ok(peers) = peer_client(node, survey.own.node_id, &roster) else { return false };
     let cluster_addr = node.comparisons.seen_at().remove(&serving.name).unwrap_or_default();
     roster.hint(serving.node_id, &Address { cluster_addr, ..Address::default() });
-    let answer = peers.unseal(serving.node_id, Instant::now() + ANSWER_TIMEOUT).await;
+    let request = node.comparisons.ticket.request();
+    let answer = peers.unseal(serving.node_id, request, Instant::now() + ANSWER_TIMEOUT).await;
     let root_key = answer.ok().and_then(|answer| RootKey::from_bytes(&answer.root_key).ok());
     node.comparisons.keep_root_key(root_key.map(Arc::new));
     node.comparisons.has_root_key()

@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 
 use self::query::Query;
 use super::common::change;
-use super::common::one_node::name_source;
+use super::common::one_node::{first_running, name_source};
 use super::trimmed;
 use crate::input;
 use crate::local::{AuditVerify, Local};
@@ -23,8 +23,8 @@ use crate::session::Session;
 
 /// Exit code for an audit log that was changed, or could not be verified.
 const CODE_CHANGED: u8 = 2;
-const NO_DEVICE_LEFT: &str = "No audit device is left: requests are not recorded, and most alerts are off. \
-    Enable one with 'conclave audit enable'";
+const NO_DEVICE_LEFT: &str = "No audit device is left. The nodes record requests in their built-in files, and go on \
+    serving if that fails";
 
 #[derive(Subcommand)]
 pub enum Audit {
@@ -179,10 +179,12 @@ async fn disable(path: &str, client: &Client) -> Result<Report, Failure> {
 }
 
 async fn list(client: &Client, detailed: bool) -> Result<Report, Failure> {
-    let answer = client.first_node().send(Request::get("sys/audit")).await?;
+    let answer = first_running(client).await.send(Request::get("sys/audit")).await?;
     let devices = AuditDevices::from_json(answer.data())?;
     let shown = match detailed {
-        _ if devices.is_empty() => "No audit devices are enabled.\n".to_owned(),
+        _ if devices.is_empty() => {
+            "No audit devices are enabled. The nodes record requests in their built-in files.\n".to_owned()
+        }
         false => short(&devices),
         true => in_detail(&devices),
     };

@@ -180,6 +180,18 @@ pub fn name_source(report: Report, client: &Client, answer: &Answer) -> Report {
     report.with_hint(format!("This describes only {name}. For another node, give its address with -address."))
 }
 
+/// Returns a client for the first listed node that runs, whether it serves or not. If none does, that is the first one.
+pub async fn first_running(client: &Client) -> Client {
+    if let [_, _, ..] = client.addresses()[..] {
+        for node in client.addresses().into_iter().filter_map(|address| client.connect_to(address).ok()) {
+            if matches!(timeout(PROBE_TIMEOUT, ask_name(&node)).await, Ok(Ok(_))) {
+                return node;
+            }
+        }
+    }
+    client.first_node()
+}
+
 /// Asks which node answers. The route needs no token, and by default no rate limit counts it.
 async fn ask_name(client: &Client) -> Result<Option<String>, Error> {
     match client.send(Request::get("sys/seal-status").unwrapped()).await {

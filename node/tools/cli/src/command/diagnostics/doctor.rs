@@ -70,6 +70,8 @@ async fn of_outage(client: &Client) -> Option<Value> {
 
     let remedy = if commands.is_empty() {
         "Start and unseal the other nodes. If this is a second site and the first site is lost, use 'conclave operator site promote'"
+    } else if commands.iter().all(|command| command.contains("operator unseal")) {
+        "Run each of these once for each key share that is needed"
     } else {
         "Start the other nodes, if any are down. If the node still waits then, run this. Repeat 'operator unseal' for \
          each key share that is needed"

@@ -6,7 +6,7 @@ use conclave_api::system::{Activation, HoldBacklog, HoldDetails, HoldResponse, H
 use conclave_client::{Client, ErrorCode, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
-use serde_json::{Map, json};
+use serde_json::json;
 
 use crate::output::Report;
 
@@ -71,14 +71,10 @@ fn render(hold: &HoldDetails, is_dry_run: bool) -> String {
     }
 }
 
-/// Warns if the cluster has no audit device, backup schedule or notification receiver, since a backup contains
-/// none of them. A setting that the token may not read gets no warning.
+/// Warns if the cluster has no backup schedule or notification receiver, since a backup contains
+/// neither. A setting that the token may not read gets no warning.
 async fn missing_safeguards(client: &Client) -> Vec<&'static str> {
     let mut missing = Vec::new();
-    let devices = client.send(Request::get("sys/audit")).await;
-    if devices.is_ok_and(|devices| devices.data().as_object().is_some_and(Map::is_empty)) {
-        missing.push("This cluster has no audit device: enable one with 'conclave audit enable'.");
-    }
     if is_known_empty(SCHEDULES, client).await {
         missing.push(
             "This cluster has no backup schedule: write one to sys/storage/raft/snapshot-auto/config/NAME.",

@@ -10,8 +10,9 @@ use conclave_schema::{Deferred, Encode, Response as _};
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
+use crate::command::cluster::new_node;
 use crate::command::common::change;
-use crate::command::common::one_node::{NodeFlag, OneNode, Suggestion, name_source};
+use crate::command::common::one_node::{NodeFlag, OneNode, Suggestion, first_running, name_source};
 use crate::command::trimmed;
 use crate::output::{Report, table, value};
 use crate::session::Session;
@@ -29,12 +30,15 @@ pub struct JoinToken {
 
 #[derive(Args)]
 pub struct Join {
-    /// A member of the cluster to join, such as https://node1.example:8200
-    #[arg(long, value_name = "URL")]
-    addr: String,
-    /// A join token of that cluster; "-": read it from standard input
+    /// The line that "cluster create" has printed; "-": read it from standard input
+    #[arg(required_unless_present = "addr", conflicts_with_all = ["addr", "token"])]
+    line: Option<String>,
+    /// Instead of a line: a member of the cluster to join, such as https://node1.example:8200
+    #[arg(long, value_name = "URL", requires = "token")]
+    addr: Option<String>,
+    /// With -addr: a join token of that cluster; "-": read it from standard input
     #[arg(long)]
-    token: String,
+    token: Option<String>,
     /// Join as a node that serves everything and does not vote
     #[arg(long)]
     non_voter: bool,
@@ -75,7 +79,7 @@ pub async fn ha_status(client: &Client) -> Result<Report, Failure> {
 }
 
 pub async fn version_history(client: &Client) -> Result<Report, Failure> {
-    let answer = client.first_node().send(Request::list("sys/version-history")).await?;
+    let answer = first_running(client).await.send(Request::list("sys/version-history")).await?;
     let history = KeysWithInfo::<InstalledVersion>::from_json(answer.data())?;
     let row = |version: &String| {
         let time = history.key_info.get(version).map(|installed| &installed.timestamp_installed);
@@ -163,22 +167,35 @@ pub async fn join_token(args: JoinToken, client: &Client) -> Result<Report, Fail
 }
 
 pub async fn join(args: Join, session: &Session) -> Result<Report, Failure> {
-    let token = match args.token.as_str() {
-        "-" => crate::input::line(std::io::stdin().lock())?,
-        _ => args.token,
+    let read =
+        |given: String| if given == "-" { crate::input::line(std::io::stdin().lock()) } else { Ok(given) };
+    let line = match args.line {
+        Some(line) => read(line)?,
+        None => format!("{},{}", args.addr.unwrap_or_default(), read(args.token.unwrap_or_default())?),
     };
-    let request = RaftJoinRequest {
-        leader_api_addr: trimmed(&args.addr).to_owned(),
-        token: token.into(),
-        non_voter: args.non_voter.into(),
-        ..RaftJoinRequest::default()
-    };
+    let (addr, tokens) = line.trim().split_once(',').ok_or_else(|| {
+        Failure::usage("give the whole line that 'cluster create' has printed, or -addr and -token")
+    })?;
 
     let non_voter = if args.non_voter { " -non-voter" } else { "" };
-    let command = format!("join -addr={} -token=TOKEN{non_voter}", quoted(&args.addr));
+    let command = format!("join -addr={} -token=TOKEN{non_voter}", quoted(addr));
+    new_node::start_if_packaged(session).await?;
     let joining = async {
         let node = OneNode::find_new(session, Suggestion::AtAddress(&command)).await?;
-        node.send(Request::put("sys/storage/raft/join", request.to_body())).await
+        let mut tokens = tokens.split(',').peekable();
+        loop {
+            let request = RaftJoinRequest {
+                leader_api_addr: trimmed(addr).to_owned(),
+                token: tokens.next().unwrap_or_default().to_owned().into(),
+                non_voter: args.non_voter.into(),
+                ..RaftJoinRequest::default()
+            };
+            let answer = node.send(Request::put("sys/storage/raft/join", request.to_body())).await;
+            // Another node may have used this token.
+            if answer.is_ok() || tokens.peek().is_none() || new_node::is_initialized(node.client()).await? {
+                return answer;
+            }
+        }
     };
     let answer = joining.await.map_err(|failure| {
         let reason = failure.to_string();
@@ -198,7 +215,7 @@ pub async fn join(args: Join, session: &Session) -> Result<Report, Failure> {
     if RaftJoinResult::from_json(data)?.joined == Some(false) {
         return Err(Failure::refused("the node did not join the cluster: see its log for the cause"));
     }
-    Ok(Report::done(format!("Success! The node is a member of the cluster of {}", args.addr)))
+    Ok(Report::done(format!("Success! The node is a member of the cluster of {addr}")))
 }
 
 pub async fn leave(flag: NodeFlag, session: &Session) -> Result<Report, Failure> {

@@ -12,7 +12,7 @@ mod recover_root;
 mod rekey;
 mod seals;
 mod site;
-mod snapshot;
+pub mod snapshot;
 mod static_seal;
 pub mod status;
 
@@ -39,7 +39,7 @@ use self::seals::Seals;
 use self::site::SiteCommand;
 use self::snapshot::Snapshot;
 use self::static_seal::StaticSeal;
-use super::common::one_node::{NodeFlag, OneNode, Suggestion, name_source};
+use super::common::one_node::{NodeFlag, OneNode, Suggestion, first_running, name_source};
 use crate::local::Local;
 use crate::output::{Format, Report, table, value};
 use crate::session::Session;
@@ -51,6 +51,9 @@ const CODE_NOT_INITIALIZED: u8 = 2;
 #[derive(Subcommand)]
 pub enum Operator {
     /// Initialise a new cluster on the addressed node, and print its unseal keys and root token
+    ///
+    /// "cluster create" also sets the cluster up for production. From another machine than the node's, set VAULT_TOKEN to
+    /// the content of the file init-token in the node's data directory.
     Init(Init),
     /// Provide an unseal key to the addressed node
     Unseal(Unseal),
@@ -266,7 +269,7 @@ pub async fn run(operator: Operator, session: &Session, local: &Local) -> Result
 async fn init(args: Init, session: &Session) -> Result<Report, Failure> {
     if args.status {
         let client = session.client()?;
-        let answer = client.first_node().send(Request::get("sys/init")).await;
+        let answer = first_running(&client).await.send(Request::get("sys/init")).await;
         let answer = answer.map_err(|error| Failure::from(error).into_local())?;
         let report = match InitStatus::from_json(answer.data())?.initialized {
             true => Report::new("The node is initialized\n", answer.data()),

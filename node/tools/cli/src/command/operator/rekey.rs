@@ -9,6 +9,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
 use super::{pgp_keys, quorum};
+use crate::command::common::one_node::first_running;
 use crate::output::Report;
 
 const TITLES: [(&str, &str); 8] = [
@@ -126,7 +127,8 @@ pub async fn run(args: Rekey, client: &Client) -> Result<Report, Failure> {
         let body = request.to_body();
         // Without recovery keys there is no quorum to ask, so the server creates the first keys at once.
         if matches!(args.target, Target::Recovery) && has_no_keys(client).await? {
-            let answer = client.first_node().send(Request::put("sys/rotate/recovery/init", body)).await?;
+            let answer =
+                first_running(client).await.send(Request::put("sys/rotate/recovery/init", body)).await?;
             return first_keys(answer.data());
         }
         let answer = client.send(Request::put(path, body)).await?.into_body();

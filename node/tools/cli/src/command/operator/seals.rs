@@ -12,6 +12,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
 use super::quorum;
+use crate::command::common::one_node::first_running;
 use crate::command::common::pages::cell;
 use crate::output::{Report, table};
 
@@ -54,7 +55,7 @@ pub enum Seals {
 
 pub async fn run(command: Seals, client: &Client) -> Result<Report, Failure> {
     // A slow KMS must not make the client give up on a node, and start the change again at the next one.
-    let first_node = client.first_node();
+    let first_node = first_running(client).await;
     let begin = async |path: &str, name: String| {
         let answer =
             first_node.send(Request::post(path, SealChangeRequest { name: Some(name) }.to_body())).await?;
@@ -120,7 +121,7 @@ pub async fn rotate_root(client: &Client, args: RotateRootArgs) -> Result<Report
         ca_overlap: Deferred::from_flag(args.ca_overlap),
     };
     let request = Request::post("sys/rotate/root", fields.to_body());
-    let answer = crate::command::common::change::send(&client.first_node(), request).await?;
+    let answer = crate::command::common::change::send(&first_running(client).await, request).await?;
 
     let data = RootKeyRotation::from_json(answer.data())?;
     let Some(nodes) = data.nodes else {

@@ -8,14 +8,14 @@ use conclave_toolkit::json::object;
 use serde_json::Value;
 
 use super::activate::held_work;
-use crate::command::common::one_node::name_source;
+use crate::command::common::one_node::{first_running, name_source};
 use crate::output::{Report, table, value};
 
 /// Exit code for a node that is running, but sealed or not initialised.
 const CODE_SEALED: u8 = 2;
 
 pub async fn run(client: &Client) -> Result<Report, Failure> {
-    let first = client.first_node();
+    let first = first_running(client).await;
     let seal = first.send(Request::get("sys/seal-status")).await;
     let seal = seal.map_err(|error| Failure::from(error).into_local())?;
     let mut status = object(seal.data()).clone();

@@ -12,6 +12,8 @@ use conclave_toolkit::login::token_of;
 use serde_json::{Map, Value, json};
 
 use crate::command::auth::{change_password, totp};
+use crate::command::cluster::link::Link;
+use crate::command::common::one_node::first_running;
 use crate::command::common::pages::{cell, items, table_or, time_cell, with_query};
 use crate::command::login::{OVERRIDDEN, mfa};
 use crate::output::{Report, table};
@@ -108,7 +110,7 @@ pub struct Accept {
     /// Set up the account, and do not log in
     #[arg(long)]
     no_login: bool,
-    /// Trust the cluster that the project file names, without a prompt
+    /// Trust the cluster that the project file or the link names, without a prompt
     #[arg(long)]
     trust: bool,
 }
@@ -155,8 +157,9 @@ async fn create(request: &InviteRequest, client: &Client) -> Result<Report, Fail
     let answer = sent
         .map_err(|error| Failure::with_permission_hint(error, "Maintainers and administrators can invite"))?;
 
+    let running = first_running(client).await;
     let rows: Vec<_> =
-        items(&answer.data()["invitations"]).iter().map(|row| with_address(row, client)).collect();
+        items(&answer.data()["invitations"]).iter().map(|row| with_address(row, &running)).collect();
     let data = json!({ "invitations": rows });
     let created = Invitations::<InvitationLink>::from_json(&data)?.invitations;
 
@@ -194,7 +197,7 @@ pub async fn reset(args: Reset, client: &Client) -> Result<Report, Failure> {
         return Err(Failure::refused(answer.warnings().join("\n")));
     }
 
-    let data = with_address(answer.data(), client);
+    let data = with_address(answer.data(), &first_running(client).await);
     let InvitationLink { invitation, link, .. } = ResetLink::from_json(&data)?.created;
     let shown = format!(
         "Success! Revoked the password, second factor, tokens and access keys of {name}\n\n{}\n\nSend this link to {name} \
@@ -290,20 +293,27 @@ async fn revoke(name: &str, client: &Client) -> Result<Report, Failure> {
     Ok(Report::done(format!("Success! Revoked the invitation of {}", cell(&first.name))))
 }
 
-/// Accepts an invitation or a reset link, and logs in. The address in the link does not select the cluster,
+/// Accepts an invitation or a reset link, and logs in. The link selects the cluster only on a machine that knows none,
 /// because later commands would send the new token to the configured cluster.
 async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
-    let link = if args.link == "-" { input::line(std::io::stdin().lock())? } else { args.link };
-    // A pasted link may be surrounded by quotes, brackets or other punctuation.
-    let link = link.trim_matches(|sign: char| !sign.is_ascii_alphanumeric());
-    let (origin, code) =
-        link.split_once("/ui/invite#").unwrap_or(("", link.rsplit('#').next().unwrap_or(link)));
+    let text = if args.link == "-" { input::line(std::io::stdin().lock())? } else { args.link };
+    let link = Link::parse(&text);
+    let Link { origin, code, .. } = link;
 
     // In a fresh clone this is a person's first command, so it asks about the cluster as `login` does.
     if let Some((file, cluster)) = session.project_cluster()? {
         check_origin(origin, &cluster.addresses)?;
         trust::ask(file, cluster, args.trust)?;
     }
+    if session.would_use_home()?
+        && trust::home().is_none()
+        && let Some(cluster) = link.cluster(session).await?
+    {
+        // A made-up link must not become the place of all later logins unnoticed.
+        trust::ask("The link".as_ref(), &cluster, args.trust)?;
+        trust::set_home(&cluster)?;
+    }
+    session.use_only_home();
     let client = session.client_with(None)?;
     check_origin(origin, &client.addresses())?;
 

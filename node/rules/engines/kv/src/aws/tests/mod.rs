@@ -136,6 +136,7 @@ fn a_planned_deletion_ends_at_its_time_and_leaves_no_record() {
     for name in ["restored", "undeleted", "replaced"] {
         cluster.aws("DeleteSecret", json!({ "SecretId": name, "ForceDeleteWithoutRecovery": true }));
     }
+    cluster.harness.forget(&crate::v2::destroyed::RECORDS, "secret/");
     assert_eq!(cluster.harness.view.len(), records);
 }
 

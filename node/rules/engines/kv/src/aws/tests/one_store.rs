@@ -85,7 +85,7 @@ fn a_rotated_value_keeps_its_form_also_through_a_restore() {
 
 #[test]
 fn a_destroyed_version_stays_destroyed_whatever_becomes_of_its_secret() {
-    for then in ["no tombstone", "pruned", "purged", "moved"] {
+    for then in ["no tombstone", "pruned", "deleted", "moved"] {
         let mut cluster = with_secret("SecretString", "leaked");
         cluster.put("a", "second");
         let mut restored = cluster.fork();
@@ -108,7 +108,7 @@ fn a_destroyed_version_stays_destroyed_whatever_becomes_of_its_secret() {
             // As in the data of releases before 0.4.0.
             "no tombstone" => cluster.harness.forget(&crate::v2::destroyed::RECORDS, "secret/"),
             "pruned" => (0..100).for_each(|_| cluster.put("a", "later")),
-            "purged" => drop(cluster.send("DELETE secret/metadata/a?purge=true")),
+            "deleted" => drop(cluster.send("DELETE secret/metadata/a")),
             _ => {}
         }
         let report = restored.harness.merge(&cluster.harness);

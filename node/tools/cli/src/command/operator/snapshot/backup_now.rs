@@ -28,7 +28,11 @@ pub async fn run(args: Backup, client: &Client) -> Result<Report, Failure> {
         Some(name) => name,
         None => only_schedule(client).await?,
     };
+    make(&name, client).await
+}
 
+/// Has the schedule `name` make a backup now, and waits until that is verified.
+pub async fn make(name: &str, client: &Client) -> Result<Report, Failure> {
     let before = loop {
         let asked = client.send(Request::post(format!("{API}/start/{name}"), json!({}))).await;
         let before = asked.map_err(|error| Failure::at(&format!("{API}/config/{name}"), error))?;
@@ -37,12 +41,12 @@ pub async fn run(args: Backup, client: &Client) -> Result<Report, Failure> {
             break before;
         }
         // The running backup may lack the newest writes, so wait until it ends and ask for another one.
-        wait(&name, client, |status| !is_running(status)).await?;
+        wait(name, client, |status| !is_running(status)).await?;
     };
 
     // The new backup has ended once the schedule records a newer backup, or another error.
     let is_made = |status: &BackupScheduleStatus| status.last_snapshot_start != before.last_snapshot_start;
-    let after = wait(&name, client, |status| {
+    let after = wait(name, client, |status| {
         is_made(status) || status.consecutive_errors != before.consecutive_errors
     })
     .await?;

@@ -1,4 +1,4 @@
-//! Where `snapshot verify` and `restore` find a backup: in a file, at `s3://BUCKET/KEY`, or at the URL that a schedule's status shows.
+//! Where `snapshot verify` and `restore` find a backup: in a file, at the nodes, at `s3://BUCKET/KEY`, or at the URL that a schedule's status shows.
 //!
 //! Credentials, region, endpoint and CA certificates are found in the same way as AWS's own tools find them.
 
@@ -13,6 +13,7 @@ use conclave_proto::aws_signature;
 use conclave_toolkit::failure::Failure;
 use percent_encoding::percent_decode_str;
 use tempfile::NamedTempFile;
+use tokio::io::AsyncWriteExt as _;
 use url::Url;
 
 /// Maximum time that the object store may send nothing during a download.
@@ -43,10 +44,7 @@ impl BackupFile {
 
         let tls = aws::tls(&variables).config(&url).await.map_err(failed)?;
         let client = Client::new(tls, Settings::default()).map_err(failed)?;
-        let mut file = tempfile::Builder::new().prefix("downloaded-backup-").tempfile().map_err(|error| {
-            let folder = std::env::temp_dir();
-            Failure::local(format!("cannot download the backup to {} (TMPDIR): {error}", folder.display()))
-        })?;
+        let mut file = temporary_file()?;
 
         // A URL with a query is presigned, and must not be signed again.
         let may_sign = url.query().is_none();
@@ -74,12 +72,43 @@ impl BackupFile {
         }
     }
 
+    /// Like [`BackupFile::of`], but also downloads a backup that the nodes keep. Only that needs the `client`.
+    pub async fn find(
+        source: &Path,
+        client: impl FnOnce() -> Result<conclave_client::Client, Failure>,
+    ) -> Result<Self, Failure> {
+        let Some(name) = name_at_nodes(source) else { return Self::of(source).await };
+        let file = temporary_file()?;
+        let mut sink = tokio::fs::File::from_std(file.reopen().map_err(unwritable)?);
+        client()?.download(&format!("{}/{name}", super::PATH_LOCAL), &mut sink).await?;
+        sink.flush().await.map_err(unwritable)?;
+        Ok(Self::Downloaded(file))
+    }
+
     pub fn path(&self) -> &Path {
         match self {
             Self::Given(path) => path,
             Self::Downloaded(file) => file.path(),
         }
     }
+}
+
+/// Returns `source` if it is no file here, and is named like the backups that the nodes keep.
+fn name_at_nodes(source: &Path) -> Option<&str> {
+    let is_named_so =
+        |name: &&str| name.starts_with("conclave-") && name.ends_with(".snap") && !name.contains('/');
+    source.to_str().filter(is_named_so).filter(|_| !source.exists())
+}
+
+fn temporary_file() -> Result<NamedTempFile, Failure> {
+    tempfile::Builder::new().prefix("downloaded-backup-").tempfile().map_err(unwritable)
+}
+
+fn unwritable(error: std::io::Error) -> Failure {
+    Failure::local(format!(
+        "cannot download the backup to {} (TMPDIR): {error}",
+        std::env::temp_dir().display()
+    ))
 }
 
 /// Returns the URL of the S3 object `BUCKET/KEY`.

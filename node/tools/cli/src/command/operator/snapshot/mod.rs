@@ -2,7 +2,7 @@
 //!
 //! A saved backup appears under its name only when it is complete, and only the file's owner may read it.
 
-mod backup_now;
+pub mod backup_now;
 mod backup_source;
 mod part;
 mod restore_report;
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use conclave_api::cluster::backup::{
-    KeptStateDeletion, PartRestoreQuery, RestoreDryRunQuery, RestoreOptions, RestoreQuery,
+    KeptStateDeletion, LocalBackupList, PartRestoreQuery, RestoreDryRunQuery, RestoreOptions, RestoreQuery,
 };
 use conclave_api::cluster::init::SealStatus;
 use conclave_api::cluster::offline::{BackupSeal, BackupSealConfig, VerifiedBackup};
@@ -37,24 +37,33 @@ const PATH: &str = "sys/storage/raft/snapshot";
 const PATH_FORCE: &str = "sys/storage/raft/snapshot-force";
 const PATH_DRY_RUN: &str = "sys/storage/raft/snapshot-dry-run";
 const PATH_UNDO: &str = "sys/storage/raft/snapshot-undo";
+const PATH_LOCAL: &str = "sys/storage/raft/snapshot-local";
 const COMPARING: &str = "Comparing with the present state";
 const HELD: &str = "\n\n\
     This cluster is held. It serves, but revocations of restored leases, scheduled rotations and scheduled\n\
     backups wait, so that it does no harm to the cluster or site that it comes from. If the original is gone and\n\
     this cluster replaces it, run 'conclave operator activate'.\n\n\
-    A backup has no audit devices, backup schedules or alert settings, so they did not come back. In a new\n\
-    cluster, set them up again, unless the nodes' configuration files have them.";
+    The nodes record requests and make daily backups by themselves. Other audit devices, backup schedules\n\
+    and receivers are not part of a backup: in a new cluster, set them up again.";
 
 #[derive(Subcommand)]
 pub enum Snapshot {
     /// Write a backup to a file
     Save {
+        /// Save this backup from "snapshot list", instead of the present state
+        #[arg(long, value_name = "NAME")]
+        from: Option<String>,
         /// File to write; an existing file is replaced
         file: PathBuf,
     },
+    /// List the backups that the nodes keep by themselves
+    ///
+    /// Each node makes one every day, and the nodes make one before every restore and upgrade. "snapshot restore" takes
+    /// their names. They are lost with the nodes' disks, so schedule backups to another place too.
+    List,
     /// Run a scheduled backup now, and wait until it is verified
     ///
-    /// It counts towards the schedule's retain, and the interval begins anew.
+    /// The schedule's interval begins anew.
     Backup(Backup),
     /// Verify a backup offline, and show what it contains (exit code 1: it is damaged)
     #[command(alias = "inspect")]
@@ -62,7 +71,7 @@ pub enum Snapshot {
         /// A server's configuration, a file or a folder: open the backup with its seals, which also detects tampering
         #[arg(long, value_name = "PATH")]
         config: Option<PathBuf>,
-        /// The backup: a file, s3://BUCKET/KEY, or the URL that a schedule's status shows
+        /// The backup: a file, a name from "snapshot list", s3://BUCKET/KEY, or the URL that a schedule's status shows
         ///
         /// A presigned URL works too. The download goes to TMPDIR, with AWS credentials that are found as a node finds
         /// them. For another store, set AWS_ENDPOINT_URL, and if needed AWS_CA_BUNDLE.
@@ -70,12 +79,12 @@ pub enum Snapshot {
     },
     /// Replace all data with a backup, or with --only bring back a part of it.
     ///
-    /// What was revoked, replaced or destroyed since stays so, and newer keys are kept.
+    /// What was revoked, replaced, destroyed or purged since stays so, and newer keys are kept.
     Restore(Restore),
     /// Bring back the state that the last restore replaced
     ///
-    /// A second undo undoes the first. The state takes disk space for the trash's retention, or until the next restore
-    /// begins, even one that fails. Without a trash, there is no undo.
+    /// A second undo undoes the first. The nodes keep the state from before each restore as a backup, for the trash's
+    /// retention and at least a week. "snapshot list" shows those of earlier restores.
     Undo(Undo),
 }
 
@@ -111,13 +120,13 @@ pub struct Restore {
     /// Only report what would happen
     #[arg(long)]
     dry_run: bool,
-    /// Take the backup as it is: also bring back what was revoked since, and remove newer keys
+    /// Take the backup as it is: also bring back what was revoked, destroyed or purged since, and remove newer keys
     #[arg(long)]
     exact: bool,
     /// Do not ask for confirmation at a terminal
     #[arg(long, short)]
     yes: bool,
-    /// The backup: a file, s3://BUCKET/KEY, or the URL that a schedule's status shows
+    /// The backup: a file, a name from "snapshot list", s3://BUCKET/KEY, or the URL that a schedule's status shows
     ///
     /// A presigned URL works too. The download goes to TMPDIR, with AWS credentials that are found as a node finds
     /// them. For another store, set AWS_ENDPOINT_URL, and if needed AWS_CA_BUNDLE.
@@ -126,11 +135,15 @@ pub struct Restore {
 
 pub async fn run(snapshot: Snapshot, session: &Session, local: &Local) -> Result<Report, Failure> {
     match snapshot {
-        Snapshot::Save { file } => download(PATH, &file, &session.client()?).await,
+        Snapshot::Save { from: None, file } => download(PATH, &file, &session.client()?).await,
+        Snapshot::Save { from: Some(name), file } => {
+            download(&format!("{PATH_LOCAL}/{name}"), &file, &session.client()?).await
+        }
+        Snapshot::List => list(&session.client()?).await,
         Snapshot::Backup(args) => backup_now::run(args, &session.client()?).await,
         Snapshot::Verify { config, file } => {
             let verify = local.require_server()?.backup_verify;
-            let file = BackupFile::of(&file).await?;
+            let file = BackupFile::find(&file, || session.client()).await?;
             let done = tokio::task::spawn_blocking(move || verify(file.path(), config.as_deref())).await;
             let report =
                 done.map_err(|error| Failure::local(format!("the verification stopped early: {error}")))?;
@@ -140,6 +153,18 @@ pub async fn run(snapshot: Snapshot, session: &Session, local: &Local) -> Result
         Snapshot::Restore(args) => restore(args, &session.client()?).await,
         Snapshot::Undo(args) => undo(args, &session.client()?).await,
     }
+}
+
+async fn list(client: &Client) -> Result<Report, Failure> {
+    let answer = client.send(Request::get(PATH_LOCAL)).await?;
+    let LocalBackupList { backups, unanswered } = LocalBackupList::from_json(answer.data())?;
+    let rows: Vec<_> = backups
+        .into_iter()
+        .map(|row| [row.name, row.time, row.size.to_string(), row.nodes.join(", ")])
+        .collect();
+    let mut shown = table::columns(["Name", "Made At", "Bytes", "Nodes"], &rows);
+    shown.extend(unanswered.iter().map(|why| format!("\n{why}\n")));
+    Ok(Report::new(shown, answer.data()))
 }
 
 /// Formats what a verified backup contains, and where it can be restored.
@@ -241,7 +266,7 @@ async fn restore(args: Restore, client: &Client) -> Result<Report, Failure> {
     }
 
     let progress = Progress::start("Fetching the backup");
-    let backup = BackupFile::of(&args.file).await?;
+    let backup = BackupFile::find(&args.file, || Ok(client.clone())).await?;
     drop(progress);
     let open = async || {
         tokio::fs::File::open(backup.path()).await.map_err(|error| {

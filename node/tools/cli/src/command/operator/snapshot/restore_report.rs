@@ -58,14 +58,10 @@ fn sections(restore: &RestoreReport) -> String {
             shown.push_str(&format!("\n\n{title}:\n  {}", lines.join("\n  ")));
         }
     }
-    if let Some(until) = &restore.undo_until {
+    if let Some(until) = restore.undo_until.as_ref().filter(|_| !restore.dry_run) {
         shown.push_str(&format!(
             "\n\nThe replaced state is kept until {until}. To bring it back: conclave operator snapshot undo"
         ));
-    } else if restore.merged {
-        shown.push_str(
-            "\n\nThe cluster has no trash, so the replaced state is not kept, and this cannot be undone.",
-        );
     }
     shown
 }

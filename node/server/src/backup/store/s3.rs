@@ -15,7 +15,7 @@ use md5::{Digest as _, Md5};
 use tokio::runtime::Handle;
 
 use super::request::{Bucket, Request, first_text, texts};
-use super::store::{Fill, Store};
+use super::{Fill, Store};
 
 /// The size of a part. A store accepts 10,000 parts of at least 5 MiB, so this suffices for the largest
 /// backup.

@@ -9,7 +9,7 @@ use conclave_system::backup_schedule::file::Series;
 use rustix::fs::{Advice, fadvise};
 use tempfile::NamedTempFile;
 
-use super::store::{Fill, Store};
+use super::{Fill, Store};
 
 /// The suffix of an unfinished file's name. Such a name also begins with a dot.
 const PART: &str = ".part";
