@@ -157,6 +157,21 @@ fn seals_in_an_hsm_and_in_clouds_need_the_right_key() {
 }
 
 #[test]
+fn four_commands_make_a_production_cluster_on_three_machines() {
+    External.run_alone("production_recipe.py");
+}
+
+#[test]
+fn restarts_power_cuts_and_new_addresses_start_no_hold() {
+    External.run_alone("restored_machines.py restarts");
+}
+
+#[test]
+fn a_clone_leaves_the_database_users_and_backups_of_production_alone() {
+    External.run_alone("clone_beside_production.py");
+}
+
+#[test]
 fn sshd_accepts_certificates_until_they_are_revoked() {
     External.run(&["ssh.py"]);
 }

@@ -44,7 +44,47 @@ fn an_invited_administrator_may_use_every_route_that_root_may() {
 }
 
 #[test]
-fn backups_are_saved_and_restored_while_the_first_address_is_dead() {
+fn a_cluster_is_created_at_a_terminal_and_by_a_script() {
+    Basic.run_alone("cluster_creation.py at_a_terminal resumed_at_a_terminal with_an_automatic_seal from_a_script with_bad_input with_a_wrong_fingerprint with_emptied_nodes");
+}
+
+#[test]
+fn an_interrupted_creation_is_finished_by_repeating_it() {
+    Basic.run_alone("cluster_creation.py with_corrections with_corrections_to_none with_another_administrator with_a_full_disk with_a_closed_pipe with_a_killed_command with_a_killed_server");
+}
+
+#[test]
+fn nodes_keep_backups_by_themselves_and_no_restore_loses_the_present() {
+    Basic.run_alone("local_backups.py");
+}
+
+#[test]
+fn purged_values_stay_purged_and_denials_stay_in_force() {
+    Basic.run_on_one_node(&["purged_secrets.py"]);
+}
+
+#[test]
+fn requests_are_recorded_without_a_device_and_a_flood_pushes_out_no_record() {
+    Basic.run_alone("built_in_audit.py");
+}
+
+#[test]
+fn machines_that_are_restored_from_copied_files_are_held() {
+    Basic.run_alone("restored_machines.py with_an_overdue_schedule by_copied_files");
+}
+
+#[test]
+fn machines_that_are_restored_from_images_are_held_on_evidence_outside_them() {
+    Basic.run_alone("restored_machines.py by_a_newer_backup by_the_audit_folder");
+}
+
+#[test]
+fn a_copied_disk_gets_no_key_and_lost_shares_are_noticed() {
+    Basic.run_alone("copied_disk.py");
+}
+
+#[test]
+fn every_command_works_while_the_first_address_is_dead() {
     Basic.run_on_one_node(&["first_address_dead.py"]);
 }
 
