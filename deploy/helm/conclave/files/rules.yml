@@ -31,8 +31,8 @@ groups:
           summary: "{{ $labels.job }}: the majority is lost"
           description: "No leader has the support of a majority. Reads and writes are refused until enough nodes are back."
           runbook: |-
-            Start the nodes that are missing: `conclave members`, at a node that still runs, names them. No acknowledged write is lost. Clients
-            that accept old responses can ask for [stale reads](reference/requests.md#stale-reads). If most nodes are lost permanently, see
+            Start the nodes that are missing: `conclave members`, at a node that still runs, names them. No acknowledged write is lost.
+            If most nodes are lost permanently, see
             [Quorum is permanently lost](operating/disaster-recovery.md#quorum-is-permanently-lost).
 
       - alert: ConclaveCutOff
@@ -121,7 +121,7 @@ groups:
           description: "Peers unseal a restarted node within seconds. This node is still sealed."
           runbook: |-
             Run `conclave operator unseal` at that node. Usually the other nodes [unseal](operating/unsealing.md) a restarted node. So this alert
-            means that all nodes were restarted, or an operator has sealed this one, or `peer_unseal` is off. If it waits for a KMS,
+            means that all nodes were restarted, or this one has moved or was sealed by an operator, or `peer_unseal` is off. If it waits for a KMS,
             `conclave status` says why.
 
       - alert: ConclaveSealFails
@@ -263,10 +263,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: requests are not audited"
-          description: "A node has no audit device. A restore into a new cluster does not bring them back."
+          description: "A node cannot open its built-in audit file, and has no other audit device."
           runbook: |-
-            Run `conclave audit enable file file_path=audit.jsonl rotate_bytes=100000000 rotate_max_files=10`. If the cluster was restored from
-            another's backup, its devices did not come back.
+            Let the server's user write to the node's `audit_dir`, which no other node may use. The node's log names the cause.
 
       - alert: ConclaveCertificateExpires
         expr: |
@@ -313,7 +312,7 @@ groups:
           summary: "{{ $labels.job }}: the cluster is held"
           description: "After a restore or an import, revocations, rotations and backups wait. `conclave operator activate -dry-run` shows which."
           runbook: |-
-            The cluster has restored another cluster's backup, or imported database roles, and
+            The cluster was started from a copy or from older data, has restored another cluster's backup, or imported database roles. It
             [has paused scheduled rotations and lease revocations](operating/backups.md#rehearsing-a-restore). If the other cluster has stopped
             permanently, run `conclave operator activate`. If this one is a rehearsal or a standby, leave it held.
 
