@@ -1,5 +1,5 @@
 //! Who may make a new node part of a cluster: anybody on its own machine, and others with the token in its data
-//! directory. A new node has no other credentials, and whoever initializes or joins it owns it.
+//! directory. A new node has no other credentials, and the caller who initializes or joins it owns it.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};

@@ -287,6 +287,10 @@ async fn ask_for_readmission(
     roster: &Arc<Roster>,
     survey: &Survey,
 ) -> Result<Result<(), String>, StartError> {
+    if has_joined(node).await {
+        return Ok(Ok(()));
+    }
+
     // After a restore, the cluster may have given this node's Raft ID to another node.
     let serving = survey.reports().filter(|other| recovery::serves(other));
     let mut members = serving.flat_map(|other| &other.members);
@@ -305,6 +309,13 @@ async fn ask_for_readmission(
     node.rejoined(response).await?;
     tracing::info!("this node was readmitted, as an empty learner");
     Ok(Ok(()))
+}
+
+/// Whether an operator has joined this node meanwhile. A request with its new certificate would make the leader
+/// replace the new member.
+async fn has_joined(node: &Node) -> bool {
+    let _no_join_under_way = node.lock_bootstrap().await;
+    node.cluster().is_some()
 }
 
 fn peer_client(node: &Node, node_id: u64, roster: &Arc<Roster>) -> Result<Peers, StartError> {
@@ -368,6 +379,9 @@ async fn ask_members(
     while let Some((node_id, address)) = waiting.pop() {
         if !asked.insert(node_id) {
             continue;
+        }
+        if has_joined(node).await {
+            break;
         }
         roster.hint(node_id, &address);
         match peers.rejoin(node_id, request.clone(), Instant::now() + patience::ADMISSION).await {
