@@ -3,8 +3,6 @@
 import http.server
 import secrets
 import threading
-import time
-from datetime import datetime, timedelta
 
 from amazon import aws, first_user, start_moto
 from wire import NODES, bao_json, check, conclave, equal, eventually, request
@@ -128,22 +126,15 @@ def in_parts() -> None:
     server.shutdown()
 
 
-def interrupted(s3) -> None:
-    """Of the files that crashed nodes have left unverified, only a complete one counts as one of the two that are kept."""
-    def names() -> set[str]:
-        return {found["Key"] for found in s3.list_objects_v2(Bucket=BUCKET, Prefix=f"{PREFIX}/vault-snapshot-2")["Contents"]}
-
-    for is_complete in (False, True):
-        last = max(names())
-        content = s3.get_object(Bucket=BUCKET, Key=last)["Body"].read()
-        began = last.split("-")[2]
-        later = datetime.strptime(began, "%Y%m%dT%H%M%SZ") + timedelta(seconds=1)
-        left = last.replace(began, later.strftime("%Y%m%dT%H%M%SZ"))
-        s3.put_object(Bucket=BUCKET, Key=left, Body=content if is_complete else content[:-1000])
-        # Names have a resolution of one second, and the next one must be later than both.
-        time.sleep(2)
-        conclave("operator", "snapshot", "backup")
-        equal(sorted(names())[:-1], [left if is_complete else last], f"what is kept beside the new backup (complete: {is_complete})")
+def unrecorded(s3) -> list[str]:
+    """Adds a complete and a damaged file that are named like backups, but that this cluster has not recorded."""
+    last = max(found["Key"] for found in s3.list_objects_v2(Bucket=BUCKET, Prefix=f"{PREFIX}/vault-snapshot-2")["Contents"])
+    content = s3.get_object(Bucket=BUCKET, Key=last)["Body"].read()
+    began = last.split("-")[2]
+    files = {last.replace(began, "20200101T000000Z"): content, last.replace(began, "20200102T000000Z"): content[:-1000]}
+    for name, body in files.items():
+        s3.put_object(Bucket=BUCKET, Key=name, Body=body)
+    return list(files)
 
 
 def main():
@@ -188,9 +179,8 @@ def main():
         equal(len(objects()), 3, "two are kept")
         change({"interval": "3h"})
         left = objects()
-        equal((len(left), name in left), (3, False), "the oldest of them is gone")
-        check(f"{PREFIX}/vault-snapshot-important.snap" in left, "what is not ours stays")
-        interrupted(s3)
+        equal((len(left), name in left), (4, True), "backups in quick succession push out none")
+        not_ours = {f"{PREFIX}/vault-snapshot-important.snap", *unrecorded(s3)}
 
         for node in NODES:
             shown = bao_json(node, "read", CONFIG)["data"]
@@ -208,9 +198,12 @@ def main():
         ask(NODES[0], "DELETE", "secret/metadata/large/0", status=204)
         conclave("operator", "snapshot", "restore", status()["last_snapshot_url"], node=1, **keys)
         ask(NODES[2], "GET", "secret/data/large/0")
+        ask(NODES[0], "POST", CONFIG, {"interval": "2s"}, 204)
+        eventually(lambda: name not in objects(), "a backup that is older than two intervals stays", 90)
         ask(NODES[0], "DELETE", CONFIG, status=204)
         equal(request(NODES[0]["api_addr"], "GET", f"/v1/{STATUS}").status, 404, "the schedule is gone")
-        equal(len(objects()), 3, "its backups are not")
+        check(len(set(objects()) - not_ours) >= 2, f"its backups are gone too: {objects()}")
+        equal(not_ours - set(objects()), set(), "deleted files that the cluster has not recorded")
     finally:
         moto.kill()
 

@@ -95,7 +95,8 @@ class RabbitMq(Server):
     def can_log_in(self, username, password):
         try:
             return self.ask("GET", "whoami", user=(username, password))[0] == 200
-        except OSError:
+        # While it starts, the broker may answer with a page that is no JSON.
+        except (OSError, json.JSONDecodeError):
             return False
 
     def users(self):

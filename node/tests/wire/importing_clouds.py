@@ -24,6 +24,7 @@ from wire import CA_CERT, TOKEN, check, conclave, equal
 # No credentials of the machine are found, and no metadata service is asked.
 LOCAL = {"GCE_METADATA_HOST": "127.0.0.1:1", "AZURE_POD_IDENTITY_AUTHORITY_HOST": "http://127.0.0.1:1"}
 DENY = {"Version": "2012-10-17", "Statement": [{"Effect": "Deny", "Principal": "*", "Action": "secretsmanager:DeleteSecret", "Resource": "*"}]}
+DENY_INTERN = DENY | {"Statement": [DENY["Statement"][0] | {"Principal": {"AWS": "arn:aws:iam::123456789012:user/intern"}}]}
 
 
 def imported(*arguments: str, **variables: str) -> Any:
@@ -67,11 +68,14 @@ def from_aws() -> None:
 
     here.put_resource_policy(SecretId="shop/db", ResourcePolicy=json.dumps(DENY))
     there.put_secret_value(SecretId="shop/db", SecretString="fourth")
+    check("secret/shop/db: permission denied" in str(imported("aws", **account)["left"]), "an import gets past a Deny")
+    here.put_resource_policy(SecretId="shop/db", ResourcePolicy=json.dumps(DENY_INTERN))
     here.tag_resource(SecretId="/prod/key", Tags=[{"Key": "changed", "Value": "here"}])
-    equal(imported("aws", **account)["taken"], {"secrets": 1}, "an import after changes on both sides")
+    report = imported("aws", **account)
+    equal(report["taken"], {"secrets": 1}, f"an import after changes on both sides, which left {report['left']}")
     equal(as_aws_shows(here, "shop/db"), as_aws_shows(there, "shop/db"), "a secret that has changed there")
     equal(api("GET", "secret/data/shop/db")["metadata"]["version"], 4, "the number of its new version")
-    equal(json.loads(here.get_resource_policy(SecretId="shop/db")["ResourcePolicy"]), DENY, "its policy here")
+    equal(json.loads(here.get_resource_policy(SecretId="shop/db")["ResourcePolicy"]), DENY_INTERN, "its policy here")
     check(api("GET", "secret/metadata/shop/db")["has_resource_policy"], "its metadata does not show the policy")
     equal(imported("aws", "-overwrite", "-only=secret/taken", **account)["taken"], {"secrets": 1}, "one secret is overwritten")
     equal((api("GET", "secret/data/taken")["data"], len(here.describe_secret(SecretId="/prod/key")["Tags"])), ({"value": "theirs"}, 1), "after that")

@@ -118,7 +118,7 @@ def rehearse(database: PostgreSql, copy: Copy) -> None:
     check("1 revocations, 1 rotations" in copy.run(copy.command("activate -dry-run")), "what waits is not shown")
     eventually(lambda: copy.metric('conclave_held_work{work="rotation"}') == "1", "no metric shows what waits")
     equal([copy.metric(name) for name in ("conclave_held", "conclave_due_late_seconds", "conclave_audit_devices", "conclave_backup_schedules")],
-          ["1", "0", "0", "0"], "the metrics of the copy")
+          ["1", "0", "1", "0"], "the metrics of the copy, which has only its built-in audit log")
 
     # Production has made this one since the backup.
     in_use.append(login_of(bao_json(NODES[0], "read", "database/creds/lasting")))
@@ -139,7 +139,7 @@ def rehearse(database: PostgreSql, copy: Copy) -> None:
     check("not held" in conclave("operator", "activate"), "production has something to activate")
 
     told = copy.run("conclave operator activate")
-    for words in ("Success!", "no audit device", "no backup schedule", "no receiver", "original cluster has stopped"):
+    for words in ("Success!", "no backup schedule", "no receiver", "original cluster has stopped"):
         check(words in told, f"the activation does not say {words!r}: {told}")
     eventually(lambda: not any(database.can_log_in(*login) for login in in_use[:2]), "an active cluster leaves due work undone")
     check(database.can_log_in(*login_of(lasting)), "a restore has ended a lease that was not due")

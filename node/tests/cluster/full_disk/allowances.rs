@@ -40,16 +40,11 @@ async fn with_audit_disk() -> Option<(Cluster, SmallDisk)> {
 }
 
 #[tokio::test]
-async fn suggested_limits_fit_the_disk_and_others_are_warned_of() {
+async fn default_limits_fit_the_disk_and_others_are_warned_of() {
     let Some((cluster, disks)) = on_small_disks(1).await else { return };
     let shell = Shell::at(&cluster, 0, &cluster.root_token);
 
-    let suggested = shell.finding("audit").await["commands"][0].as_str().unwrap().to_owned();
-    let number =
-        |name: &str| suggested.split(' ').find_map(|word| word.strip_prefix(name)?.parse::<u64>().ok());
-    let allowed = number("rotate_bytes=").unwrap() * (number("rotate_max_files=").unwrap() + 1);
-    assert!(allowed < DISK_BYTES / 2, "{suggested}");
-    assert!(!shell.run(&suggested, 0).contains("Warning"));
+    assert!(!shell.run("conclave audit enable file file_path=a.jsonl", 0).contains("may take"));
     shell.run("conclave audit disable file", 0);
 
     assert!(shell.run(TOO_LARGE, 0).contains("the audit device file may take 11264 MiB"));
@@ -82,7 +77,7 @@ async fn a_rotating_log_gives_way_before_any_request_is_refused() {
 
     shell.finding("audit-dropped").await;
     let health = cluster.call(0, "GET", "sys/health", Value::Null).await.expect(200);
-    assert!(health.text.contains("deleted audit records early"), "{}", health.text);
+    assert!(health.text.contains("or deleted them early"), "{}", health.text);
 
     let query = shell.run("conclave audit query secret/kept", 2);
     assert!(query.contains("were deleted for lack of disk space"), "{query}");
