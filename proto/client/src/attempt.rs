@@ -119,9 +119,12 @@ impl Attempt<'_> {
 
     /// Returns the failure for a response that the API has not sent.
     pub fn proxy_failure(&self, status: u16, headers: &HeaderMap) -> Failure {
+        let retry_after = retry_after(headers);
         let ending = match status {
+            503 => Ending::NoNodeReady { retry_after },
             // A gateway may reach a node at the next attempt.
-            502..=504 => Ending::Status { status, retry_after: retry_after(headers) },
+            502 | 504 => Ending::Status { status, retry_after },
+            429 if retry_after.is_some() => Ending::Status { status, retry_after },
             _ => Ending::Blocked,
         };
         let address = self.address.to_owned();

@@ -1,5 +1,6 @@
 //! Builds a [`Client`] from settings, with the TLS configuration of its connections.
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,6 @@ use crate::environment::{Environment, split_addresses};
 use crate::error::Error;
 use crate::offline::OfflineCache;
 use crate::preference::Preference;
-use crate::retry;
 use crate::waiting::Listener;
 
 /// The default address of a node.
@@ -52,7 +52,7 @@ pub struct Builder {
     trust_this_machine: bool,
     timeout: Option<Duration>,
     idempotency: bool,
-    rounds_max: usize,
+    rounds_max: Option<NonZeroUsize>,
     stale: Option<Staleness>,
     wrap_ttl: Option<String>,
     mfa_codes: Vec<Secret<String>>,
@@ -92,7 +92,7 @@ impl Builder {
             trust_this_machine: false,
             timeout: None,
             idempotency: true,
-            rounds_max: retry::ROUNDS_MAX,
+            rounds_max: None,
             stale: None,
             wrap_ttl: None,
             mfa_codes: Vec::new(),
@@ -196,10 +196,11 @@ impl Builder {
         self
     }
 
-    /// Maximum number of attempts at each node (default: 6, over about two seconds; at least 1).
+    /// Maximum number of attempts at each node (at least 1). By default there are 6, over about two seconds, but a
+    /// rate limit and a proxy without a ready node are waited for until the time limit.
     #[must_use]
     pub fn rounds_max(mut self, rounds: usize) -> Self {
-        self.rounds_max = rounds.max(1);
+        self.rounds_max = NonZeroUsize::new(rounds.max(1));
         self
     }
 

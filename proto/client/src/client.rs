@@ -1,5 +1,6 @@
 //! Sends requests to any node of a cluster, and retries them where that is safe.
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +44,8 @@ pub struct Client {
     pub(crate) timeout: Duration,
     /// Whether a change gets a new idempotency key, unless its request has one or is sent only once.
     pub(crate) idempotency: bool,
-    pub(crate) rounds_max: usize,
+    /// The limit that the caller has set, if any.
+    pub(crate) rounds_max: Option<NonZeroUsize>,
     pub(crate) listener: Option<Listener>,
     pub(crate) offline_cache: Option<OfflineCache>,
     pub(crate) interceptor: Option<Interceptor>,
@@ -331,6 +333,10 @@ impl Client {
 
     async fn send_with_retries(&self, request: &PreparedRequest, repeatable: bool) -> Result<Answer, Error> {
         let mut round_robin = self.round_robin(repeatable);
+        // A caller who asks for a status wants to hear of an outage, not to wait for its end.
+        if request.any_status {
+            round_robin = round_robin.impatient();
+        }
         loop {
             let (node, left) = round_robin.next().await?;
             match self.attempt(node, request, repeatable, left).await {

@@ -57,7 +57,8 @@ pub enum Error {
     Refused(Box<Refusal>),
     /// Something in front of the nodes has responded instead of the API, such as a proxy without a route to them.
     #[error(
-        "invalid response from {address}: its status {status} is not from the API. Check the address, and any proxy in front of the nodes{}",
+        "invalid response from {address}: its status {status} is not from the API. {}{}",
+        proxy_advice(*.status),
         if *.may_have_been_done { format!(". {MAY_HAVE_BEEN_MADE}") } else { String::new() }
     )]
     Intercepted {
@@ -72,6 +73,17 @@ pub enum Error {
     /// A local file could not be read or written during a transfer.
     #[error("{0}")]
     File(#[from] std::io::Error),
+}
+
+/// Returns what to do about a status that a proxy has sent.
+fn proxy_advice(status: u16) -> &'static str {
+    match status {
+        413 => "A proxy in front of the nodes finds the request too large: raise its limit",
+        429 => {
+            "A proxy in front of the nodes limits the rate of requests: try again later, or raise its limit"
+        }
+        _ => "Check the address, and any proxy in front of the nodes",
+    }
 }
 
 impl Error {

@@ -59,7 +59,8 @@ impl Client {
         let key = key.as_deref();
         let body = &body;
         let send = move || async move {
-            let mut round_robin = self.round_robin(repeatable);
+            // The client whose request is forwarded has its own time limit, and its own retries.
+            let mut round_robin = self.round_robin(repeatable).impatient();
             loop {
                 let (node, left) = round_robin.next().await?;
                 let attempt = Attempt {

@@ -2,18 +2,17 @@
 //!
 //! The rule without exceptions: a change whose outcome is unknown is retried only with an idempotency key.
 
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use backon::{BackoffBuilder as _, ExponentialBuilder};
 use conclave_proto::wire::STATUS_REMOVED;
 
 /// Default number of attempts at each node.
-pub(crate) const ROUNDS_MAX: usize = 6;
+const ROUNDS_MAX: usize = 6;
 /// The first wait between two rounds. Each further wait is twice as long, up to `WAIT_MAX`.
 const WAIT_MIN: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// Limit for a server's `Retry-After`.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(5);
 
 /// How an attempt at one node failed.
 pub(crate) enum Ending {
@@ -23,6 +22,8 @@ pub(crate) enum Ending {
     Lost,
     /// The node responded with this status.
     Status { status: u16, retry_after: Option<Duration> },
+    /// A proxy has responded with 503, as it does until one of its nodes is ready.
+    NoNodeReady { retry_after: Option<Duration> },
     /// Something in front of the node responded, and would do the same to a retry.
     Blocked,
 }
@@ -36,6 +37,11 @@ pub(crate) enum Verdict {
     OtherNodes,
     /// Try the other nodes, and then all nodes again after at least this time.
     Again { after: Duration },
+    /// The same, but the failure ends by itself, so it is worth all of the request's time.
+    Patiently { after: Duration },
+    /// Try no node before this time has passed, because a rate limit asks for fewer requests. This too is worth all of
+    /// the request's time.
+    Pause { after: Duration },
 }
 
 /// Decides what to do after a failed attempt. `repeatable` is true for a read, and for a change with an
@@ -45,7 +51,13 @@ pub(crate) fn classify(ending: &Ending, repeatable: bool) -> Verdict {
         Ending::NotSent => Verdict::Again { after: Duration::ZERO },
         Ending::Lost if repeatable => Verdict::Again { after: Duration::ZERO },
         Ending::Status { status: 502..=504, retry_after: Some(after) } if repeatable => {
-            Verdict::Again { after: (*after).min(RETRY_AFTER_MAX) }
+            Verdict::Again { after: *after }
+        }
+        Ending::Status { status: 429, retry_after: Some(after) } if repeatable => {
+            Verdict::Pause { after: *after }
+        }
+        Ending::NoNodeReady { retry_after } if repeatable => {
+            Verdict::Patiently { after: retry_after.unwrap_or_default() }
         }
         // The status of a sealed node, which stays sealed: only another node can help.
         Ending::Status { status: 503, retry_after: None } if repeatable => Verdict::OtherNodes,
@@ -54,11 +66,16 @@ pub(crate) fn classify(ending: &Ending, repeatable: bool) -> Verdict {
             Verdict::Again { after: Duration::ZERO }
         }
         Ending::Blocked if repeatable => Verdict::OtherNodes,
-        Ending::Lost | Ending::Blocked | Ending::Status { .. } => Verdict::Final,
+        Ending::Lost | Ending::NoNodeReady { .. } | Ending::Blocked | Ending::Status { .. } => Verdict::Final,
     }
 }
 
-/// Returns the waits between the rounds of attempts. When they are used up, the request fails.
+/// Returns the number of attempts at each node, given the limit that the caller may have set.
+pub(crate) fn rounds(limit: Option<NonZeroUsize>) -> usize {
+    limit.map_or(ROUNDS_MAX, NonZeroUsize::get)
+}
+
+/// Returns the waits between the rounds of attempts. There is one less than there are rounds.
 pub(crate) fn waits(rounds_max: usize) -> impl Iterator<Item = Duration> + Send {
     ExponentialBuilder::default()
         .with_min_delay(WAIT_MIN)
@@ -86,16 +103,19 @@ mod tests {
 
     #[test]
     fn a_change_with_unknown_outcome_is_retried_only_with_a_key() {
-        for ending in [Ending::Lost, status(502, None), status(503, Some(1)), status(504, None)] {
-            assert!(matches!(classify(&ending, true), Verdict::Again { .. }));
+        let no_node = Ending::NoNodeReady { retry_after: None };
+        for ending in [Ending::Lost, status(502, None), status(503, Some(1)), status(504, None), no_node] {
+            assert!(matches!(classify(&ending, true), Verdict::Again { .. } | Verdict::Patiently { .. }));
             assert_eq!(classify(&ending, false), Verdict::Final);
         }
     }
 
     #[test]
-    fn retry_after_is_followed_within_a_bound() {
-        assert_eq!(classify(&status(503, Some(1)), true), Verdict::Again { after: Duration::from_secs(1) });
-        assert_eq!(classify(&status(503, Some(86_400)), true), Verdict::Again { after: RETRY_AFTER_MAX });
+    fn retry_after_is_followed() {
+        let after = Duration::from_secs(30);
+        assert_eq!(classify(&status(503, Some(30)), true), Verdict::Again { after });
+        assert_eq!(classify(&status(429, Some(30)), true), Verdict::Pause { after });
+        assert_eq!(classify(&status(429, None), true), Verdict::Final);
     }
 
     #[test]
@@ -106,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_refusal_is_final() {
-        for code in [307, 400, 403, 404, 405, 412, 429, 500, 501] {
+        for code in [307, 400, 403, 404, 405, 412, 500, 501] {
             assert_eq!(classify(&status(code, Some(1)), true), Verdict::Final, "{code}");
         }
     }

@@ -1,5 +1,6 @@
 //! The order in which a request tries the nodes, and when it has failed.
 
+use std::num::NonZeroUsize;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -18,14 +19,19 @@ pub(crate) struct RoundRobin<'c> {
     deadline: Instant,
     history: History,
     waits: Box<dyn Iterator<Item = Duration> + Send>,
-    /// For each node, whether this request skips it, because the node is sealed, removed or blocked.
-    is_skipped: Vec<bool>,
+    /// How many further rounds are allowed.
+    rounds_left: usize,
+    /// Whether a failure that ends by itself gets a round beyond these.
+    is_patient: bool,
+    /// For each node, when it may be asked next. `None` if it is sealed, removed or blocked, or its time is beyond the
+    /// deadline.
+    ready_at: Vec<Option<Instant>>,
     /// The node with which each round begins.
     first: usize,
     /// How many nodes this round has visited.
     visited: usize,
-    /// The minimum pause before another round; `None`: no failure of this round allows a retry.
-    retry_after: Option<Duration>,
+    /// Whether this round has met a failure that ends by itself.
+    is_worth_waiting: bool,
 }
 
 impl<'c> RoundRobin<'c> {
@@ -33,7 +39,7 @@ impl<'c> RoundRobin<'c> {
         nodes: usize,
         preferred: &'c Preference,
         timeout: Duration,
-        rounds_max: usize,
+        rounds_max: Option<NonZeroUsize>,
         repeatable: bool,
     ) -> Self {
         Self {
@@ -41,12 +47,19 @@ impl<'c> RoundRobin<'c> {
             repeatable,
             deadline: Instant::now() + timeout,
             history: History::default(),
-            waits: Box::new(retry::waits(rounds_max)),
-            is_skipped: vec![false; nodes],
+            waits: Box::new(retry::waits(usize::MAX)),
+            rounds_left: retry::rounds(rounds_max) - 1,
+            is_patient: rounds_max.is_none(),
+            ready_at: vec![Some(Instant::now()); nodes],
             first: preferred.node.load(Ordering::Relaxed),
             visited: 0,
-            retry_after: None,
+            is_worth_waiting: false,
         }
+    }
+
+    /// Keeps to the number of rounds, whatever the failures are.
+    pub fn impatient(self) -> Self {
+        Self { is_patient: false, ..self }
     }
 
     /// Returns the next node to try, and the time that is left for the request. Waits first if a new round
@@ -55,28 +68,41 @@ impl<'c> RoundRobin<'c> {
     /// # Errors
     /// If the limits are reached, returns the error that sums up all attempts.
     pub async fn next(&mut self) -> Result<(usize, Duration), Error> {
-        let count = self.is_skipped.len();
+        let count = self.ready_at.len();
         loop {
             while self.visited < count {
                 let node = (self.first + self.visited) % count;
                 self.visited += 1;
-                let left = self.deadline.saturating_duration_since(Instant::now());
-                if !self.is_skipped[node] && !left.is_zero() {
-                    return Ok((node, left));
+                let now = Instant::now();
+                if self.ready_at[node].is_some_and(|at| at <= now) && now < self.deadline {
+                    return Ok((node, self.deadline - now));
                 }
             }
 
-            // The round is over. Begin another only if a failure allows a retry, and the limits do.
-            let Some((after, backoff)) = self.retry_after.take().zip(self.waits.next()) else {
+            let Some(next_round_at) = self.plan_round() else {
                 return Err(std::mem::take(&mut self.history).conclude());
             };
-            let wait = after.max(backoff);
-            if Instant::now() + wait >= self.deadline {
-                return Err(std::mem::take(&mut self.history).conclude());
-            }
-            tokio::time::sleep(wait).await;
+            tokio::time::sleep_until(next_round_at).await;
             self.visited = 0;
         }
+    }
+
+    /// Returns when the next round begins, or `None` if no failure allows a retry within the limits.
+    fn plan_round(&mut self) -> Option<Instant> {
+        let is_free = std::mem::take(&mut self.is_worth_waiting) && self.is_patient;
+        if !is_free {
+            self.rounds_left = self.rounds_left.checked_sub(1)?;
+        }
+
+        let first_ready_at = *self.ready_at.iter().flatten().min()?;
+        let begins_at = first_ready_at.max(Instant::now() + self.waits.next()?);
+        (begins_at < self.deadline).then_some(begins_at)
+    }
+
+    /// Asks `node` no earlier than `after` from now.
+    fn postpone(&mut self, node: usize, after: Duration) {
+        let at = Instant::now().checked_add(after).filter(|at| *at < self.deadline);
+        self.ready_at[node] = self.ready_at[node].zip(at).map(|(earlier, at)| earlier.max(at));
     }
 
     /// Makes the next request begin with `node`, unless a better node was found meanwhile.
@@ -106,9 +132,18 @@ impl<'c> RoundRobin<'c> {
                 }
                 return Err(std::mem::take(&mut self.history).conclude_with(failure.error));
             }
-            Verdict::OtherNodes => self.is_skipped[node] = true,
-            Verdict::Again { after } => {
-                self.retry_after = Some(self.retry_after.map_or(after, |other| other.min(after)));
+            Verdict::OtherNodes => self.ready_at[node] = None,
+            Verdict::Again { after } => self.postpone(node, after),
+            Verdict::Patiently { after } => {
+                self.postpone(node, after);
+                self.is_worth_waiting = true;
+            }
+            // Each node counts for itself, so asking the others would multiply the limit.
+            Verdict::Pause { after } => {
+                for node in 0..self.ready_at.len() {
+                    self.postpone(node, after);
+                }
+                self.is_worth_waiting = true;
             }
         }
         self.history.add(failure.error);

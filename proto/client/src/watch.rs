@@ -192,7 +192,7 @@ impl Watch {
     async fn find_node(&mut self) -> Result<Stream, Error> {
         let path = EncodedPath::parse(&format!("sys/events/subscribe/{}", self.pattern))?;
         let mut failures: Vec<NodeFailure> = Vec::new();
-        let mut waits = retry::waits(self.client.rounds_max);
+        let mut waits = retry::waits(retry::rounds(self.client.rounds_max));
         loop {
             let mut pause = Duration::ZERO;
             for _ in 0..self.client.addresses.len() {
@@ -203,7 +203,9 @@ impl Watch {
                 self.node = (self.node + 1) % self.client.addresses.len();
                 match retry::classify(&ending, true) {
                     Verdict::Final => return Err(error),
-                    Verdict::Again { after } => pause = pause.max(after),
+                    Verdict::Again { after } | Verdict::Patiently { after } | Verdict::Pause { after } => {
+                        pause = pause.max(after).min(self.client.timeout);
+                    }
                     Verdict::OtherNodes => {}
                 }
 
