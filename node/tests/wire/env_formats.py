@@ -147,6 +147,8 @@ def arrives_or_is_refused(lead: Person, name: str, read: Callable[[Person], dict
     store(values)
     said = bash(lead, f"conclave env -for={name} 2>&1 >printed || {{ test $? = 2; test ! -s printed; }}")
     refused = [key.strip('"') for key in re.findall(r"^  (.+?): ", said, re.MULTILINE)]
+    # A key that steers the loader is left out by default.
+    refused += [] if name == "json" else ["NODE_OPTIONS"]
     taken = {key: value for key, value in values.items() if key not in refused}
     # Older PowerShells have no empty variables.
     required = {key: value for key, value in ORDINARY.items() if value or name != "powershell"}

@@ -38,7 +38,7 @@ def values_are_masked(lead: Person) -> None:
     output, errors = start(lead, script).communicate(timeout=TIMEOUT_S)
     lines = ["*** test 8080", "app: -----BEGIN PRIVATE KEY-----", "app: ***", "app: ***", "app: -----END PRIVATE KEY-----", "***", "***", "sk-7"]
     equal(output.decode().split("\n"), lines, "standard output")
-    check(errors.endswith(b"ordinary: MODE, PORT\n***\n") and TOKEN.encode() not in errors, f"standard error: {errors!r}")
+    check(errors.endswith(b"ordinary: MODE, PORT\n" + b"***\n" * 4) and TOKEN.encode() not in errors, f"standard error: {errors!r}")
 
     # The second half is written only after the first one was read by the mask.
     process = start(lead, f"printf 'first {KEY[:8]}'; read go; echo {KEY[8:]}")

@@ -42,6 +42,7 @@ pub mod identity;
 pub mod kv;
 pub mod pki;
 pub mod policy;
+pub mod restart;
 pub mod review;
 pub mod rotation;
 pub mod system;

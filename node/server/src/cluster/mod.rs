@@ -16,6 +16,7 @@ pub mod long_read;
 pub mod pace;
 mod replica;
 pub mod reported;
+pub mod restarts;
 pub mod slowness;
 pub mod space;
 pub mod watchers;
@@ -101,6 +102,8 @@ pub struct Cluster {
     pub watchers: Watchers,
     /// At the leader: client activity that the members have reported.
     pub reported: Reported,
+    /// At the leader: the turns in which the replicas of services restart.
+    pub restarts: restarts::Restarts,
     /// The backups that this node's configuration asks for.
     pub backup: Option<Schedule>,
     /// The recoveries that this node's data directory has been through.
@@ -212,6 +215,7 @@ impl Cluster {
             last_reads: last_reads::LastReads::default(),
             watchers: Watchers::default(),
             reported: Reported::default(),
+            restarts: restarts::Restarts::default(),
             backup: config.backup.clone(),
             recoveries,
             proposer: raft.proposer.clone(),

@@ -79,6 +79,10 @@ pub enum Question {
     Outcome(Proposal),
     /// Asks the leader for the current records at these keys, still encrypted.
     Records(Vec<Vec<u8>>),
+    /// Passes a replica's report on to the leader. The member that asks has checked its token.
+    Restart(crate::cluster::restarts::Report),
+    /// Asks the leader for the services whose restarts are halted.
+    HaltedRestarts,
 }
 
 /// A question about the backups in a member's data directory.

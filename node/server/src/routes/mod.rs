@@ -19,6 +19,7 @@ pub mod peer;
 pub mod plugins;
 pub(crate) mod questions;
 pub mod receivers;
+mod restarts;
 pub mod status;
 pub mod subscribe;
 mod table;

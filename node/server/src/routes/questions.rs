@@ -71,6 +71,12 @@ pub async fn answer(service: &Arc<Service>, question: Question) -> Result<Value,
             remote_view::records(&cluster, &keys).map_err(reason)
         }
 
+        Question::Restart(_) if cluster.leader() != Some(cluster.node_id) => {
+            Err("the node does not lead".to_owned())
+        }
+        Question::Restart(report) => Ok(json!(cluster.restarts.report(report, Instant::now()))),
+        Question::HaltedRestarts => Ok(json!(cluster.restarts.halted(Instant::now()))),
+
         Question::PinKey { certificate_pem } => {
             node_key::pin(service.node(), &cluster, &certificate_pem).await.map(Value::from).map_err(reason)
         }

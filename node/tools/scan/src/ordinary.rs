@@ -19,9 +19,9 @@ const WORD_BYTES_MIN: usize = 14;
 const PHRASE_BYTES_MIN: usize = 20;
 /// Shorter values are not masked. Their mask would also replace parts of other text, from which a reader could
 /// guess the value.
-const MASKED_BYTES_MIN: usize = 6;
-/// A value of at least this length is masked, whatever it looks like.
-const ALWAYS_MASKED_BYTES_MIN: usize = 16;
+pub const MASKED_BYTES_MIN: usize = 6;
+/// A value of at least this length is not short.
+const LONG_BYTES_MIN: usize = 16;
 
 /// Whether `text` is so ordinary that finding it in a file would mean nothing. `text` is one line, and `name`
 /// is the name of its field.
@@ -66,7 +66,7 @@ pub fn is_short_and_ordinary(name: &str, text: &str) -> bool {
     if text.len() < MASKED_BYTES_MIN {
         return true;
     }
-    if text.len() >= ALWAYS_MASKED_BYTES_MIN {
+    if text.len() >= LONG_BYTES_MIN {
         return false;
     }
     if is_placeholder(text) || is_setting(name) {
@@ -78,7 +78,7 @@ pub fn is_short_and_ordinary(name: &str, text: &str) -> bool {
     !is_meant_secret(name) && (is_words || is_number)
 }
 
-fn is_meant_secret(name: &str) -> bool {
+pub fn is_meant_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     SECRETS.iter().any(|part| name.contains(part))
 }
@@ -99,7 +99,7 @@ fn is_in(list: &str, word: &str) -> bool {
 }
 
 /// Whether a field's name says that its value is a setting or is public.
-fn is_setting(name: &str) -> bool {
+pub fn is_setting(name: &str) -> bool {
     let has_word = |list: &str| words(name).any(|word| is_in(list, word));
     if has_word("secret password pass private") {
         return false;

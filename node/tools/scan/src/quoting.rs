@@ -1,4 +1,4 @@
-//! Escapes values as `conclave env` prints them. The searches use the same functions, so that they know these
+//! Escapes values as `conclave env` prints them. The search uses the same functions, so that it knows these
 //! spellings.
 
 /// Escapes a value for single quotes in sh.

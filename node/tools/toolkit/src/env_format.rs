@@ -107,9 +107,9 @@ impl Reader {
 
     fn remedy(self) -> &'static str {
         if self == Self::Docker {
-            return "Change these keys, or give Docker only their names: conclave run -- docker run -e KEY IMAGE";
+            return "Leave these keys out with -except, or give Docker only their names: conclave run -- docker run -e KEY IMAGE";
         }
-        "Change these keys, or start the program with: conclave run -- COMMAND"
+        "Leave these keys out with -except, or start the program with: conclave run -- COMMAND"
     }
 }
 
@@ -180,12 +180,17 @@ fn for_dotenv(name: &str, value: &str) -> Lines {
         return Err(UNFIT_NAME);
     }
 
+    // Node's own `--env-file` drops a carriage return, and reads the escape `\r` as two characters.
+    if value.contains('\r') {
+        return Err("its value has a carriage return, which Node.js would not read");
+    }
+
     let mut spellings = Vec::new();
     if !value.contains('\'') {
         spellings.push(format!("'{value}'"));
     }
     if !value.contains(['"', '\\']) {
-        spellings.push(format!("\"{}\"", value.replace('\r', "\\r").replace('\n', "\\n")));
+        spellings.push(format!("\"{}\"", value.replace('\n', "\\n")));
     }
     // JavaScript's patterns also end a line at Unicode's separators of lines and paragraphs.
     if !value.starts_with(['\'', '"']) && !value.contains(['\n', '\u{2028}', '\u{2029}']) {

@@ -6,6 +6,7 @@ mod jobs;
 mod node_keys;
 mod placement;
 mod resources;
+mod restarts;
 pub(crate) mod table;
 
 use std::collections::BTreeSet;
@@ -108,6 +109,7 @@ pub fn check_state(
     mounts: &MountTable,
 ) -> Result<Reply, Error> {
     let mut findings = examine_work(ctx, mounts, cluster.backup.as_ref())?;
+    findings.extend(conclave_teams::activity::hooks::findings(ctx, caller.identity.acl())?);
     findings.extend(check_contents(
         ctx,
         caller.identity.acl(),
@@ -146,6 +148,7 @@ pub async fn check_nodes(service: &Arc<Service>, cluster: &Cluster) -> Result<Ve
     node_keys::withhold_key_shares(cluster, &settings, &mut findings);
     findings.extend(node_keys::examine(cluster, &settings));
     findings.extend(plan::read_state(cluster, |ctx| shown_shares::finding(ctx))?);
+    findings.extend(restarts::examine(cluster).await);
     Ok(findings)
 }
 

@@ -37,6 +37,7 @@ mod policy;
 mod projects;
 mod receivers;
 mod requests;
+mod restarts;
 mod review;
 mod secrets;
 mod teams;
@@ -86,5 +87,6 @@ static ROWS: &[&[Route]] = &[
     invitations::ROUTES,
     receivers::ROUTES,
     requests::ROUTES,
+    restarts::ROUTES,
     changes::ROUTES,
 ];

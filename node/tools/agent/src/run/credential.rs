@@ -75,6 +75,10 @@ impl Credential {
         token_of(&client.send(Request::post(format!("{}/login", self.mount), body).unwrapped()).await?)
     }
 
+    pub(super) fn secret_id(&self) -> Option<Secret<String>> {
+        Some(Secret::new(self.fields["secret_id"].as_str()?.to_owned()))
+    }
+
     fn body(&self) -> Result<Value, String> {
         let mut body = self.fields.clone();
         if let Some(file) = &self.jwt_file {

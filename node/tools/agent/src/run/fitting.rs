@@ -21,12 +21,14 @@ impl<'a> Fitting<'a> {
 
     /// Returns the variables that fit into an environment. `running` has the variables of the command that runs
     /// now, if any. If a key no longer fits, the command keeps its earlier value, so that it still gets the other changes.
+    /// `notes` are further warnings about the variables.
     pub fn fit(
         &mut self,
         mut variables: Vec<(String, String)>,
         running: &[(String, String)],
+        notes: Vec<String>,
     ) -> Result<Vec<(String, String)>, Failure> {
-        let mut warnings = BTreeSet::new();
+        let mut warnings = BTreeSet::from_iter(notes);
         for (name, problem) in environment::unfit(&variables, |name| self.is_required(name)) {
             let Some(at) = variables.iter().position(|(own, _)| *own == name) else { continue };
             let outcome = match running.iter().find(|(own, _)| *own == name) {
@@ -36,20 +38,20 @@ impl<'a> Fitting<'a> {
                 }
                 None if self.is_required(&name) => {
                     return Err(Failure::refused(format!(
-                        "{problem}, and -env-file requires it. The agent can write it to a file"
+                        "{problem}, and -env-file requires it. To give it as a file, use -file"
                     )));
                 }
                 None => {
                     variables.remove(at);
-                    "It is left out"
+                    "It is left out. To give it as a file, use -file"
                 }
             };
-            warnings.insert(format!("Warning: {problem}. {outcome}"));
+            warnings.insert(format!("{problem}. {outcome}"));
         }
         environment::check(&variables)?;
 
         for warning in warnings.difference(&self.warnings) {
-            eprintln!("{warning}");
+            eprintln!("Warning: {warning}");
         }
         self.warnings = warnings;
         Ok(variables)
@@ -79,7 +81,10 @@ mod tests {
         let long = "canary".repeat(400_000);
         for unfit in [("a", long.as_str()), ("a", "canary\0"), ("a=b", "canary"), ("", "canary")] {
             let mut fitting = Fitting::new(None);
-            assert_eq!(fitting.fit(pairs(&[unfit, ("b", "1")]), &[]).unwrap(), pairs(&[("b", "1")]));
+            assert_eq!(
+                fitting.fit(pairs(&[unfit, ("b", "1")]), &[], Vec::new()).unwrap(),
+                pairs(&[("b", "1")])
+            );
             assert!(!fitting.warnings.first().unwrap().contains("canary"));
         }
     }
@@ -89,9 +94,9 @@ mod tests {
         let template = env_file::parse("a=\nb=\n").unwrap();
         let mut fitting = Fitting::new(Some(&template));
         let new = pairs(&[("a", "\0"), ("b", "2")]);
-        assert!(fitting.fit(new.clone(), &[]).is_err());
+        assert!(fitting.fit(new.clone(), &[], Vec::new()).is_err());
         assert_eq!(
-            fitting.fit(new, &pairs(&[("a", "1"), ("b", "1")])).unwrap(),
+            fitting.fit(new, &pairs(&[("a", "1"), ("b", "1")]), Vec::new()).unwrap(),
             pairs(&[("a", "1"), ("b", "2")])
         );
     }

@@ -1,5 +1,6 @@
 //! Notices about variables of `conclave run` that may surprise the user. No notice contains the value of a variable.
 
+use conclave_client::Secret;
 use conclave_proto::key_name;
 use conclave_scan::mask::{Patterns, hidden_parts};
 use conclave_toolkit::env_file::EnvFile;
@@ -29,20 +30,16 @@ pub fn name_defaults(template: &EnvFile, defaults: &[&str]) {
     }
 }
 
-/// Returns the patterns that mask `secrets`, and prints the names of the secrets that cannot be masked.
-pub fn mask(secrets: &[(String, String)]) -> Patterns {
-    let mut parts = Vec::new();
-    let mut visible = Vec::new();
-    for (name, value) in secrets {
-        let own = hidden_parts(name, value);
-        if own.is_empty() && !value.is_empty() {
-            visible.push(name);
-        }
-        parts.extend(own);
+/// Returns the patterns that mask `variables` and `credentials`, and prints the names of the variables that stay readable.
+pub fn mask(variables: &[(String, String)], credentials: &[Secret<String>]) -> Patterns {
+    let visible =
+        variables.iter().filter(|(name, value)| !value.is_empty() && hidden_parts(name, value).is_empty());
+    let visible = key_name::list(visible.map(|(name, _)| name));
+    if !visible.is_empty() {
+        eprintln!("Not masked, because short or ordinary: {visible}");
     }
 
-    if !visible.is_empty() {
-        eprintln!("Not masked, because short and ordinary: {}", key_name::list(visible));
-    }
-    Patterns::new(&parts)
+    let mut secrets = variables.to_vec();
+    secrets.extend(credentials.iter().map(|credential| ("TOKEN".to_owned(), credential.expose().clone())));
+    Patterns::new(&secrets)
 }

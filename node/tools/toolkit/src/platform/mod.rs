@@ -13,9 +13,11 @@ pub use self::system::child::Child;
 pub use self::system::files::{
     cache_folder, config_folder, create_private_file, create_private_folder, create_private_folders,
     disk_bytes, git_path, home_folder, is_executable, is_literal_path, is_planted, make_private,
-    open_to_append, path_from_git, prepare_cache, script_text, set_executable, sync_folder, to_utf8,
-    write_private,
+    open_to_append, path_from_git, prepare_cache, runtime_folders, script_text, set_executable, sync_folder,
+    to_utf8, write_private,
 };
+pub use self::system::guard::Guard;
+pub use self::system::listeners::Listeners;
 pub use self::system::{
     ERASE_LINE, HOME_VARIABLE, KEYBOARD, OWN_VALUE_EXAMPLE, SCREEN, SHELL_LINE_EXAMPLE, USER_VARIABLES,
     browser, environment_limits, forbid_core_dumps, git_shell, quote_for_shell, replace_process,

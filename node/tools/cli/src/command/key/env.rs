@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
-use conclave_api::kv::VersionedSecret;
+use conclave_agent::Selection;
+use conclave_proto::key_name;
 use conclave_scan::mask::hidden_parts;
-use conclave_schema::Response as _;
 use conclave_toolkit::env_format::Reader;
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::json::variable_text;
 
-use super::scope::{Scope, ScopeFlags};
+use super::scope::ScopeFlags;
 use crate::output::Report;
 use crate::session::Session;
 
@@ -21,6 +20,8 @@ pub struct Env {
     reader: ReaderName,
     #[command(flatten)]
     scope: ScopeFlags,
+    #[command(flatten)]
+    selection: Selection,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -59,40 +60,45 @@ impl From<ReaderName> for Reader {
 
 pub async fn run(args: Env, session: &Session) -> Result<Report, Failure> {
     let reader = Reader::from(args.reader);
-    let variables = args.scope.enter(session, async |scope| variables(scope).await).await?;
-    let text = reader.print(&variables)?;
-
-    // The GitHub Actions runner prints these variables in the log of each later step, unless it was told to mask
-    // their values. It accepts `::add-mask::` commands on standard error too.
-    if reader == Reader::Github && std::env::var_os("GITHUB_ACTIONS").is_some_and(|value| value == "true") {
-        for part in variables.iter().flat_map(|(name, value)| hidden_parts(name, value)) {
-            if let Ok(part) = str::from_utf8(&part) {
-                eprintln!(
-                    "::add-mask::{}",
-                    part.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A")
-                );
-            }
-        }
+    let variables = args.scope.enter(session, async |scope| scope.variables().await).await?;
+    let mut variables = Vec::from_iter(variables);
+    let mut warnings = args.selection.narrow(&mut variables, |_| false)?;
+    // JSON sets no variable, and may be read as a complete copy.
+    if reader != Reader::Json {
+        warnings.extend(args.selection.remove_loader_variables(&mut variables, |_| false));
     }
+    let variables = BTreeMap::from_iter(variables);
 
-    let mut report = Report::text(text);
+    let mut report = Report::text(reader.print(&variables)?);
+    if reader == Reader::Github && std::env::var_os("GITHUB_ACTIONS").is_some_and(|value| value == "true") {
+        mask_in_job(&variables);
+    }
+    for warning in warnings {
+        report.warn(warning);
+    }
     if let Some(warning) = reader.zsh_warning(&std::env::var("SHELL").unwrap_or_default(), &variables) {
         report.warn(warning);
     }
     Ok(report)
 }
 
-/// Reads all secrets of the scope. As for `run`, each must exist, and later secrets override earlier ones.
-async fn variables(scope: &Scope) -> Result<BTreeMap<String, String>, Failure> {
-    let mut variables = BTreeMap::new();
-    for secret in &scope.project.secrets {
-        let path = scope.path(secret);
-        let answer = scope.client.send(scope.read("data", secret)).await;
-        let answer = answer.map_err(|error| Failure::at(&format!("{}/{path}", scope.mount()), error))?;
-
-        let stored = VersionedSecret::from_json(answer.data())?.data.unwrap_or_default();
-        let fields = scope.client.decrypt_data(&path, &stored).await?;
-        variables.extend(fields.iter().map(|(name, value)| (name.clone(), variable_text(value))));
+/// Tells the runner of GitHub Actions what to mask, because it prints the variables in the log of each later step. It
+/// accepts this command on standard error too.
+///
+/// Only the secret parts are sent. The runner masks each line of a text by itself, even `{`, and drops every output of the
+/// job that contains a masked text.
+fn mask_in_job(variables: &BTreeMap<String, String>) {
+    let mut masked = Vec::new();
+    for (name, value) in variables {
+        let parts = hidden_parts(name, value);
+        if !parts.is_empty() {
+            masked.push(name);
+        }
+        for part in parts {
+            eprintln!("::add-mask::{}", part.replace('%', "%25"));
+        }
     }
-    Ok(variables)
+    if !masked.is_empty() {
+        eprintln!("Masked in the job's log: {}", key_name::list(masked));
+    }
 }

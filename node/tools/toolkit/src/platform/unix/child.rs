@@ -13,6 +13,8 @@ use rustix::process::Signal;
 use tokio::signal::unix::{Signal as Received, SignalKind, signal};
 
 use super::group::Group;
+use super::guard::Guard;
+use super::listeners::Listeners;
 use super::pipe::Pipe;
 use crate::platform::masked_output::MaskedOutput;
 
@@ -24,6 +26,8 @@ static WAS_STARTED: AtomicBool = AtomicBool::new(false);
 pub struct Child {
     process: tokio::process::Child,
     group: Group,
+    /// Stops the child if this process is killed. It is dropped once the child has exited, whose ID may then be reused.
+    guard: Option<Guard>,
     /// The signals to forward.
     signals: Vec<(Signal, Received)>,
     /// Whether this process has received SIGTERM or SIGINT.
@@ -61,12 +65,34 @@ impl Child {
 
         let (process, group) = Group::start(&mut fresh)?;
         WAS_STARTED.store(true, Ordering::Relaxed);
-        Ok(Self { process, group, signals, is_ending: false, are_all_signalled: false, output })
+        let guard = group.guard();
+        Ok(Self { process, group, guard, signals, is_ending: false, are_all_signalled: false, output })
     }
 
     /// Whether signals are forwarded to a child by now. If so, this process exits when the child does.
     pub fn was_started() -> bool {
         WAS_STARTED.load(Ordering::Relaxed)
+    }
+
+    /// Whether this process was told to stop.
+    pub fn is_ending(&self) -> bool {
+        self.is_ending
+    }
+
+    pub fn has_exited(&mut self) -> bool {
+        matches!(self.process.try_wait(), Ok(Some(_)))
+    }
+
+    pub fn listeners(&self) -> Listeners {
+        Listeners(self.group.clone())
+    }
+
+    /// Stops what a child that has exited has left running, so that its ports are free for the next start.
+    pub async fn end_descendants(&mut self) {
+        if !self.are_all_signalled {
+            self.signal_all(Signal::TERM);
+        }
+        self.wait_for_all().await;
     }
 
     /// Stops forwarding SIGHUP, which the agent handles itself.
@@ -86,11 +112,9 @@ impl Child {
         };
 
         if self.is_ending || status.as_ref().is_ok_and(|status| status.signal().is_some()) {
-            if !self.are_all_signalled {
-                self.signal_all(Signal::TERM);
-            }
-            self.wait_for_all().await;
+            self.end_descendants().await;
         }
+        self.guard = None;
         self.finish_output().await;
 
         // Lost output counts as a failure, because without the mask the command itself would have seen the write error.
@@ -132,8 +156,8 @@ impl Child {
 
     /// Stops the child and its descendants with the signal `number`. Returns an exit code if the child must
     /// not be restarted, because it had already exited or this process is shutting down.
-    pub async fn stop(mut self, number: i32) -> Option<i32> {
-        if self.is_ending || matches!(self.process.try_wait(), Ok(Some(_))) {
+    pub async fn stop(&mut self, number: i32) -> Option<i32> {
+        if self.is_ending || self.has_exited() {
             return Some(self.wait().await);
         }
 
@@ -142,6 +166,7 @@ impl Child {
         // Fails only if the process has exited, which is the normal case.
         let _ended = self.process.start_kill();
         let status = self.process.wait().await;
+        self.guard = None;
         self.finish_output().await;
 
         // A signal that has arrived meanwhile may ask this process to shut down.

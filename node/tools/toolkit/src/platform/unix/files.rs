@@ -34,6 +34,11 @@ pub fn cache_folder() -> Option<PathBuf> {
     folder_in("XDG_CACHE_HOME").or_else(|| Some(home_folder()?.join(".cache")))
 }
 
+/// Returns the folders for files that must not outlast this process, best first. The first ones are in memory.
+pub fn runtime_folders() -> Vec<PathBuf> {
+    folder_in("XDG_RUNTIME_DIR").into_iter().chain(["/dev/shm".into(), std::env::temp_dir()]).collect()
+}
+
 /// Ensures that other users cannot read the temporary files that are created below `folder`. Unix needs nothing
 /// for this, because each temporary file has mode 0600.
 pub fn prepare_cache(_folder: &Path) -> io::Result<()> {

@@ -11,6 +11,8 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, WaitOptions, getpgrp, kill_process, kill_process_group, waitpid};
 use tokio::process::{Child, Command};
 
+use super::guard::Guard;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long to wait after SIGKILL. A process that is blocked on a broken disk does not exit even then.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -18,6 +20,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// `unsafe`, so `ps` is used there.
 const HAS_PROC: bool = cfg!(target_os = "linux");
 
+#[derive(Clone)]
 pub struct Group {
     leader: Pid,
     /// Whether the child leads a process group of its own.
@@ -42,6 +45,16 @@ impl Group {
         let leader = leader.ok_or_else(|| io::Error::other("the child has no process ID"))?;
         let seen = Process::read(leader).into_iter().collect();
         Ok((child, Self { leader, is_own_group, seen }))
+    }
+
+    /// Starts a guard that stops the processes if this process is killed.
+    pub(super) fn guard(&self) -> Option<Guard> {
+        Guard::stopping(self.leader, self.shares_terminal().then(getpgrp))
+    }
+
+    /// Returns the IDs of the processes that are still running.
+    pub(super) fn ids(&mut self) -> Vec<i32> {
+        self.members().iter().map(|member| member.id.as_raw_pid()).collect()
     }
 
     /// Whether the processes receive what is typed at this process's terminal, such as Ctrl-C.

@@ -3,6 +3,8 @@
 pub mod child;
 pub mod files;
 pub mod group;
+pub mod guard;
+pub mod listeners;
 mod pipe;
 
 use std::io;

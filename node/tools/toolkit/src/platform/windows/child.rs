@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use conclave_scan::mask::Patterns;
 use futures::FutureExt as _;
-use tokio::signal::windows::{CtrlBreak, CtrlC, ctrl_break, ctrl_c};
+use tokio::signal::windows::{CtrlBreak, CtrlC, CtrlClose, ctrl_break, ctrl_c, ctrl_close};
 use win32job::{ExtendedLimitInfo, Job};
 
+use super::listeners::Listeners;
 use super::pipe::Pipe;
 use crate::platform::masked_output::MaskedOutput;
 
@@ -31,7 +32,7 @@ pub struct Child {
     /// A second job of the same processes. Windows kills them when this job is closed, even if this process is killed.
     lifeline: Option<Job>,
     keys: Keys,
-    /// Whether Ctrl-C or Ctrl-Break was typed.
+    /// Whether Ctrl-C or Ctrl-Break was typed, or the window was closed.
     is_ending: bool,
     output: Option<MaskedOutput>,
 }
@@ -53,7 +54,7 @@ impl Child {
         fresh.args(command.get_args()).envs(variables.iter().map(|(name, value)| (name, value)));
         let output = mask.map(|patterns| MaskedOutput::attach::<Pipe>(&mut fresh, patterns)).transpose()?;
 
-        let keys = Keys { ctrl_c: ctrl_c()?, ctrl_break: ctrl_break()? };
+        let keys = Keys { ctrl_c: ctrl_c()?, ctrl_break: ctrl_break()?, close: ctrl_close()? };
         let members = Job::create_with_limit_info(ExtendedLimitInfo::new().limit_breakaway_ok())?;
         let lifeline = Job::create_with_limit_info(
             ExtendedLimitInfo::new().limit_breakaway_ok().limit_kill_on_job_close(),
@@ -66,6 +67,28 @@ impl Child {
             let _has_exited = lifeline.assign_process(handle as isize);
         }
         Ok(Self { process, members, lifeline: Some(lifeline), keys, is_ending: false, output })
+    }
+
+    pub fn is_ending(&self) -> bool {
+        self.is_ending
+    }
+
+    pub fn has_exited(&mut self) -> bool {
+        matches!(self.process.try_wait(), Ok(Some(_)))
+    }
+
+    pub fn listeners(&self) -> Listeners {
+        Listeners
+    }
+
+    /// Kills what a child that has exited has left running.
+    pub async fn end_descendants(&mut self) {
+        if let Some(lifeline) = &self.lifeline {
+            let _is_left_running = lifeline.set_extended_limit_info(
+                ExtendedLimitInfo::new().limit_breakaway_ok().limit_kill_on_job_close(),
+            );
+        }
+        self.kill_all().await;
     }
 
     /// Waits for the child and returns its exit code. After Ctrl-C, its descendants are stopped too.
@@ -103,8 +126,8 @@ impl Child {
 
     /// Kills the child and its descendants, because Windows has no signal that asks them to stop. Returns an
     /// exit code if the child must not be restarted, because it had already exited or Ctrl-C was typed.
-    pub async fn stop(mut self, _signal: i32) -> Option<i32> {
-        if self.is_ending || matches!(self.process.try_wait(), Ok(Some(_))) {
+    pub async fn stop(&mut self, _signal: i32) -> Option<i32> {
+        if self.is_ending || self.has_exited() {
             return Some(self.wait().await);
         }
 
@@ -150,6 +173,8 @@ impl Child {
 struct Keys {
     ctrl_c: CtrlC,
     ctrl_break: CtrlBreak,
+    /// The closing of the window, after which Windows gives each process five seconds to clean up.
+    close: CtrlClose,
 }
 
 impl Keys {
@@ -157,6 +182,7 @@ impl Keys {
         tokio::select! {
             _ = self.ctrl_c.recv() => {}
             _ = self.ctrl_break.recv() => {}
+            _ = self.close.recv() => {}
         }
     }
 }

@@ -33,6 +33,10 @@ pub fn cache_folder() -> Option<PathBuf> {
     folder_in("LOCALAPPDATA").or_else(|| Some(home_folder()?.join(r"AppData\Local")))
 }
 
+pub fn runtime_folders() -> Vec<PathBuf> {
+    vec![std::env::temp_dir()]
+}
+
 pub fn prepare_cache(folder: &Path) -> io::Result<()> {
     create_private_folders(folder)
 }

@@ -2,6 +2,8 @@
 
 pub mod child;
 pub mod files;
+pub mod guard;
+pub mod listeners;
 mod pipe;
 
 use std::io;
