@@ -191,14 +191,13 @@ def renames_and_restores_are_followed() -> None:
     for place in "store/live", "shop/prod":
         equal(activity(place), renamed, place)
     equal(call("GET", "sys/alerts/receivers/deploy")["data"]["projects"], ["store/live"], "the receiver's filter")
-    equal(told("deploy", 2), renamed[:1], "a rename repeats no change")
 
     backup = send("GET", "sys/storage/raft/snapshot").body
     put("store/live/app", A="4", C="2")
-    equal(told("deploy", 3), [f"{NAME} changed secret live app ~A"], "after a rename")
+    equal(told("deploy", 2), [f"{NAME} changed secret live app ~A"], "a rename deploys nothing, and repeats no change")
     call("POST", "sys/storage/raft/snapshot", backup)
     equal(activity("store/live"), renamed, "after a restore")
-    equal(told("deploy", 4), ["restored secret live app"], "a restore")
+    equal(told("deploy", 3), ["changed environment live live values"], "a restore")
 
 
 def kill_leader() -> None:
@@ -212,21 +211,23 @@ def changes_arrive_once_across_a_killed_leader() -> None:
     """At the kill, earlier changes are delivered, one is queued, and one is not even queued."""
     IS_DOWN.set()
     put("store/live/app", A="4", C="2", QUEUED="1")
-    check(REFUSED.wait(PATIENCE_S), "no message is sent")
+    eventually(lambda: call("GET", "sys/alerts/receivers/deploy")["data"]["failure"], "no message is refused", PATIENCE_S)
     put("store/live/app", A="4", C="2", QUEUED="1", FRESH="1")
     kill_leader()
     # A post of the dead leader may still be on its way. If the hook took it, the next leader would rightly repeat it.
     REFUSED.clear()
     check(REFUSED.wait(PATIENCE_S), "no message is sent after the kill")
     IS_DOWN.clear()
-    told("deploy", 6)
 
-    # Messages keep their order, so a repetition would come before this one.
+    def entries() -> list[str]:
+        return [line(entry) for message in RECEIVED["deploy"][3:] for entry in reversed(message["data"]["entries"])]
+
+    # Messages keep their order, so a repetition would come before this one. Those that wait together are merged.
     put("store/live/last", A="1")
-    told("deploy", 7)
-    entries = [[line(entry) for entry in message["data"]["entries"]] for message in RECEIVED["deploy"][4:]]
     changed = f"{NAME} changed secret live app"
-    equal(entries, [[f"{changed} +QUEUED ~A"], [f"{changed} +FRESH"], [f"{NAME} added secret live last +A"]], "the messages")
+    expected = [f"{changed} +QUEUED ~A", f"{changed} +FRESH", f"{NAME} added secret live last +A"]
+    eventually(lambda: expected[-1] in entries(), "the last change is not sent", PATIENCE_S)
+    equal(entries(), expected, "the messages")
 
 
 def main() -> None:

@@ -33,6 +33,7 @@ pub mod listing;
 pub mod maker;
 pub mod mount;
 pub mod object;
+pub mod outbound;
 pub mod paging;
 pub mod password_hash;
 pub mod plan;

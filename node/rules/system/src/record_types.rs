@@ -35,6 +35,8 @@ pub const OWN: &[RecordType] = &[
     RecordType::new(Kind::Quotas, "rate limits", Data(Merge::Backup)).with_references(of_rate_limits),
     RecordType::new(Kind::LeaseQuotas, "lease quotas", Data(Merge::Backup)).with_references(of_lease_quotas),
     RecordType::new(Kind::Cors, "CORS settings", Data(Merge::Backup)),
+    RecordType::new(Kind::Outbound, "outbound settings", Data(Merge::With(keep_present))),
+    RecordType::new(Kind::ProjectHook, "deploy hooks", Derived(Merge::With(keep_present))),
     RecordType::new(Kind::Dedup, "answers to repeatable writes", Derived(Merge::Backup)),
     RecordType::new(Kind::CertificateStatus, "certificate statuses", Revocation(Merge::Union)),
     RecordType::new(Kind::LeaseRevoking, "revocations of leases", Revocation(Merge::Union)),
@@ -58,11 +60,11 @@ pub const OWN: &[RecordType] = &[
 
 const VERSIONS: RecordType = RecordType::new(Kind::ObjectVersion, "versions of objects", Data(Merge::Backup));
 const TRASHED: RecordType =
-    RecordType::new(Kind::TrashedObject, "objects in the trash", Derived(Merge::With(merge_trashed)));
+    RecordType::new(Kind::TrashedObject, "objects in the trash", Derived(Merge::With(keep_present)));
 
-/// Merges a record of the trash. The present record wins if it is newer, or if the backup has none. So a purge is
-/// not undone, and a key that is only in the trash is not lost.
-fn merge_trashed(_: &mut Context<'_>, txn: &mut Txn, record: &mut Difference<'_>) -> Result<(), Error> {
+/// Lets the present record, or its absence, win if it is newer, or if the backup has none. So no purge or removal is
+/// undone, and a key that is only in the trash is not lost.
+fn keep_present(_: &mut Context<'_>, txn: &mut Txn, record: &mut Difference<'_>) -> Result<(), Error> {
     if record.is_present_newer || record.restored.is_none() {
         record.take_present(txn);
     }

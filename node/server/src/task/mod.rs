@@ -13,6 +13,7 @@ mod behind;
 mod bulk_revocation;
 mod clock;
 mod contact;
+mod deploy_hooks;
 mod disk;
 mod due;
 mod due_queue;
@@ -177,8 +178,7 @@ fn start_member_tasks(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
     let console = config.ui.then(|| config.api_addr.clone());
     tasks.spawn(leaders("recording the leader's tenure"), |job| tenure::run(job, cluster()));
     tasks.spawn(leaders("raising alerts"), |job| alerts::run(job, node(), cluster()));
-    tasks.spawn(leaders("serving the receivers"), |job| outbox::run(job, cluster(), console));
-    tasks.spawn(leaders("announcing changes"), |job| project_changes::run(job, cluster()));
+    tasks.spawn(leaders("serving the receivers"), |job| outbox::run(job, cluster(), console.clone()));
     tasks.spawn(leaders("announcing findings"), |job| doctor::task::run(job, service(), cluster()));
     tasks.spawn(leaders("reporting moved keys"), |job| certificates::report_moved_disk_keys(job, cluster()));
     tasks.spawn(leaders("autopilot"), |job| autopilot::run(job, cluster()));
@@ -187,6 +187,7 @@ fn start_member_tasks(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
     tasks.spawn(leaders("ending the tokens of deleted accounts"), |job| accounts::run(job, cluster()));
     tasks.spawn(leaders("updating the ConfigMap"), |job| initialize::keep_mark(job, node(), cluster()));
     if !config.is_rehearsal {
+        tasks.spawn(leaders("announcing changes"), |job| project_changes::run(job, cluster(), console));
         tasks.spawn(leaders("what falls due"), |job| due::run(job, service(), cluster()));
     }
     tasks

@@ -1,11 +1,11 @@
 //! The leader sends the messages of the outbox: to each receiver the oldest first, and to all receivers at
-//! once.
+//! once. Deploy hooks have a sender of their own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use conclave_drivers::external_client::ExternalClient;
+use conclave_drivers::external_client::{ExternalClient, hook};
 use conclave_kernel::Error;
 use conclave_kernel::external_call::ExternalRequest;
 use conclave_proto::backoff::Backoff;
@@ -15,6 +15,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::activity::refresh;
 use super::background_job::{Failed, commit};
+use super::deploy_hooks::ANSWER_LIMIT;
 use super::leadership::unsealed_leader;
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
@@ -55,6 +56,9 @@ pub async fn run(job: Job, cluster: Arc<Cluster>, console: Option<String>) {
                 // A receiver that was corrected must not wait out the pause that its old address asked for.
                 running.abort();
             }
+            if receiver.is_deploy_hook() {
+                continue;
+            }
 
             let sender = Sender {
                 job: job.sibling(work_name(name)),
@@ -62,6 +66,7 @@ pub async fn run(job: Job, cluster: Arc<Cluster>, console: Option<String>) {
                 client: Arc::clone(&client),
                 name: name.to_owned(),
                 console: console.clone(),
+                may_answer_late: receiver.is_program_for_changes(),
                 last_tried: None,
             };
             by_name.insert(name.to_owned(), (receiver, senders.spawn(sender.drain())));
@@ -83,6 +88,8 @@ struct Sender {
     client: Arc<ExternalClient>,
     name: String,
     console: Option<String>,
+    /// Whether the receiver may deploy before it answers. Each repeated post would then deploy again.
+    may_answer_late: bool,
     /// The key of the newest message that was accepted, or rejected without a clear fault of the receiver. It is
     /// reset once no newer message is left to try.
     last_tried: Option<Vec<u8>>,
@@ -164,7 +171,11 @@ impl Sender {
             }
         };
 
-        let mut rejection = post(&self.client, &request).await;
+        let mut rejection = if self.may_answer_late {
+            Rejection::of(&hook::post(&request, None, ANSWER_LIMIT).await)
+        } else {
+            post(&self.client, &request).await
+        };
         let is_receiver_down = rejection.as_ref().is_some_and(|rejection| rejection.blame == Blame::Receiver);
         if !is_receiver_down {
             self.last_tried = self.last_tried.take().max(Some(key.clone()));
@@ -201,7 +212,8 @@ impl Sender {
 
         self.cluster.plan(&unsealed, |ctx| {
             let Some(waiting) = Queue(&self.name).next(ctx, after)? else { return Ok(None) };
-            let Some(receiver) = Settings::load(ctx.view, ctx.barrier)?.receiver(&self.name) else {
+            let receiver = Settings::load(ctx.view, ctx.barrier)?.receiver(&self.name);
+            let Some(receiver) = receiver.filter(|receiver| !receiver.is_deploy_hook()) else {
                 return Ok(None);
             };
             let message = waiting.message.with_link(&receiver, self.console.as_deref());

@@ -48,6 +48,15 @@ pub struct ReceiverStatus {
     /// The projects and environments to which the topic `changes` is limited. Absent if it covers all.
     #[api(omit_empty)]
     pub projects: Vec<String>,
+    /// Whether the receiver is called only when the values of its environments have changed.
+    #[api(omit_empty)]
+    pub deploy_hook: bool,
+    /// The names of the headers that each request gets. Their values are never shown.
+    #[api(omit_empty)]
+    pub headers: Vec<String>,
+    /// The branch or tag on which a GitHub workflow is started.
+    #[api(omit_empty, rename = "ref")]
+    pub git_ref: Option<String>,
     /// The number of messages in the receiver's queue.
     pub waiting: usize,
     /// Why the last message was not accepted.

@@ -1,7 +1,7 @@
 //! Sends requests, over connections that are kept for the next one.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::redirect::{Attempt, Policy};
 use reqwest::{Proxy, Response};
 use rustls::ClientConfig;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::answer::Answer;
 use super::proxy::Proxies;
@@ -36,6 +36,9 @@ pub struct Settings {
     pub connect_limit: Option<Duration>,
     /// A host to connect to instead of the URL's host.
     pub host: Option<String>,
+    /// If not empty, the addresses to connect to. No name is looked up then, so they stay those that the caller
+    /// has checked.
+    pub addresses: Vec<IpAddr>,
 }
 
 /// An HTTP client with a pool of connections. It is cheap to clone.
@@ -72,7 +75,7 @@ impl Client {
         let mut builder = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
             .user_agent(USER_AGENT)
-            .dns_resolver(Arc::new(Resolver(settings.host)))
+            .dns_resolver(Arc::new(Resolver { host: settings.host, addresses: settings.addresses }))
             .redirect(Policy::custom(follow))
             .proxy(Proxy::custom(move |url| for_connections.select(url).ok().flatten()));
         if let Some(limit) = settings.connect_limit {
@@ -120,6 +123,20 @@ impl Client {
                 .map_err(|error| Error::failed(format!("its file cannot be written: {error}")))?;
         }
         Ok(response.status().as_u16())
+    }
+
+    /// Sends the request once, and returns the response without its body. The status counts even if the body is
+    /// endless or breaks off.
+    pub async fn trigger(&self, request: &Request) -> Result<Answer, Error> {
+        let deadline = Instant::now() + request.limit;
+        let mut response =
+            timeout_at(deadline, self.open(request)).await.map_err(|_| self.timed_out(request))??;
+        let headers = std::mem::take(response.headers_mut());
+
+        // A server that streams its progress may stop the work when its client leaves.
+        let discard_body = async { while let Ok(Some(_)) = response.chunk().await {} };
+        let _cut_short = timeout_at(deadline, discard_body).await;
+        Ok(Answer { server: request.server, headers, ..Answer::new(response.status().as_u16(), "") })
     }
 
     async fn open(&self, request: &Request) -> Result<Response, Error> {
@@ -238,15 +255,19 @@ impl Request {
     }
 }
 
-/// A resolver that falls back to a host's last known address while no name server answers. Its field is
-/// [`Settings::host`]: if that is set, it is looked up instead of the URL's host.
-struct Resolver(Option<String>);
+/// A resolver that falls back to a host's last known address while no name server answers. Its fields are those of
+/// [`Settings`].
+struct Resolver {
+    host: Option<String>,
+    addresses: Vec<IpAddr>,
+}
 
 impl Resolve for Resolver {
     fn resolve(&self, name: Name) -> Resolving {
-        let host = dns::without_brackets(self.0.as_deref().unwrap_or(name.as_str())).to_owned();
+        let host = dns::without_brackets(self.host.as_deref().unwrap_or(name.as_str())).to_owned();
+        let fixed = self.addresses.clone();
         Box::pin(async move {
-            let addresses = dns::OTHERS.addresses(&host).await?;
+            let addresses = if fixed.is_empty() { dns::OTHERS.addresses(&host).await? } else { fixed };
             Ok(Box::new(addresses.into_iter().map(|address| SocketAddr::new(address, 0))) as Addrs)
         })
     }

@@ -29,6 +29,11 @@ pub fn disable_proxies() {
     IS_DISABLED.store(true, Ordering::Relaxed);
 }
 
+/// Whether requests to `url` go through a proxy.
+pub fn is_proxied(url: &Url) -> Result<bool, Error> {
+    Ok(Proxies::from_environment().select(url)?.is_some())
+}
+
 /// The configured proxies. The default value has none. The type has no `Debug`, because a proxy's URL may hold
 /// a password.
 #[derive(Default)]

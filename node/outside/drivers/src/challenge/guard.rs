@@ -1,37 +1,17 @@
 //! Decides which addresses the validation of a challenge may connect to. Private ranges are allowed, because
 //! an internal CA serves them.
 
-use std::net::{IpAddr, Ipv4Addr};
-use std::sync::LazyLock;
+use std::net::IpAddr;
 
 use conclave_kernel::external_call::challenge::Probe;
-use ipnet::IpNet;
-
-/// The ranges that are closed by default: this machine, link-local and multicast addresses, and the clouds'
-/// metadata services outside the link-local range.
-static LOCAL: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
-    "0.0.0.0/8 127.0.0.0/8 169.254.0.0/16 224.0.0.0/4 255.255.255.255/32 ::/96 fe80::/10 ff00::/8 \
-     100.100.100.200/32 168.63.129.16/32 fd00:ec2::/32 fd20:ce::254/128"
-        .split_whitespace()
-        .map(|range| range.parse().expect("these are networks"))
-        .collect()
-});
-/// The first 96 bits of NAT64 addresses (RFC 6052). A gateway translates such an address to the IPv4 address in
-/// its last 32 bits.
-const NAT64: u128 = 0x0064_ff9b_0000_0000_0000_0000;
+use conclave_kernel::external_call::networks::{canonical, local_range};
 
 /// Whether the probe may connect to `address`.
 pub fn allows(probe: &Probe, address: IpAddr) -> bool {
-    // An IPv6 address that stands for an IPv4 address is checked as that address.
-    let address = match address.to_canonical() {
-        IpAddr::V6(v6) if v6.to_bits() >> 32 == NAT64 => Ipv4Addr::from_bits(v6.to_bits() as u32).into(),
-        address => address,
-    };
-
-    let has_address = |range: &&IpNet| range.contains(&address);
-    let mut permitting = probe.permitted.iter().filter(has_address);
-    let is_permitted = match LOCAL.iter().find(has_address) {
-        // An address in one of the `LOCAL` ranges is allowed only by a permitted range that lies inside that
+    let address = canonical(address);
+    let mut permitting = probe.permitted.iter().filter(|range| range.contains(&address));
+    let is_permitted = match local_range(address) {
+        // An address in a local range is allowed only by a permitted range that lies inside that
         // local range. So permitting `0.0.0.0/0` does not open this machine.
         Some(local) => permitting.any(|range| local.contains(range)),
         None => probe.permitted.is_empty() || permitting.next().is_some(),

@@ -8,6 +8,8 @@
 //! exists, one request waits briefly, and the others do not wait. A document that cannot be parsed is fetched
 //! once more. Redirects are followed only for documents, and never from TLS to plain HTTP.
 
+pub mod hook;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -16,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use conclave_cloud::http::{
-    Client, DOCUMENT_BYTES_MAX, Method, RETRIES, Request, Settings, authority, parse_url,
+    Answer, Client, DOCUMENT_BYTES_MAX, Method, RETRIES, Request, Settings, authority, parse_url,
 };
 use conclave_kernel::external_call::{
     ExternalError, ExternalRequest, ExternalResponse, ExternalResult, PodFile, Task,
@@ -370,17 +372,7 @@ impl ExternalClient {
             external.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
 
         let outcome = self.client(external)?.send(&request.limit(limit).retries(retries)).await;
-        let answer = match outcome.inspect_err(|error| self.warn(authority(&url), error)) {
-            Err(error) if error.is_outcome_unknown() && matches!(external.task, Task::Post(_)) => {
-                let text = format!("{error}. {MAY_HAVE_TAKEN_EFFECT}");
-                return Err(Message::coded(ErrorCode::UpstreamUnknown, text).into());
-            }
-            other => other.map_err(to_external_error)?,
-        };
-
-        let content_type = answer.header("content-type").unwrap_or_default().to_owned();
-        let retry_after = answer.retry_after();
-        Ok(ExternalResponse { status: answer.status, content_type, retry_after, body: answer.body })
+        to_result(external, outcome.inspect_err(|error| self.warn(authority(&url), error)))
     }
 
     /// Logs a failure, at most once in `WARNING_PAUSE`. The log matters because a login may tell its client
@@ -412,6 +404,20 @@ impl ExternalClient {
         clients.insert(key, client.clone());
         Ok(client)
     }
+}
+
+fn to_result(external: &ExternalRequest, outcome: Result<Answer, conclave_cloud::Error>) -> ExternalResult {
+    let answer = match outcome {
+        Err(error) if error.is_outcome_unknown() && matches!(external.task, Task::Post(_)) => {
+            let text = format!("{error}. {MAY_HAVE_TAKEN_EFFECT}");
+            return Err(Message::coded(ErrorCode::UpstreamUnknown, text).into());
+        }
+        other => other.map_err(to_external_error)?,
+    };
+
+    let content_type = answer.header("content-type").unwrap_or_default().to_owned();
+    let retry_after = answer.retry_after();
+    Ok(ExternalResponse { status: answer.status, content_type, retry_after, body: answer.body })
 }
 
 fn to_external_error(error: conclave_cloud::Error) -> ExternalError {

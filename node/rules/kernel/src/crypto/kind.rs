@@ -273,6 +273,10 @@ kinds! {
     /// A record of one receiver's outbox: a queued message, the receiver's last failure, or the findings and
     /// changes that were sent to it.
     Outbox = 0x9b,
+    /// A deploy hook that belongs to a project, stored below the fixed names of the project and the environment.
+    ProjectHook = 0x9c,
+    /// The private networks and the CA that are open to destinations which members of projects choose.
+    Outbound = 0x9d,
     /// A project, under the name that it was created with.
     Project = 0xc0,
     /// The sponsors of an entity or a group: the people who gave it its account or its roles in projects.
@@ -435,6 +439,8 @@ mod tests {
         (Kind::Alert, 0x99),
         (Kind::AlertUsual, 0x9a),
         (Kind::Outbox, 0x9b),
+        (Kind::ProjectHook, 0x9c),
+        (Kind::Outbound, 0x9d),
         (Kind::Project, 0xc0),
         (Kind::Sponsors, 0xc1),
         (Kind::Invitation, 0xc2),

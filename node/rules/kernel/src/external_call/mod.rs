@@ -15,6 +15,7 @@
 mod address;
 pub mod challenge;
 pub mod ldap;
+pub mod networks;
 
 use std::fmt;
 use std::ops::Deref;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::Client;
-use super::outbox::{ALERTS_WEBHOOK, Format, REQUESTS_WEBHOOK, Receiver, Subscription, Topic};
+use super::outbox::{ALERTS_WEBHOOK, REQUESTS_WEBHOOK, Receiver, Topic};
 use super::rule::{Rule, Tuning};
 
 /// Maximum length of the console's address. A link to it must leave room for the text in a chat's message.
@@ -217,28 +217,14 @@ impl Settings {
             (ALERTS_WEBHOOK, &self.webhook, Topic::Alerts),
             (REQUESTS_WEBHOOK, &self.request_webhook, Topic::Requests),
         ];
-        let webhooks = webhooks.into_iter().filter_map(|(name, webhook, topic)| {
-            Some((
-                name,
-                Receiver {
-                    webhook: webhook.clone()?,
-                    format: Format::Json,
-                    topics: vec![topic],
-                    subscription: None,
-                },
-            ))
-        });
+        let webhooks = webhooks
+            .into_iter()
+            .filter_map(|(name, webhook, topic)| Some((name, Receiver::plain(webhook.clone()?, topic))));
         self.named_receivers.iter().map(|(name, receiver)| (name.as_str(), receiver.clone())).chain(webhooks)
     }
 
     pub fn receivers_of(&self, topic: Topic) -> impl Iterator<Item = (&str, Receiver)> {
         self.receivers().filter(move |(_, receiver)| receiver.topics.contains(&topic))
-    }
-
-    /// Returns the names of the receivers of changes, with what they have selected.
-    pub fn subscriptions(&self) -> impl Iterator<Item = (&str, &Subscription)> {
-        let receivers = self.named_receivers.iter();
-        receivers.filter_map(|(name, receiver)| Some((name.as_str(), receiver.subscription.as_ref()?)))
     }
 
     pub fn receiver(&self, name: &str) -> Option<Receiver> {

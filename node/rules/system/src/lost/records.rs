@@ -34,6 +34,7 @@ const SETTINGS: &[(Kind, &str, &str)] = &[
     (Kind::Quotas, "rate limits", "sys/quotas/rate-limit/"),
     (Kind::LeaseQuotas, "lease quotas", "sys/quotas/lease-count/"),
     (Kind::Cors, "CORS settings", "sys/config/cors"),
+    (Kind::Outbound, "outbound settings", "sys/config/outbound"),
 ];
 /// Kinds that are not listed, because other records show their changes.
 const IMPLIED: &[Kind] =

@@ -5,9 +5,12 @@
 //! versions. The second opens the versions of those events that are shown, and makes entries of them.
 
 mod author;
+pub mod comparison;
 mod event;
+pub mod hooks;
 mod members;
-pub mod notice;
+mod notice;
+mod progress;
 mod secrets;
 mod services;
 mod settings;

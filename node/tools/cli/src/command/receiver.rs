@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use conclave_api::system::{ReceiverStatus, WebhookKey};
-use conclave_client::{Client, Request};
+use conclave_client::{Answer, Client, Request};
 use conclave_proto::text_file;
 use conclave_schema::Response as _;
 use conclave_schema::list::KeysWithInfo;
@@ -18,18 +18,22 @@ pub const API: &str = "sys/alerts/receivers";
 #[derive(Subcommand)]
 pub enum Receiver {
     /// Add or change a receiver, and send it a test message
+    ///
+    /// A receiver with topics=changes that is no chat, and whose projects are all environments, is a deploy hook like
+    /// those of 'conclave project hook'. It gets no test message, because that would start a deployment.
     Add {
         /// A name of your choice, such as ops
         #[arg(value_parser = name)]
         name: String,
         /// url=URL or url=@FILE; optionally topics=alerts,requests,findings,changes [default: all but changes],
-        /// projects=PROJECT[/ENV],... to filter changes, ca_cert=@FILE, console_url=URL for links, and format=slack, teams, discord, google-chat or json
+        /// projects=PROJECT[/ENV],... to filter changes, token=@FILE, headers=@FILE with lines of "Name: value", ref=BRANCH for
+        /// a GitHub workflow, ca_cert=@FILE, console_url=URL for links, and format=slack, teams, discord, google-chat, github or json
         #[arg(required = true, value_name = "KEY=VALUE")]
         fields: Vec<String>,
     },
     /// List the receivers, with their queued messages and last failures
     List,
-    /// Send a test message, and wait until it is accepted
+    /// Send a test message, and wait until it is accepted; a deploy hook then deploys
     Test {
         /// The receiver's name
         #[arg(value_parser = name)]
@@ -43,7 +47,7 @@ pub enum Receiver {
     },
 }
 
-fn name(text: &str) -> Result<String, &'static str> {
+pub fn name(text: &str) -> Result<String, &'static str> {
     let is_plain =
         !text.is_empty() && text.chars().all(|sign| sign.is_ascii_alphanumeric() || "_-.".contains(sign));
     if is_plain {
@@ -55,31 +59,7 @@ fn name(text: &str) -> Result<String, &'static str> {
 
 pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> {
     match command {
-        Receiver::Add { name, fields } => {
-            let answer = client.send(Request::post(format!("{API}/{name}"), settings(&fields)?)).await?;
-            for warning in answer.warnings() {
-                eprintln!("Warning: {warning}");
-            }
-            let key = Option::<WebhookKey>::from_json(answer.data())?;
-            let key = key.as_ref().map(|key| key.secret_key.as_str());
-
-            if let Err(failure) = test(client, &name).await {
-                let remedy = if key.is_some() {
-                    "To correct its settings, repeat the command. Add an empty secret_key= to get a new signing key, or give your own"
-                } else {
-                    "To correct its settings, repeat the command"
-                };
-                return Err(failure.with_hint(&format!("The receiver was saved. {remedy}")));
-            }
-
-            let key = key
-                .map(|key| format!("Messages are signed with this key, which is not shown again: {key}\n"))
-                .unwrap_or_default();
-            Ok(Report::new(
-                format!("Success! Saved the receiver {name}, which has accepted a test message\n{key}"),
-                answer.data(),
-            ))
-        }
+        Receiver::Add { name, fields } => add(&name, &fields, client).await,
         Receiver::List => {
             let answer = client.send(Request::list(API)).await?;
             let all = KeysWithInfo::<ReceiverStatus>::from_json(answer.data())?.key_info;
@@ -100,6 +80,47 @@ pub async fn run(command: Receiver, client: &Client) -> Result<Report, Failure> 
             Ok(Report::text(format!("Success! Removed the receiver {name}\n")))
         }
     }
+}
+
+async fn add(name: &str, fields: &[String], client: &Client) -> Result<Report, Failure> {
+    let path = format!("{API}/{name}");
+    let answer = client.send(Request::post(&path, settings(fields)?)).await?;
+    for warning in answer.warnings() {
+        eprintln!("Warning: {warning}");
+    }
+    let key = key_line(&answer)?;
+
+    let may_deploy = match client.send(Request::get(path)).await {
+        Ok(saved) => ReceiverStatus::from_json(saved.data())?.deploy_hook,
+        // The receiver is saved, and its key must still be shown.
+        Err(_) => true,
+    };
+    if may_deploy {
+        let shown = format!(
+            "Success! Saved the receiver {name}. A test message could start a deployment, so none was sent. \
+             To send one: conclave receiver test {name}\n{key}"
+        );
+        return Ok(Report::new(shown, answer.data()));
+    }
+
+    if let Err(failure) = test(client, name).await {
+        let remedy = if key.is_empty() {
+            "To correct its settings, repeat the command"
+        } else {
+            "To correct its settings, repeat the command. Add an empty secret_key= to get a new signing key, or give your own"
+        };
+        return Err(failure.with_hint(&format!("The receiver was saved. {remedy}")));
+    }
+    let shown = format!("Success! Saved the receiver {name}, which has accepted a test message\n{key}");
+    Ok(Report::new(shown, answer.data()))
+}
+
+/// Returns the line that shows a new signing key, or an empty text if the response has none.
+pub fn key_line(answer: &Answer) -> Result<String, Failure> {
+    let Some(WebhookKey { secret_key }) = Option::<WebhookKey>::from_json(answer.data())? else {
+        return Ok(String::new());
+    };
+    Ok(format!("Messages are signed with this key, which is not shown again: {}\n", *secret_key))
 }
 
 /// Parses a receiver's settings. The file of `url=@FILE` is decoded and trimmed, because editors differ in their
@@ -127,7 +148,8 @@ async fn test(client: &Client, name: &str) -> Result<(), Failure> {
 fn row((name, receiver): (&String, &ReceiverStatus)) -> [String; 6] {
     let mut topics = Vec::from_iter(receiver.topics.iter().map(cell)).join(",");
     if !receiver.projects.is_empty() {
-        topics += &format!(" (changes of {})", cell(&receiver.projects));
+        let kind = if receiver.deploy_hook { "deploy hook" } else { "changes" };
+        topics += &format!(" ({kind} of {})", cell(&receiver.projects));
     }
     [
         name.clone(),

@@ -5,7 +5,7 @@ use conclave_kernel::credential::{Credential, CredentialType, Selection, Trackin
 use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
 
-use super::api;
+use super::{Receiver, api, project_hook};
 use crate::alert::Settings;
 
 pub const RECEIVER: CredentialType = CredentialType {
@@ -15,16 +15,23 @@ pub const RECEIVER: CredentialType = CredentialType {
 };
 
 fn each(ctx: &Context<'_>, _: &Mount, _: &Selection, visit: Visit<'_>) -> Result<(), Error> {
-    for (name, receiver) in Settings::load(ctx.view, ctx.barrier)?.receivers() {
+    let mut visit_receiver = |handle: &str, title: String, receiver: Receiver| {
         visit(Credential {
-            id: format!("receiver/{name}"),
-            description: format!("the receiver {name} at {}", receiver.webhook.host()),
+            id: format!("receiver/{handle}"),
+            description: format!("{title} at {}", receiver.webhook.host()),
             maker: receiver.webhook.maker.unwrap_or_default(),
-            handle: name.to_owned(),
+            handle: handle.to_owned(),
             ..Credential::default()
-        })?;
+        })
+    };
+
+    for (name, receiver) in Settings::load(ctx.view, ctx.barrier)?.receivers() {
+        visit_receiver(name, format!("the receiver {name}"), receiver)?;
     }
-    Ok(())
+    project_hook::each(ctx, None, |hook, receiver| {
+        let title = format!("the deploy hook {} of {}/{}", hook.name, hook.project, hook.environment);
+        visit_receiver(&hook.id(), title, receiver)
+    })
 }
 
 fn end(ctx: &mut Context<'_>, txn: &mut Txn, _: &Mount, found: &[Credential]) -> Result<(), Error> {

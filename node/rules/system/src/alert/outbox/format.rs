@@ -1,4 +1,4 @@
-//! The bodies that the incoming webhooks of chats take.
+//! The bodies that the incoming webhooks of chats take, and that of GitHub's `repository_dispatch`.
 //!
 //! A message's text is plain, except for code spans. Text that users have chosen appears only in code spans, where
 //! no chat looks for markup.
@@ -32,6 +32,8 @@ pub enum Format {
     Discord,
     #[api(rename = "google-chat")]
     GoogleChat,
+    /// Stored only since storage format 11.
+    Github,
 }
 
 impl Format {
@@ -73,6 +75,12 @@ impl Format {
             }
             Self::Discord => json!({ "content": linked(text), "allowed_mentions": { "parse": [] } }),
             Self::GoogleChat => json!({ "text": linked(text) }),
+            // The entries are left out, because a workflow's log may be public.
+            Self::Github => {
+                let Value::Object(mut payload) = body["data"].clone() else { return Value::Null };
+                payload.retain(|name, _| name == "project" || name == "environments");
+                json!({ "event_type": "conclave", "client_payload": payload })
+            }
         }
     }
 }

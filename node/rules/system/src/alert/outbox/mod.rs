@@ -3,6 +3,7 @@
 //! ```text
 //! Outbox [receiver, "queue"] time, ID   a message that waits
 //!        [receiver, "failure"]          why the last one was not accepted
+//!        [receiver, "posts"]            how often a deploy hook was called with its oldest message
 //!        [receiver, "sent", scope]      the findings that it knows of
 //!        [receiver, "changes", project] the changes that it knows of
 //! ```
@@ -14,8 +15,11 @@
 
 pub mod api;
 pub mod credential;
+pub mod deployment;
 pub mod findings;
 mod format;
+pub mod project_hook;
+mod receiver;
 mod rejection;
 mod subscription;
 #[cfg(test)]
@@ -34,9 +38,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 pub use self::format::{Format, quoted};
+pub use self::receiver::{DeliveryRequest, Receiver};
 pub use self::rejection::{Blame, Rejection};
-pub use self::subscription::{ProjectNames, Selection, Subscription};
-use super::{Settings, Webhook};
+pub use self::subscription::{Projects, Selection, Subscription};
+use super::Settings;
 
 /// The names of the two receivers that `sys/alerts/webhook` and `sys/requests/webhook` configure.
 pub const ALERTS_WEBHOOK: &str = "alerts-webhook";
@@ -59,16 +64,6 @@ pub enum Topic {
     Changes,
 }
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Receiver {
-    pub webhook: Webhook,
-    pub format: Format,
-    pub topics: Vec<Topic>,
-    /// Set if and only if the topics include [`Topic::Changes`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub subscription: Option<Subscription>,
-}
-
 #[derive(Clone)]
 pub struct Message {
     /// Identifies the message. A repeated delivery has the same ID.
@@ -87,12 +82,20 @@ impl Message {
         }
     }
 
+    pub fn data(&self) -> &Value {
+        &self.body["data"]
+    }
+
+    fn is_about_changes(&self) -> bool {
+        self.body["type"] == CHANGES_TYPE
+    }
+
     /// Links a message about a request or about changes to its page in the console. The address comes from an
     /// operator and never from the requester, who could otherwise lead approvers to a false login.
     #[must_use]
     pub fn with_link(mut self, receiver: &Receiver, own_console: Option<&str>) -> Self {
         let console = receiver.webhook.console_url.as_deref().or(own_console);
-        let data = &self.body["data"];
+        let data = self.data();
         let page = match self.body["type"].as_str() {
             Some("conclave/request") => data["id"].as_str().map(|id| format!("requests/{id}")),
             Some(CHANGES_TYPE) => data["project"].as_str().map(|name| format!("projects/{name}/activity")),
@@ -104,10 +107,23 @@ impl Message {
         self
     }
 
+    fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, key: &[u8]) -> Result<(), Error> {
+        let until_ms = ctx.now_ms + RETENTION_MS;
+        stored::put(ctx, txn, key, &self.id, &self.body, until_ms)
+    }
+
     /// Builds the signed request that sends the message to `receiver`.
     pub fn request(&self, ctx: &Context<'_>, receiver: &Receiver) -> Result<ExternalRequest, Error> {
-        let body = receiver.format.render(&self.body).to_string().into_bytes();
-        receiver.webhook.receiver().request(&self.id, ctx.agreed_ms / 1_000, body.into())
+        let body = match &receiver.git_ref {
+            // GitHub refuses any input that the workflow does not declare.
+            Some(git_ref) => json!({ "ref": git_ref }),
+            None => receiver.format.render(&self.body),
+        };
+        let body = body.to_string().into_bytes();
+        let mut request =
+            receiver.webhook.receiver().request(&self.id, ctx.agreed_ms / 1_000, body.into())?;
+        request.headers.extend(receiver.headers.clone());
+        Ok(request)
     }
 }
 
@@ -165,6 +181,10 @@ impl Queue<'_> {
         ctx.barrier.key(Kind::Outbox, [self.0, "failure"])
     }
 
+    fn posts_key(self, ctx: &Context<'_>) -> Vec<u8> {
+        ctx.barrier.key(Kind::Outbox, [self.0, "posts"])
+    }
+
     fn failure(self, ctx: &Context<'_>) -> Result<Option<Failure>, Error> {
         Ok(stored::load(ctx.view, ctx.barrier, &self.failure_key(ctx), ctx.now_ms)?.map(|found| found.value))
     }
@@ -172,8 +192,7 @@ impl Queue<'_> {
     fn push(self, ctx: &mut Context<'_>, txn: &mut Txn, message: &Message) -> Result<(), Error> {
         let hashed_id = ctx.barrier.key(Kind::Outbox, [message.id.as_str()]);
         let key = [&self.prefix(ctx)[..], &ctx.now_ms.to_be_bytes(), &hashed_id].concat();
-        let until_ms = ctx.now_ms + RETENTION_MS;
-        stored::put(ctx, txn, &key, &message.id, &message.body, until_ms)
+        message.put(ctx, txn, &key)
     }
 
     /// Queues a message, or fails if too many are waiting.
@@ -184,7 +203,9 @@ impl Queue<'_> {
         message: &Message,
     ) -> Result<(), Error> {
         if self.count(ctx)? >= WAITING_MAX {
-            return Err(Error::invalid(format!("{WAITING_MAX} messages wait for the receiver {}", self.0)));
+            return Err(Error::invalid(format!(
+                "{WAITING_MAX} messages wait for a receiver: repair or remove it"
+            )));
         }
         self.push(ctx, txn, message)
     }
@@ -272,6 +293,7 @@ impl Queue<'_> {
             txn.delete(scope.key(ctx, self.0));
         }
         txn.delete(self.failure_key(ctx));
+        txn.delete(self.posts_key(ctx));
         for key in self.keys(ctx, None, 2 * WAITING_MAX)? {
             txn.delete(key);
         }
@@ -287,7 +309,13 @@ impl Queue<'_> {
 /// Returns a finding for each receiver that fails or is too slow.
 pub fn failing(ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
-    for (name, _) in Settings::load(ctx.view, ctx.barrier)?.receivers() {
+    for (name, receiver) in Settings::load(ctx.view, ctx.barrier)?.receivers() {
+        let test_command = format!("conclave receiver test {name}");
+        if receiver.is_deploy_hook() {
+            findings.extend(deployment::finding(ctx, name, name, &test_command)?);
+            continue;
+        }
+
         let problem = match Queue(name).failure(ctx)? {
             Some(Failure { since_ms, rejection }) => {
                 let what = if rejection.is_final {
@@ -308,7 +336,7 @@ pub fn failing(ctx: &Context<'_>) -> Result<Vec<Finding>, Error> {
             problem,
             "Repair or remove the receiver. A successful test clears this finding",
         );
-        findings.push(finding.with_command(format!("conclave receiver test {name}")));
+        findings.push(finding.with_command(test_command));
     }
     Ok(findings)
 }

@@ -1,6 +1,7 @@
 //! The projects whose changes a receiver gets, with the topic `changes`.
 
 use conclave_kernel::{Context, Error};
+use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of projects and environments that one receiver names.
@@ -22,12 +23,14 @@ pub struct Selection {
     pub environment: Option<String>,
 }
 
-/// Translates between selections and `PROJECT[/ENV]`. The caller supplies this, because this crate does not
-/// know projects.
+/// What receivers need from projects. The caller supplies this, because this crate does not know projects.
 #[derive(Clone, Copy)]
-pub struct ProjectNames {
+pub struct Projects {
+    /// Parses `PROJECT[/ENV]`.
     pub parse: fn(&Context<'_>, &str) -> Result<Selection, Error>,
     pub show: fn(&Context<'_>, &Selection) -> Result<String, Error>,
+    /// Notes the present values of the environments that the receiver with this name has newly selected.
+    pub note_values: fn(&mut Context<'_>, &mut Txn, &str, &Subscription) -> Result<(), Error>,
 }
 
 impl Subscription {
@@ -35,7 +38,7 @@ impl Subscription {
     /// `before`, or else a subscription to all projects.
     pub(super) fn configured(
         ctx: &Context<'_>,
-        names: ProjectNames,
+        projects: Projects,
         before: Option<Self>,
         typed: Option<Vec<String>>,
     ) -> Result<Self, Error> {
@@ -49,7 +52,7 @@ impl Subscription {
         }
 
         let mut selections =
-            typed.iter().map(|name| (names.parse)(ctx, name)).collect::<Result<Vec<_>, _>>()?;
+            typed.iter().map(|name| (projects.parse)(ctx, name)).collect::<Result<Vec<_>, _>>()?;
         selections.sort();
         selections.dedup();
         let unchanged = before.filter(|before| before.selections == selections);
@@ -63,6 +66,11 @@ impl Subscription {
                 && (selection.environment.is_none() || selection.environment.as_deref() == environment)
         };
         self.selections.is_empty() || self.selections.iter().any(covers)
+    }
+
+    /// Whether only single environments are selected, and no whole project.
+    pub(super) fn names_only_environments(&self) -> bool {
+        !self.selections.is_empty() && self.selections.iter().all(|selection| selection.environment.is_some())
     }
 
     /// Whether any part of a project is selected.

@@ -1,13 +1,18 @@
 use conclave_kernel::credential::Maker;
+use conclave_kernel::external_call::ExternalResponse;
 use conclave_schema::payload::Payload;
 
+use super::deployment::{Post, Step};
 use super::findings::Scope;
 use super::*;
 use crate::testing::engines::Harness;
 
 const OPS: Queue<'_> = Queue("ops");
-const NO_PROJECTS: ProjectNames =
-    ProjectNames { parse: |_, _| Err(Error::NotFound), show: |_, _| Err(Error::NotFound) };
+const NO_PROJECTS: Projects = Projects {
+    parse: |_, _| Err(Error::NotFound),
+    show: |_, _| Err(Error::NotFound),
+    note_values: |_, _, _, _| Ok(()),
+};
 
 fn commit(harness: &mut Harness, plan: impl FnOnce(&mut Context<'_>) -> Result<Option<Txn>, Error>) {
     if let Some(txn) = plan(&mut harness.context()).unwrap() {
@@ -170,5 +175,46 @@ fn a_retired_connector_is_warned_of() {
             Payload::new(json!({ "url": url }).as_object().unwrap()),
         );
         assert_eq!(plan.unwrap().reply.warnings.len(), warnings, "{url}");
+    }
+}
+
+/// Waits for the next post to `ops` as if it were a deploy hook. Returns `None` once nothing is left to post.
+fn next_post(harness: &mut Harness) -> Option<Box<Post>> {
+    loop {
+        let mut ctx = harness.context();
+        let hook = Settings::load(ctx.view, ctx.barrier).unwrap().receiver("ops").unwrap();
+        let merge: deployment::Merge = |_, _| Err(Error::NotFound);
+        match deployment::plan_step(&mut ctx, Txn::default(), ("ops", &hook), merge, None).unwrap() {
+            Step::Rest => return None,
+            Step::Wait(pause_ms) => harness.now_ms += pause_ms,
+            Step::Commit(txn, post) => {
+                assert!(harness.view.apply(&txn).is_ok());
+                if post.is_some() {
+                    return post;
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn only_three_posts_may_have_deployed_even_if_their_leaders_die() {
+    // `None` is a leader that dies before it records the outcome.
+    for (statuses, is_finding) in [
+        (&[None, None, None][..], true),
+        (&[Some(504), Some(429), Some(503), None, Some(404), Some(302)], true),
+        (&[Some(500), None, Some(204)], false),
+    ] {
+        let mut harness = with_receiver();
+        examine(&mut harness, &[Finding::new("disk", "", "")]);
+        for status in statuses {
+            let post = next_post(&mut harness).unwrap();
+            if let Some(status) = *status {
+                let result = Ok(ExternalResponse { status, ..ExternalResponse::of_file(Vec::new()) });
+                commit(&mut harness, |ctx| post.plan_outcome(ctx, "ops", &result));
+            }
+        }
+        assert!(next_post(&mut harness).is_none(), "{statuses:?}");
+        assert_eq!(deployment::finding(&harness.context(), "ops", "", "").unwrap().is_some(), is_finding);
     }
 }

@@ -3,6 +3,7 @@
 mod activity;
 pub mod api;
 mod credential;
+mod hook;
 pub mod invitation;
 mod preview;
 pub mod proposal;
@@ -103,6 +104,9 @@ pub enum Project {
     /// Add and remove the programs that read an environment
     #[command(subcommand)]
     Service(service::Service),
+    /// Start a deployment whenever the values of an environment have changed
+    #[command(subcommand)]
+    Hook(hook::Hook),
     /// Let all who read an environment use a key or a secret from elsewhere, so that they can refer to it
     Share(Share),
     /// Copy the keys that an environment lacks from another one, after a diff
@@ -262,6 +266,7 @@ pub async fn run(command: Project, session: &Session) -> Result<Report, Failure>
         Project::Group(Group::Add { group, role }) => group.set(OneOf::from_text(role.role), client).await,
         Project::Group(Group::Remove(group)) => group.set(GroupRole::None.into(), client).await,
         Project::Service(command) => service::run(command, client).await,
+        Project::Hook(command) => hook::run(command, session, client).await,
         Project::Share(args) => share(args, client).await,
         Project::Promote(args) => proposal::promote(args, client).await,
         Project::Propose(args) => proposal::propose(args, client).await,
