@@ -87,7 +87,7 @@ async function column(page: Page): Promise<void> {
 
   await choose(page, "the environment dev", "Download…");
   await submit(page, "Download");
-  await see(page.getByRole("alert"), "different values for PW");
+  await see(page.getByRole("alert"), "the key PW in two secrets");
   await inspect(page, "download");
   await field(page, "dev/app").uncheck();
   const [name, text] = await downloaded(page);

@@ -111,8 +111,8 @@ def failures_have_their_exit_codes(mia: Person) -> None:
     for sides in ("secret/mill/dev/app secret/mill/prod/app", "secret/mill/staging/ secret/mill/dev/"):
         mia.sh(f"conclave kv diff -require-keys {sides}", code=2)
     for flag in ("", "-mask", "-watch"):
-        mia.sh(f"conclave run {flag} -- no-such-program", "cannot run", code=127)
-        mia.sh(f"conclave run {flag} -- ./a.env", "cannot run", code=126)
+        mia.sh(f"conclave run -secret=app {flag} -- no-such-program", "cannot run", code=127)
+        mia.sh(f"conclave run -secret=app {flag} -- ./a.env", "cannot run", code=126)
 
 
 def the_only_cluster_is_used_anywhere(mia: Person) -> None:

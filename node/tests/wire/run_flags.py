@@ -132,14 +132,14 @@ def flags_choose_the_secret(lead: Person) -> None:
     service = Person(lead.home, ADMIN | login)
     equal(service.sh("conclave run -project=masks -secret=worker -- printenv PORT"), "masks/prod/worker\n", "a service's other secret")
     equal(service.sh("conclave env -for=docker -secret=worker"), "PORT=masks/prod/worker\n", "the same by env")
-    service.sh("conclave run -project=other -- true", "belongs to masks", code=1)
+    service.sh("conclave run -project=other -- true", "belongs to masks", code=2)
 
 
 def surprises_are_named(lead: Person) -> None:
-    said = lead.sh("PORT=1 MODE=test conclave run -project=masks -- printenv PORT 2>&1")
+    said = lead.sh("PORT=1 MODE=test conclave run -project=masks -secret=app -- printenv PORT 2>&1")
     check("other values for PORT, which" in said and said.endswith("8080\n"), said)
     (lead.home / "code/example").write_text("PORT=1\nAUTH_SECRET=pa$$word\nOPTIONAL=''\nOWN=a\n")
-    lead.sh("OWN=b conclave run -project=masks -env-file=example -- true", "No secret has AUTH_SECRET: using", "disagree on the default of AUTH_SECRET")
+    lead.sh("OWN=b conclave run -project=masks -secret=app -env-file=example -- true", "No secret has AUTH_SECRET: using", "disagree on the default of AUTH_SECRET")
     for line in ("export", "export -env=dev"):
         lead.sh(f"conclave {line}", "conclave env -for=dotenv", code=1)
 

@@ -46,6 +46,7 @@ def concurrent_writers(lead: Person) -> None:
 
 
 def several_secrets(lead: Person) -> None:
+    lead.sh("conclave setup -secret=app kiosk")
     lead.sh("mkdir two; cd two; conclave set -secret=db A=2; conclave setup -secret=app -secret=db kiosk; conclave set A=3 NEW=4")
     equal(lead.sh("conclave get A; conclave get NEW; cd two; conclave get A; conclave run -- printenv A"), "1433\n", "where keys go")
     equal(lead.sh("cd two; conclave unset A >&2; conclave keys"), "NEW\n", "the keys after unset")

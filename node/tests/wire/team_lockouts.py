@@ -55,7 +55,7 @@ def a_key_that_is_no_variable_needs_force() -> None:
     sh("conclave set -project=shop -env=dev CA", 0, LARGE)
     refused("project promote shop/dev prod", LOCKOUT)
     refused("project propose -delete -emergency -reason=test shop/prod", "cannot start without secret/shop/prod/app")
-    says(sh("conclave set -project=shop -env=prod -secret=files CA", 0, LARGE), "cannot be an environment variable")
+    says(sh("conclave set -project=shop -env=prod -secret=files BUNDLE", 0, LARGE), "cannot be an environment variable")
 
     says(sh("conclave set -force -project=shop -env=prod CA", 0, LARGE), "cannot be an environment variable")
     says(sh("conclave run -- sh -c 'echo $HOST ${CA-unset}'", **WEB), "h unset", '"CA" cannot be an environment variable')

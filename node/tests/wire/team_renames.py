@@ -96,14 +96,14 @@ def a_running_service_notices_nothing() -> None:
     with tempfile.TemporaryDirectory() as home:
         log = Path(home, "log")
         log.touch()
-        Path(home, ".conclave.toml").write_text("project.name = 'till'\n")
+        Path(home, ".conclave.toml").write_text("project.name = 'till'\nproject.secrets = ['app']\n")
         variables |= {"HOME": home}
         command = [os.environ["CONCLAVE"], "run", "-env=prod"]
         with subprocess.Popen([*command, "-watch", "--", "sh", "-c", "echo $KEY >>log; exec sleep 60"], cwd=home, env=variables) as child:
             try:
                 eventually(log.read_text, "the service does not start")
                 with ThreadPoolExecutor(4) as pool:
-                    written = pool.map(lambda number: write(f"till/prod/new-{number}", KEY="new"), range(100))
+                    written = pool.map(lambda number: write(f"till/prod/new-{number}", **{f"NEW{number}": "new"}), range(100))
                     send("POST", "sys/projects/till/rename", {"to": "cash"})
                     send("POST", "sys/projects/till/rename", {"environment": "prod", "to": "live"})
                 equal(len(run("kv list secret/cash/live")), len(list(written)) + 1, "secrets that were created meanwhile")

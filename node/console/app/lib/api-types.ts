@@ -1171,6 +1171,7 @@ export type ProjectPreview = {
 };
 
 export type ProjectService = {
+  all_secrets?: boolean;
   bound: Record<string, string>;
   created_by: string;
   creation_time: string;
@@ -1287,6 +1288,39 @@ export type ResetLink = {
   state: string;
   still_valid: Record<string, number>;
   teams?: string[];
+};
+
+export type ResolvedEnvironment = {
+  default_secret: string;
+  deleted?: Record<string, number>;
+  digest?: string;
+  duplicates?: string[];
+  environment: string;
+  hidden?: number;
+  mount: string;
+  narrowed: boolean;
+  needs_approval?: boolean;
+  notice?: string;
+  project: string;
+  secrets: ResolvedSecret[];
+  watched_paths?: string[];
+};
+
+export type ResolvedSecret = {
+  empty?: string[];
+  encrypted?: boolean;
+  inherited?: string[];
+  keys: string[];
+  labels?: Record<string, string>;
+  name: string;
+  parent?: string;
+  path: string;
+  problem?: string;
+  references?: string[];
+  targets?: Record<string, string[]>;
+  templates?: Record<string, string[]>;
+  values?: Record<string, Json>;
+  version: number;
 };
 
 export type RestoredPart = {
@@ -1452,6 +1486,7 @@ export type ServiceInstruction = {
 };
 
 export type ServiceSetup = {
+  all_secrets?: boolean;
   bound: Record<string, string>;
   created_by: string;
   creation_time: string;

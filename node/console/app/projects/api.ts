@@ -1,6 +1,6 @@
 //! A project with its members and services, as the server describes it.
 
-import type { ProjectDetails, ProjectService } from "../lib/api-types.ts";
+import type { ProjectDetails, ProjectService, ResolvedEnvironment } from "../lib/api-types.ts";
 import { type Answer, call, read } from "../lib/api.ts";
 import { findPlace } from "../lib/kv.ts";
 import type { Project } from "../lib/projects.ts";
@@ -31,6 +31,10 @@ export async function loadProject(name: string): Promise<Details> {
     await refreshSession();
   return project;
 }
+
+/** The environment as all its readers get it: the names of its keys, or their values. `secrets` narrows it. */
+export const resolve = (part: "keys" | "values", project: Project, environment: string, secrets?: string[]): Promise<ResolvedEnvironment> =>
+  read("sys/environment", { resolve: part, project: project.name, environment, secrets: secrets && JSON.stringify(secrets) });
 
 export const post = <T>(path: string, body: object = {}): Promise<Answer<T>> => call<T>("POST", path, { body });
 

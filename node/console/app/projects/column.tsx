@@ -1,16 +1,16 @@
-//! The menu of an environment's column: showing all its values, and downloading them. Each secret is read once for that.
+//! The menu of an environment's column: showing all its values, and downloading them. Each takes one request.
 
 import { useState } from "preact/hooks";
 import { outcomeOf } from "../history/part.tsx";
+import type { ResolvedSecret } from "../lib/api-types.ts";
 import { envWarnings, type Fields, toEnv, toJson } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
-import { stringify } from "../lib/json.ts";
-import { readSecret } from "../lib/kv.ts";
 import type { Project } from "../lib/projects.ts";
 import { download } from "../lib/transfer.ts";
 import { Menu, Notice } from "../ui/basics.tsx";
 import { DialogForm, show } from "../ui/dialog.tsx";
 import { optionsOf } from "../ui/form.tsx";
+import { resolve } from "./api.ts";
 import type { Held } from "./keys.ts";
 import { PickSome } from "./parts.tsx";
 import type { Revealed } from "./revealed.ts";
@@ -20,18 +20,18 @@ type Props = { project: Project; environment: string; column: Held[]; isWhole: b
 
 const isReadable = ({ mayRead, keys }: Held) => mayRead && !!keys?.size;
 
-/** Reads the keys of several secrets as programs get them. Only a project file says which secret wins, so a conflict is an error. */
-async function readAll(secrets: Held[]): Promise<Fields> {
-  const all: Fields = new Map();
-  for (const { fields } of await Promise.all(secrets.map(({ place }) => readSecret(place)))) {
-    for (const [name, value] of fields) {
-      const earlier = all.get(name);
-      if (earlier !== undefined && stringify(earlier) !== stringify(value))
-        throw new Error(`Two of these secrets have different values for ${name}. Download them one by one.`);
-      all.set(name, value);
-    }
-  }
-  return all;
+const fieldsOf = (secret: ResolvedSecret | undefined): Fields => new Map(Object.entries(secret?.values ?? {}));
+/** The names by which the server knows secrets of an environment. */
+const namesOf = (project: Project, secrets: Held[]) =>
+  secrets.map(({ place, environment }) => place.name.slice(`${project.name}/${environment.name}/`.length) || ".");
+
+/** Reads the keys as programs get them. Only a project file says which of several secrets wins, so a key in two of them is an error. */
+async function readAll(project: Project, environment: string, only: Held[] | undefined): Promise<Fields> {
+  const { secrets, duplicates: [duplicate] = [] } = await resolve("values", project, environment, only && namesOf(project, only));
+  if (duplicate !== undefined) throw new Error(`The key ${duplicate} is in two of these secrets. Download them one by one.`);
+  const sealed = secrets.find(({ encrypted }) => encrypted);
+  if (sealed) throw new Error(`A client has encrypted ${sealed.path}. Use conclave env, which can decrypt it.`);
+  return new Map(secrets.flatMap((secret) => [...fieldsOf(secret)]));
 }
 
 function Download({ project, environment, column, isWhole }: Props) {
@@ -39,10 +39,11 @@ function Download({ project, environment, column, isWhole }: Props) {
   const readable = column.filter(isReadable);
   const unreadable = column.filter((held) => !isReadable(held) && held.keys?.size !== 0).map(nameOf);
   const [chosen, choose] = useState(readable.map(nameOf));
+  const isAll = unreadable.length === 0 && chosen.length === readable.length;
 
   const submit = async ({ format }: { format: string }) => {
     if (chosen.length === 0) throw new Error("Choose at least one secret.");
-    const fields = await readAll(readable.filter((held) => chosen.includes(nameOf(held))));
+    const fields = await readAll(project, environment, isAll ? undefined : readable.filter((held) => chosen.includes(nameOf(held))));
     const isJson = format === "JSON";
     // With any other type, browsers add an extension to the name.
     const content = new Blob([isJson ? `${toJson(fields)}\n` : toEnv(fields)], { type: "application/octet-stream" });
@@ -55,7 +56,7 @@ function Download({ project, environment, column, isWhole }: Props) {
     <DialogForm verb="Download" inputs={{ format: { label: "Format", options: optionsOf([".env", "JSON"]), hint } }} submit={submit}>
       <p>The file has the values in plain text, with references expanded. Keep it out of git.</p>
       {unreadable.length > 0 && <Notice tone="warn">Left out, because you cannot read them here: {unreadable.join(", ")}</Notice>}
-      {!isWhole && (
+      {!isWhole && !isAll && (
         <Notice tone="warn">The project has more secrets than the table shows. To include them, first press “Show more”.</Notice>
       )}
       {readable.length > 1 && <PickSome label="Secrets" names={readable.map(nameOf)} chosen={chosen} choose={choose} />}
@@ -64,17 +65,14 @@ function Download({ project, environment, column, isWhole }: Props) {
 }
 
 export function ColumnMenu({ revealed, ...props }: Props & { revealed: Revealed }) {
-  const { environment, column } = props;
+  const { project, environment, column } = props;
   const readable = column.filter(isReadable);
   if (readable.length === 0) return null;
 
-  const showAll = () =>
-    Promise.all(
-      readable.map(async (held) => {
-        const { fields } = await readSecret(held.place);
-        revealed.update(held, () => fields);
-      }),
-    );
+  const showAll = async () => {
+    const { secrets } = await resolve("values", project, environment, namesOf(project, readable));
+    readable.forEach((held, at) => revealed.update(held, () => fieldsOf(secrets[at])));
+  };
   const hideAll = () => readable.forEach((held) => revealed.update(held, () => new Map()));
   const items = [
     { name: "Show all values", run: showAll },

@@ -1,15 +1,14 @@
 //! Which keys each environment of a project has. No value is fetched for that, and a key is called missing only if an answer proves it.
 
-import type { KvSubkeys, ProjectEnvironment, SecretDifference, SecretUsage } from "../lib/api-types.ts";
-import { ask, cutOff, read } from "../lib/api.ts";
+import type { ProjectEnvironment, ResolvedSecret, SecretDifference, SecretUsage } from "../lib/api-types.ts";
+import { ask, cutOff } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
-import { isClientEncrypted } from "../lib/fields.ts";
 import { items, messageOf } from "../lib/format.ts";
 import { parentOf, type Place, placeOf } from "../lib/kv.ts";
 import { streaming } from "../lib/live.ts";
 import { environmentOf, environmentPath, manages, type Project } from "../lib/projects.ts";
 import { rightsOn } from "../lib/rights.ts";
-import type { Details } from "./api.ts";
+import { type Details, resolve } from "./api.ts";
 
 /** A secret in one environment. */
 export type Held = {
@@ -23,10 +22,10 @@ export type Held = {
   closed: "deleted" | "client-encrypted" | null;
   mayRead: boolean;
   labels: Record<string, string>;
+  empty: Set<string>;
   /** The secret that it inherits from. Only a reader learns this, and the rest below. */
   parent: string | undefined;
   inherited: Set<string>;
-  empty: Set<string>;
   /** For each key with references: what it refers to. */
   targets: Map<string, string[]>;
   /** For the keys of production that may be credentials, and whose values a test environment has too: that environment. */
@@ -88,28 +87,32 @@ export function forget(cache: Cache, path: string | null): void {
   for (const key of cache.keys()) if (!path || key.includes(JSON.stringify(path))) cache.delete(key);
 }
 
+const stampOf = ({ path, version, written_time: written, deleted }: SecretUsage) => [path, version, written, deleted];
+
+/** The secrets of an environment whose keys the caller may know, by their paths. `reports` are those of the whole project. */
+async function secretsIn(project: Project, environment: string, reports: SecretUsage[], remember: Remember) {
+  const folder = `${environmentPath(project, environment)}/`;
+  const data = placeOf(`${folder}*`).api("data");
+  const mayRead = (await rightsOn([data]))(data, "read");
+  const stamp = JSON.stringify([folder, mayRead, reports.filter(({ path }) => `${path}/`.startsWith(folder)).map(stampOf)]);
+  const resolved = await remember(stamp, () => resolve("keys", project, environment)).catch(unless(null, "denied"));
+  return new Map(resolved?.secrets.map((secret) => [secret.path, secret]));
+}
+
 async function heldAt(
   environment: ProjectEnvironment,
   place: Place,
   report: SecretUsage | undefined,
   isWhole: boolean,
-  remember: Remember,
+  found: ResolvedSecret | undefined,
 ): Promise<Held> {
-  const [data, subkeys, metadata, folder] = [
-    place.api("data"),
-    place.api("subkeys"),
-    place.api("metadata"),
-    parentOf(place.api("metadata")),
-  ];
-  const may = await rightsOn([data, subkeys, metadata, folder]);
+  const [data, metadata, folder] = [place.api("data"), place.api("metadata"), parentOf(place.api("metadata"))];
+  const may = await rightsOn([data, metadata, folder]);
   const mayRead = may(data, "read");
-  const stamp = JSON.stringify([place.path, report?.version, report?.written_time, report?.deleted, mayRead]);
-  const load = () => read<KvSubkeys>(subkeys, { version: report?.version, depth: 1, details: true });
-  const found =
-    report && !report.deleted && may(subkeys, "read") ? await remember(stamp, load).catch(unless(null, "denied", "missing")) : null;
+  const stamp = JSON.stringify([place.path, report && stampOf(report), mayRead]);
   const isAbsent = report ? report.deleted : isWhole && may(folder, "list") && may(metadata, "read");
-  const keys = new Set(Object.keys(found?.subkeys ?? {}));
-  const isEncrypted = isClientEncrypted(keys);
+  const keys = new Set(found?.keys);
+  const isEncrypted = !!found?.encrypted;
   return {
     environment,
     place,
@@ -117,7 +120,7 @@ async function heldAt(
     stamp,
     closed: report?.deleted ? "deleted" : isEncrypted ? "client-encrypted" : null,
     mayRead,
-    labels: found?.metadata.custom_metadata ?? {},
+    labels: found?.labels ?? {},
     parent: found?.parent,
     inherited: new Set(found?.inherited),
     empty: new Set(found?.empty),
@@ -188,10 +191,11 @@ export async function loadKeys(project: Project, environments: ProjectEnvironmen
   const names = [...new Set(namesIn(environments))].toSorted(
     (one, other) => Number(other === DEFAULT_SECRET) - Number(one === DEFAULT_SECRET) || one.localeCompare(other),
   );
+  const columns = await Promise.all(environments.map(({ name }) => secretsIn(project, name, rows, remember)));
   const secretOf = async (name: string): Promise<Secret> => {
-    const inEnvironment = (environment: ProjectEnvironment) => {
+    const inEnvironment = (environment: ProjectEnvironment, at: number) => {
       const path = environmentPath(project, environment.name) + (name && `/${name}`);
-      return heldAt(environment, placeOf(path), reports.get(path), rows.length === total, remember);
+      return heldAt(environment, placeOf(path), reports.get(path), rows.length === total, columns[at]?.get(path));
     };
     const held = await Promise.all(environments.map(inEnvironment));
     return { name, held, keys: [...new Set(held.flatMap(({ keys }) => Array.from(keys ?? [])))].toSorted() };

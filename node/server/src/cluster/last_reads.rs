@@ -26,6 +26,8 @@ pub struct LastReads {
     gathered: PerCpu<Mutex<Gathered>>,
     /// The reads that the last commit left over. The lock lets only one commit run at a time.
     uncommitted: tokio::sync::Mutex<Vec<Read>>,
+    /// Asks for a commit before the next periodic one.
+    pub urgent: tokio::sync::Notify,
 }
 
 #[derive(Default)]

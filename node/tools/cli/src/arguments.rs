@@ -19,6 +19,7 @@ use crate::command::diagnostics::doctor::Doctor;
 use crate::command::diagnostics::monitor::Monitor;
 use crate::command::identity::Identity;
 use crate::command::key::Key;
+use crate::command::key::check::Check;
 use crate::command::key::env::Env;
 use crate::command::key::read::Get;
 use crate::command::key::scope::ScopeFlags;
@@ -91,8 +92,8 @@ pub enum Command {
     Get(Get),
     /// Add or change keys, and keep the others
     ///
-    /// If the project file lists several secrets, a key is changed in the last one that has it. A new key
-    /// goes into app, or else into the last secret.
+    /// A key is changed in the secret of the environment that has it. A new key goes into app, or into the
+    /// environment's only secret. Of secrets that the project file names, the last one counts.
     Set(Set),
     /// Remove keys, and keep the others
     Unset(Unset),
@@ -100,6 +101,11 @@ pub enum Command {
     Keys(ScopeFlags),
     /// Print all keys of an environment for a shell, Docker, Compose, dotenv, GitHub Actions or as JSON
     Env(Env),
+    /// Check that an environment has the keys that a file names, without reading values (exit code 2: it does not)
+    ///
+    /// The check fails for a key that is missing or empty, for a key that two secrets have, and for a broken
+    /// reference. It needs only the right to see the names of keys.
+    Check(Check),
     /// Show a key's history, roll it back or rename it
     #[command(subcommand)]
     Key(Key),
@@ -225,8 +231,8 @@ pub enum Command {
     /// The command replaces this process, so signals and the exit code are its own. The code is 127 if the
     /// command is not found, and 126 if it cannot be executed.
     ///
-    /// With -watch or -mask, this process stays. SIGTERM and SIGINT then end the command and its children,
-    /// and SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 go only to the command.
+    /// With -watch, -mask or -file, this process stays. SIGTERM, SIGINT and SIGKILL then end the command and its
+    /// children, and SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 go only to the command.
     ///
     /// With -mask, the command writes to a pipe, so it may drop colours or buffer its output. A process that
     /// it leaves running loses its output after a second.

@@ -58,6 +58,7 @@ pub async fn run(command: Command, session: &Session, local: &Local) -> Result<R
         Command::Unset(args) => key::write::unset(args, session).await,
         Command::Keys(scope) => key::read::keys(scope, session).await,
         Command::Env(args) => key::env::run(args, session).await,
+        Command::Check(args) => key::check::run(args, session).await,
         Command::Key(command) => key::run(command, session).await,
         Command::Kv(kv) => kv::run(kv, session).await,
         Command::History(args) => history::run(args, &session.client()?).await,

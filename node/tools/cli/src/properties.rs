@@ -82,6 +82,7 @@ impl Properties {
             C::Access(_)
             | C::AccessKey(_)
             | C::Agent(_)
+            | C::Check(_)
             | C::Cluster(_)
             | C::Debug(_)
             | C::Dev(_)

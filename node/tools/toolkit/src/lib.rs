@@ -8,6 +8,7 @@ pub mod aws_login;
 mod dialects;
 pub mod env_file;
 pub mod env_format;
+pub mod environment;
 pub mod failure;
 pub mod interpolation;
 pub mod json;

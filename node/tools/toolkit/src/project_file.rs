@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use conclave_api::teams::ServiceEnvironment;
+use conclave_api::teams::{SECRET_DEFAULT, SECRET_ITSELF, ServiceEnvironment};
 use conclave_proto::path::SecretPath;
 use conclave_proto::text_file;
 use serde::{Deserialize, Serialize};
@@ -15,9 +15,6 @@ use crate::platform;
 pub const NAME: &str = ".conclave.toml";
 /// The methods by which people log in.
 pub const LOGIN_METHODS: [&str; 6] = ["userpass", "oidc", "ldap", "github", "cert", "token"];
-pub const SECRET_DEFAULT: &str = "app";
-/// Stands for a secret at the path of the environment itself.
-pub const SECRET_ITSELF: &str = ".";
 const BYTES_MAX: u64 = 512 * 1024;
 /// The most addresses, and the most secrets, that a file may list.
 const ITEMS_MAX: usize = 32;
@@ -35,6 +32,8 @@ pub struct Project {
     pub name: String,
     pub mount: String,
     pub environment: String,
+    /// The secrets that the environment is narrowed to. Empty for all of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub secrets: Vec<String>,
 }
 
@@ -127,8 +126,7 @@ impl ProjectFile {
         })?;
 
         if let Some(project) = &file.project {
-            // Building the paths validates the project's names.
-            project.paths(&project.environment)?;
+            project.check()?;
         }
         if let Some(cluster) = &file.cluster {
             cluster.check()?;
@@ -144,17 +142,12 @@ impl ProjectFile {
 
 impl Default for Project {
     fn default() -> Self {
-        Self {
-            name: String::new(),
-            mount: "secret".into(),
-            environment: "dev".into(),
-            secrets: vec![SECRET_DEFAULT.into()],
-        }
+        Self { name: String::new(), mount: "secret".into(), environment: "dev".into(), secrets: Vec::new() }
     }
 }
 
 impl Project {
-    /// Returns the project settings that a service uses without a project file.
+    /// Describes a service's environment, narrowed to its main secret.
     pub fn of_service(service: &ServiceEnvironment) -> Self {
         let folder = format!("/{}/{}", service.project, service.environment);
         let (mount, secret) = match service.path.strip_suffix(&format!("{folder}/{SECRET_DEFAULT}")) {
@@ -174,23 +167,22 @@ impl Project {
         format!("{}/{}", self.mount.trim_matches('/'), self.name)
     }
 
-    /// Returns the paths of the project's secrets in an environment, in the form that `kv get` takes.
-    pub fn paths(&self, environment: &str) -> Result<Vec<String>, String> {
+    /// Checks the names, because they become parts of paths.
+    pub fn check(&self) -> Result<(), String> {
         let is_name = |name: &str| !name.is_empty() && consists_of(name, "-_");
-        if !is_name(&self.name) || !is_name(environment) {
+        if !is_name(&self.name) || !is_name(&self.environment) {
             return Err("a project and an environment need a name of letters, digits, - and _".into());
         }
-        if !(1..=ITEMS_MAX).contains(&self.secrets.len()) {
-            return Err(format!("name 1 to {ITEMS_MAX} secrets"));
+        if self.secrets.len() > ITEMS_MAX {
+            return Err(format!("name at most {ITEMS_MAX} secrets, or none to get all"));
         }
 
-        let folder = format!("{}/{environment}", self.folder());
-        let path = |secret: &String| {
-            let path = if secret == SECRET_ITSELF { folder.clone() } else { format!("{folder}/{secret}") };
+        let folder = format!("{}/{}", self.folder(), self.environment);
+        let below = self.secrets.iter().filter(|secret| *secret != SECRET_ITSELF);
+        for path in below.map(|secret| format!("{folder}/{secret}")).chain([folder.clone()]) {
             SecretPath::parse(&path).map_err(|error| format!("the mount or a secret is invalid: {error}"))?;
-            Ok(path)
-        };
-        self.secrets.iter().map(path).collect()
+        }
+        Ok(())
     }
 }
 
@@ -265,9 +257,10 @@ mod tests {
         std::fs::write(service.join(NAME), "\u{feff}[project]\r\nname = 'b'\r\nsecrets = ['.', 'db']")
             .unwrap();
         let find = || Nearest::find(folders(&below));
+        let (_, project) = find().unwrap().project.unwrap();
         assert_eq!(
-            find().unwrap().project.unwrap().1.paths("qa").unwrap(),
-            ["secret/b/qa", "secret/b/qa/db"]
+            (project.folder(), project.secrets),
+            ("secret/b".to_owned(), vec![".".into(), "db".into()])
         );
         assert!(find().unwrap().cluster.is_some());
         std::fs::create_dir(service.join(".git")).unwrap();

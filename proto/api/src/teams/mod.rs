@@ -3,6 +3,7 @@
 mod activity;
 mod approval;
 mod change;
+mod environment;
 mod invitation;
 mod project;
 mod service;
@@ -16,6 +17,10 @@ pub use self::approval::{
 pub use self::change::{
     ChangeHarm, ChangeOutcome, ChangeRequest, ChangeResult, ChangeRow, DryRunEffects, EditRequest,
     PlannedReading, WARNING_LEFT_ALONE,
+};
+pub use self::environment::{
+    ENVIRONMENT_PATH, EnvironmentQuery, ResolvedEnvironment, ResolvedPart, ResolvedSecret, SECRET_DEFAULT,
+    SECRET_ITSELF,
 };
 pub use self::invitation::{
     AcceptedInvitation, InvitationCode, InvitationFilter, InvitationLink, InvitationState, InvitationSummary,

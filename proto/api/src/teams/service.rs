@@ -97,6 +97,9 @@ pub struct ProjectService {
     pub method: OneOf<ServiceMethod>,
     /// Whether the service may also create and change secrets.
     pub write: bool,
+    /// Whether the service gets all secrets of its environment. One that 0.6.0 or earlier has added gets only the main secret, unless it names others.
+    #[api(omit_empty)]
+    pub all_secrets: bool,
     /// The path at which the service logs in. Null if its auth mount is gone.
     pub login_path: Option<String>,
     /// The service's role at the auth mount.

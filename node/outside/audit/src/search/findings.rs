@@ -124,7 +124,9 @@ impl<'q> Findings<'q> {
 
         let subject = record.subject(query.unversioned.contains(&*record.request.mount_accessor));
         let paths = self.selected_paths(log, &record, &subject);
-        self.add_targets(log, &record, !paths.is_empty());
+        if self.add_targets(log, &record, !paths.is_empty()) && record.reads_environment() {
+            return;
+        }
         if paths.is_empty() || !self.has_operation(&record.request.operation, subject.reads) {
             return;
         }
@@ -176,16 +178,25 @@ impl<'q> Findings<'q> {
     /// Adds the other secrets that a request touched. A read through a reference counts as a read of the
     /// target, and a change of a project counts as a change of each of its secrets. A list of requests gets
     /// only one row for the request, with the path that the client asked for. `is_own_path_selected` says
-    /// that the query selects the request by that path too.
-    fn add_targets(&mut self, log: usize, record: &Record<'_>, is_own_path_selected: bool) {
+    /// that the query selects the request by that path too. Returns whether any secret was added.
+    fn add_targets(&mut self, log: usize, record: &Record<'_>, is_own_path_selected: bool) -> bool {
         let query = self.query;
+        // A refused request for an environment names a secret too, and has no effect on it.
+        if query.by_effect && !record.has_succeeded() {
+            return false;
+        }
+
+        let mut has_added = false;
         for target in &record.references {
             // A request that names a renamed secret by a former path must count once, and not under both paths.
             if target.is_requested && is_own_path_selected {
                 continue;
             }
 
-            let target_version = if target.is_requested { record.version() } else { target.version };
+            let target_version = match target.is_requested {
+                true => record.version(),
+                false => target.version.filter(|_| record.has_succeeded()),
+            };
             let reads = target.operation.is_none();
             let operation = target.operation.as_deref().unwrap_or("read");
             if (query.reads && !reads) || !self.has_operation(operation, reads) {
@@ -205,13 +216,19 @@ impl<'q> Findings<'q> {
                 advice: None,
                 effect: query.by_effect.then(|| effect.to_string()),
             };
+            has_added = true;
             if query.summary {
                 self.count(log, access, record);
+            } else if record.reads_environment() {
+                // The request's own path would not say what was read.
+                self.keep(record, Access { path: target.data_path.clone(), ..access });
+                break;
             } else {
                 let version = if reads { record.version() } else { target_version };
                 self.keep(record, Access { path: record.request.path.to_string(), version, ..access });
             }
         }
+        has_added
     }
 
     /// Whether a record passes the query's conditions on the record type, time, result and caller.

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use conclave_access::token::live::ACCESS_KEY_PREFIX;
+use conclave_api::teams::ENVIRONMENT_PATH;
 use conclave_kernel::backend::endpoint;
 use conclave_kernel::backend::read_rights::TargetRead;
 use conclave_system::audit::{RETENTION, Salt, members};
@@ -151,6 +152,11 @@ impl<'l> Record<'l> {
     /// response has a status but no error.
     pub(super) fn has_succeeded(&self) -> bool {
         self.is_response() && self.error.is_none() && self.status.is_none_or(|status| status < 300)
+    }
+
+    /// Whether the request has asked for an environment, whose secrets are in `references`.
+    pub(super) fn reads_environment(&self) -> bool {
+        self.request.path.trim_end_matches('/') == ENVIRONMENT_PATH
     }
 
     pub(super) fn is_of_kv(&self) -> bool {

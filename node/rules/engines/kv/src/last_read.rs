@@ -1,5 +1,6 @@
 //! Records the hour in which each secret was last read. Nodes collect reads in memory and commit them now and
-//! then, so that a read does not write to the log.
+//! then, so that a read does not write to the log. The same way leads to a *mark*, which says that a folder was ever
+//! read as a whole.
 
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
@@ -14,9 +15,24 @@ pub const HOUR_MS: u64 = 3_600_000;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Read {
     pub mount_uuid: String,
+    /// The secret's path below the mount, or a [`mark`].
     pub path: String,
     /// The start of the hour of the read, in Unix milliseconds.
     pub hour_ms: u64,
+}
+
+/// Returns the path that stands for a folder as a whole. `folder_id` has no slash, and survives a rename. No secret's
+/// path begins with a slash.
+pub fn mark(folder_id: &str) -> String {
+    format!("/{folder_id}")
+}
+
+pub fn is_marked(ctx: &Context<'_>, mount: &Mount, mark: &str) -> Result<bool, Error> {
+    Ok(ctx.view.stamp(&mark_key(ctx, mount, mark))?.is_some())
+}
+
+fn mark_key(ctx: &Context<'_>, mount: &Mount, mark: &str) -> Vec<u8> {
+    ctx.barrier.key(Kind::KvLastRead, std::iter::once(mount.uuid()).chain(mark.split('/')))
 }
 
 /// Plans to record the reads that are newer than what the state has. Reads of a secret or mount that no
@@ -24,8 +40,16 @@ pub struct Read {
 pub fn plan_note(ctx: &mut Context<'_>, table: &MountTable, reads: &[Read]) -> Result<Txn, Error> {
     let mut txn = Txn::default();
     for read in reads {
-        let mount = table.iter().find(|mount| mount.uuid() == read.mount_uuid);
-        let (Some(mount), Ok(path)) = (mount, SecretPath::parse(&read.path)) else { continue };
+        let Some(mount) = table.iter().find(|mount| mount.uuid() == read.mount_uuid) else { continue };
+        if read.path.starts_with('/') {
+            if !is_marked(ctx, mount, &read.path)? {
+                let key = mark_key(ctx, mount, &read.path);
+                stored::put(ctx, &mut txn, &key, "", &read.hour_ms, 0)?;
+            }
+            continue;
+        }
+
+        let Ok(path) = SecretPath::parse(&read.path) else { continue };
         let stamp = |kind| ctx.view.stamp(&Address::new(ctx.barrier, kind, mount.uuid(), &path).key);
         let exists = stamp(Kind::KvMeta)?.is_some() || stamp(Kind::KvV1)?.is_some();
         if exists && load(ctx, mount, &path)?.is_none_or(|known_ms| known_ms < read.hour_ms) {

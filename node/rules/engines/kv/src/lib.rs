@@ -18,6 +18,7 @@ pub mod key_names;
 pub mod last_read;
 #[cfg(test)]
 mod listing_tests;
+pub mod member;
 pub mod proposal;
 pub mod reading;
 mod record_types;

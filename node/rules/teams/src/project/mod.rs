@@ -24,6 +24,7 @@ pub(crate) mod policies;
 mod precedence;
 pub(crate) mod promotion;
 mod record;
+pub mod resolution;
 mod service_record;
 pub(crate) mod settings;
 pub mod share;

@@ -22,6 +22,10 @@ pub struct Service {
     /// Whether the service may also create and change the environment's secrets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writes: bool,
+    /// Whether the service gets all secrets of its environment by default, and not only the main one. Release 0.6.0
+    /// neither sets nor keeps this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_all_secrets: bool,
     pub created_by: String,
     pub created_ms: u64,
 }
@@ -37,6 +41,7 @@ impl Service {
             environment: self.environment.clone(),
             method: self.method.into(),
             write: self.writes,
+            all_secrets: self.has_all_secrets,
             login_path: mount.map(|mount| format!("{}login", mount.path())),
             role: project.service_role(self),
             bound: self.bound.clone(),

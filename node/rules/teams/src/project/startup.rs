@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use conclave_api::teams::SECRET_DEFAULT;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::mount::is_at_or_below;
 use conclave_kernel::{Context, Error, MountTable, View, restore};
@@ -12,8 +13,6 @@ use conclave_system::undo::on_view;
 use super::lockout::has_services;
 use super::record::{Environment, Project};
 use super::unshared::{Home, Readers};
-
-const SECRET_DEFAULT: &str = "app";
 
 /// Why the services of an environment do not get all of its main secret.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,15 +1,16 @@
-//! Finds what `conclave run` cannot give to services: keys that cannot be environment variables, and secrets
-//! that `delete_version_after` will delete.
+//! Finds what `conclave run` does not give to services: keys that cannot be environment variables, secrets that
+//! `delete_version_after` will delete, and the further secrets of a service that an earlier release has added.
 
-use conclave_access::policy::Caller;
+use conclave_access::policy::{Caller, Right};
 use conclave_kernel::finding::{Finding, shown};
-use conclave_kernel::{Context, Error, MountTable};
+use conclave_kernel::{Context, Error, MountTable, Operation};
 use conclave_kv::reading::Reading;
 use conclave_kv::references::{self, Rights};
 use conclave_proto::key_name;
 
 use super::lockout::has_services;
 use super::record::Project;
+use super::resolution::has_further_secrets;
 use super::startup::main_path;
 use super::unshared::NAMED_MAX;
 
@@ -39,7 +40,21 @@ pub fn findings(ctx: &Context<'_>, caller: &Caller, table: &MountTable) -> Resul
     let rights = Rights { caller, table };
     let mut unfit = Problems::default();
     let mut expiring = Problems::default();
+    let mut partial = Problems::default();
     Project::each(ctx, |project| {
+        for service in project.services.iter().filter(|service| !service.has_all_secrets) {
+            let Ok(environment) = project.environment(&service.environment) else { continue };
+            match has_further_secrets(ctx, table, &project, environment) {
+                Ok(true) => {
+                    let is_known = caller.acl().holds(&Right::new(Operation::Read, project.path()));
+                    partial
+                        .add(is_known, format!("{} of {}", service.name, project.folder(&environment.name)));
+                }
+                Ok(false) | Err(Error::Corrupt(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+
         for environment in project.environments.iter().filter(|one| has_services(&project, one)) {
             // Missing, broken and damaged secrets have findings of their own.
             let secret = main_path(ctx, table, &project, environment)?;
@@ -70,5 +85,10 @@ pub fn findings(ctx: &Context<'_>, caller: &Caller, table: &MountTable) -> Resul
         "Secrets that services cannot read once delete_version_after has deleted a version",
         "Turn off delete_version_after for the secret and for the targets of its references, and write them again",
     );
-    Ok(unfit.into_iter().chain(expiring).collect())
+    let partial = partial.into_finding(
+        "partial-service",
+        "Services from an earlier release that get only the main secret of their environment, unless they name others",
+        "Give each all secrets: conclave project service use-all-secrets PROJECT/ENV NAME",
+    );
+    Ok(unfit.into_iter().chain(expiring).chain(partial).collect())
 }

@@ -19,7 +19,7 @@ use conclave_api::teams::{
     AddServiceRequest, ClusterAddress, ServiceEnvironment, ServiceMethod, ServiceSecretRequest, ServiceSetup,
 };
 use conclave_kernel::Operation::{Delete, List, Read, Write};
-use conclave_kernel::{Context, Error, Mount, Plan, Reply};
+use conclave_kernel::{Context, Error, Harm, HarmKind, Mount, Plan, Reply};
 use conclave_logins::service_role;
 use conclave_schema::Response;
 use conclave_schema::list::Keys;
@@ -31,6 +31,7 @@ pub use self::admission::finding;
 use self::instructions::Instructions;
 use crate::actor::Actor;
 use crate::draft::{Draft, decode};
+use crate::project::resolution::{duplicates, has_further_secrets};
 use crate::project::startup::main_secret;
 use crate::project::{self, PassedOn, Project, Service, checked_name, confinement, has_login_role};
 
@@ -97,6 +98,7 @@ impl ServiceRequest<'_> {
             mount_accessor: mount.accessor().to_owned(),
             bound,
             writes: request.write,
+            has_all_secrets: true,
             created_by: self.actor.caller.requester("").name(),
             created_ms: ctx.now_ms,
         };
@@ -120,7 +122,53 @@ impl ServiceRequest<'_> {
         project.services.push(service);
         project.services.sort_by(|one, other| one.name.cmp(&other.name));
         project::put(ctx, &mut draft, &project)?;
-        self.answer(ctx, draft, &mount, &project, &request.cluster, true)
+
+        let environment = project.environment(self.environment)?;
+        let has_several = has_further_secrets(ctx, self.actor.mounts, &project, environment)?;
+        if has_several {
+            draft.warnings.extend(self.duplicates_problem(ctx, &project)?);
+        }
+        let mut plan = self.answer(ctx, draft, &mount, &project, &request.cluster, true)?;
+        // A node of the earlier release would give the service only the main secret.
+        plan.reply.needs_newest_format |= has_several;
+        Ok(plan)
+    }
+
+    /// Gives a service that an earlier release has added all secrets of its environment.
+    pub fn use_all_secrets(&self, ctx: &mut Context<'_>) -> Result<Plan, Error> {
+        let (mut draft, mut project) = project::begin(ctx, &self.actor, self.project)?;
+        let service = self.find(&project)?.clone();
+        if service.has_all_secrets {
+            return Ok(Reply::no_content().into());
+        }
+        PassedOn::by_service(ctx, self.actor.mounts, &project, project.environment(self.environment)?)?
+            .check(ctx, &self.actor)?;
+
+        draft
+            .harms
+            .extend(self.duplicates_problem(ctx, &project)?.map(|text| Harm::new(HarmKind::Lockout, text)));
+        for one in project.services.iter_mut().filter(|one| **one == service) {
+            one.has_all_secrets = true;
+        }
+        project::put(ctx, &mut draft, &project)?;
+        Ok(draft.finish(Reply { needs_newest_format: true, ..Reply::no_content() }))
+    }
+
+    /// Says that the service cannot start with all secrets, if two of them have the same key.
+    fn duplicates_problem(&self, ctx: &Context<'_>, project: &Project) -> Result<Option<String>, Error> {
+        let environment = project.environment(self.environment)?;
+        match duplicates(ctx, self.actor.mounts, project, environment) {
+            Ok(keys) if !keys.is_empty() => Ok(Some(format!(
+                "Two secrets of {} have the same key, so the service cannot start unless it names its secrets. To see the \
+                 key: conclave keys -project={} -env={}",
+                project.folder(&environment.name),
+                project.name,
+                environment.name
+            ))),
+            // A damaged secret must not hold up a service, and `doctor` reports it.
+            Ok(_) | Err(Error::Corrupt(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     pub fn read(
@@ -287,17 +335,23 @@ impl ServiceRequest<'_> {
     }
 }
 
-/// Responds with the environment and the main secret of the service whose token makes the request.
-pub fn own_environment(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply<ServiceEnvironment>, Error> {
-    let login = actor.caller.entry.login.as_ref().ok_or(Error::NotFound)?;
-    let name = login.subject.split('.').nth(1).ok_or(Error::NotFound)?;
-    let project = Project::find_fixed(ctx, name)?.ok_or(Error::NotFound)?.value;
+/// Returns the service whose token makes the request, with its project.
+pub fn own_service(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Option<(Project, Service)>, Error> {
+    let Some(login) = &actor.caller.entry.login else { return Ok(None) };
+    let Some(name) = login.subject.split('.').nth(1) else { return Ok(None) };
+    let Some(project) = Project::find_fixed(ctx, name)?.map(|found| found.value) else { return Ok(None) };
     let is_caller = |service: &&Service| {
         project.service_role(service) == login.subject
             && service.mount(actor.mounts).is_some_and(|mount| mount.uuid() == login.mount_uuid)
     };
-    let Service { environment, .. } = project.services.iter().find(is_caller).ok_or(Error::NotFound)?;
+    let service = project.services.iter().find(is_caller).cloned();
+    Ok(service.map(|service| (project, service)))
+}
 
+/// Responds with the environment and the main secret of the service whose token makes the request.
+pub fn own_environment(ctx: &Context<'_>, actor: &Actor<'_>) -> Result<Reply<ServiceEnvironment>, Error> {
+    let (project, service) = own_service(ctx, actor)?.ok_or(Error::NotFound)?;
+    let environment = &service.environment;
     let path = project.mount.clone() + &main_secret(ctx, actor.mounts, &project, environment)?;
     let own = project.environment(environment)?;
     let previews = project.environments.iter().filter(|one| project.parent(one) == Some(own));

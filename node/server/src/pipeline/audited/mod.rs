@@ -107,6 +107,8 @@ pub struct Trace {
     salts: Option<Arc<Salts>>,
     /// What the latest decision or lookup has found out about the request.
     seen: Mutex<Option<AuditContext>>,
+    /// The secret that the request was refused, as a JSON list, if the request's path does not name it.
+    refused_secret: Mutex<Option<String>>,
     /// The request's record for each device. Set once the devices have accepted these records.
     records: OnceLock<Vec<Record>>,
     /// Whether the request has come to a step that may change the state or another system.
@@ -133,6 +135,7 @@ impl Service {
             records_data: lookup.as_ref().map_or(true, |route| route.records_data),
             below_auth: lookup.as_ref().is_ok_and(|route| route.is_login_method()),
             seen: Mutex::default(),
+            refused_secret: Mutex::default(),
             records: OnceLock::new(),
             may_have_effect: AtomicBool::new(false),
             has_strangers_room: OnceLock::new(),
@@ -194,12 +197,14 @@ impl Service {
         }
         let bytes_max = trace.last_bytes_max(self.node.audit(), call, answer)?;
 
-        let response = Response::from_answer(answer, trace.records_data);
+        let refused_secret = trace.refused_secret.lock().take().filter(|_| answer.status == 403);
+        let targets = targets_json(&answer.headers).or(refused_secret.as_deref());
+        let response = Response::from_answer(answer, targets, trace.records_data);
         let error = trace.denial(call);
         let made = if earlier.is_none() { trace.request_records(call) } else { Vec::new() };
         let is_login = trace.is_login();
 
-        Some(self.offer(&trace.devices, &call.path, Some(answer), |device| {
+        Some(self.offer(&trace.devices, &call.path, targets, |device| {
             let record = &earlier.unwrap_or(&made)[device];
             let seen = trace.seen.lock();
             let mount = seen.as_ref().and_then(|seen| seen.mounts.as_ref()?.resolve_shown(&call.path));
@@ -215,21 +220,20 @@ impl Service {
     }
 
     /// Offers the records of a request to the devices. Filters match every name of the request's path, and of
-    /// each secret that the answer has reached through references.
+    /// each secret in `targets`, which is the JSON list of the other secrets that the request has reached.
     fn offer<'d>(
         &self,
         devices: &'d Devices,
         path: &str,
-        answer: Option<&Answer>,
+        targets: Option<&str>,
         records: impl FnMut(usize) -> Records,
     ) -> Offered<'d> {
         if devices.have_filter()
             && let Some(cluster) = self.node.cluster()
             && let Ok(table) = plan::current_mounts(&cluster)
         {
-            let json = answer.and_then(|answer| targets_json(&answer.headers));
             let targets: Vec<TargetRead> =
-                json.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+                targets.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
 
             let mut paths = vec![names::resolve_locally(&cluster, &table, path)];
             paths.extend(targets.iter().map(|target| table.resolve_path(&target.data_path)));
@@ -333,9 +337,9 @@ impl Service {
         let salts = self.salts(&devices);
         let salt = |device: usize| salts.as_ref().map(|salts| &salts.list()[device]);
         let now_ns = wall_clock_ns();
-        let response = Response::from_answer(answer, true);
+        let response = Response::from_answer(answer, None, true);
 
-        let offered = self.offer(&devices, asked.path, Some(answer), |device| {
+        let offered = self.offer(&devices, asked.path, None, |device| {
             let record = asked.write(salt(device));
             let mut records = Records::of(|out| record.request(now_ns, None, out));
             records.add(|out| response.record(&record, salt(device), &[], false, out));
@@ -391,6 +395,11 @@ impl Trace {
     /// findings.
     pub fn set_context(&self, seen: AuditContext) {
         *self.seen.lock() = Some(seen);
+    }
+
+    /// Notes the secret for whose sake the request is refused, so that a search for that secret finds the attempt.
+    pub fn refuse_secret(&self, secret: &TargetRead) {
+        *self.refused_secret.lock() = serde_json::to_string(&[secret]).ok();
     }
 
     /// Returns whether the request has a token that this node does not know. The cluster may still know it.

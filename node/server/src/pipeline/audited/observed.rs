@@ -2,7 +2,9 @@
 //! raised from these counts.
 
 use conclave_access::token::{self, TOKEN_BYTES_MAX};
+use conclave_api::teams::ENVIRONMENT_PATH;
 use conclave_kernel::Operation;
+use conclave_kernel::backend::read_rights::{TargetRead, targets_json};
 
 use super::Trace;
 use crate::audit::{Observed, RequestKind, Sender};
@@ -32,11 +34,13 @@ pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
     let is_finished_login = trace.is_login() && !answer.is_pending_login();
     let seen = trace.seen.lock();
     let Some(context) = seen.as_ref() else { return };
+    let environment_secret = first_secret_of_environment(call, answer);
+    let path = environment_secret.as_deref().unwrap_or(&call.path);
     let request_kind = match (answer.status, call.operation) {
         (403, _) => RequestKind::Refused,
         // A failed login is a bad request, as in Vault.
         (400, _) if is_finished_login => RequestKind::Refused,
-        (200..300, Operation::Read) if !WITHOUT_SECRETS.iter().any(|area| call.path.starts_with(area)) => {
+        (200..300, Operation::Read) if !WITHOUT_SECRETS.iter().any(|area| path.starts_with(area)) => {
             RequestKind::Read { is_stale: answer.stale_for.is_some() }
         }
         (200..300, _) if call.changes() && call.path.starts_with(AUDIT_DEVICES) => RequestKind::AuditChanged,
@@ -56,9 +60,18 @@ pub(super) fn count(node: &Node, call: &Call, trace: &Trace, answer: &Answer) {
     };
 
     let from = call.client.map(|client| client.ip());
-    let path = call.path.as_str();
     let request_id = call.request_id.as_str();
     node.activities.count(&Observed { sender, from, path, request_id, request_kind });
+}
+
+/// Returns the API path of the first secret whose values a request for an environment has read. The environment counts
+/// as one read of that secret, so that the start of a service with many secrets raises no alert.
+fn first_secret_of_environment(call: &Call, answer: &Answer) -> Option<String> {
+    if call.path.trim_end_matches('/') != ENVIRONMENT_PATH {
+        return None;
+    }
+    let reads: Vec<TargetRead> = serde_json::from_str(targets_json(&answer.headers)?).ok()?;
+    reads.into_iter().next().map(|read| read.data_path)
 }
 
 /// Returns the accessor that the request's token would have if it were valid. It identifies a token that was

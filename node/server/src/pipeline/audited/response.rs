@@ -1,7 +1,6 @@
 //! Extracts the data for a response's audit record from the answer itself.
 
 use conclave_kernel::Reply;
-use conclave_kernel::backend::read_rights::targets_json;
 use conclave_kernel::cloud_apis::VERSION_HEADER;
 use conclave_runtime::clock::wall_clock_ns;
 use conclave_system::audit::{self, AuditedResponse, Record, Salt};
@@ -12,6 +11,8 @@ use crate::pipeline::envelope::{self, Shape};
 /// The data for the audit record of a response.
 pub(super) struct Response<'a> {
     answer: &'a Answer,
+    /// The secrets that the request has reached besides the one at its path, as JSON.
+    targets: Option<&'a str>,
     contents: Contents<'a>,
     refusal: Option<String>,
     made_ns: i128,
@@ -19,7 +20,7 @@ pub(super) struct Response<'a> {
 
 impl<'a> Response<'a> {
     /// Extracts the data for the record. Unless `with_data` is set, the answer's own data is marked as omitted.
-    pub(super) fn from_answer(answer: &'a Answer, with_data: bool) -> Self {
+    pub(super) fn from_answer(answer: &'a Answer, targets: Option<&'a str>, with_data: bool) -> Self {
         let (mut contents, errors) = match &answer.body {
             Body::Reply(reply, shape) => (Contents::from_reply(reply, *shape), None),
             Body::Failure(failure) => (Contents::default(), Some(failure.messages())),
@@ -39,7 +40,7 @@ impl<'a> Response<'a> {
 
         // A path with nothing at it is not a refusal: its answer has no error message.
         let refusal = errors.filter(|errors| !errors.is_empty()).map(|errors| errors.join("; "));
-        Self { answer, contents, refusal, made_ns: wall_clock_ns() }
+        Self { answer, targets, contents, refusal, made_ns: wall_clock_ns() }
     }
 
     /// Appends the response's audit record to `out`. `record` is the record of its request, and `plain` names the
@@ -58,7 +59,7 @@ impl<'a> Response<'a> {
             status: self.answer.status,
             index: self.answer.index,
             secret_version: version.and_then(|(_, number)| number.parse().ok()),
-            references: targets_json(&self.answer.headers),
+            references: self.targets,
             data: *data,
             // The answer to a repeated request has no `granted`, only the `auth` that its client gets.
             auth: self.answer.granted.as_deref().or(*auth),

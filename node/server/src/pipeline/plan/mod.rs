@@ -3,6 +3,7 @@
 //! A decision is synchronous, and reads all records from that view. Its plan names the records that it was made
 //! from (I7).
 
+mod environment;
 mod fields;
 pub(crate) mod gate;
 mod guard;
@@ -41,6 +42,7 @@ use conclave_teams::Actor;
 use conclave_teams::project::{advice, names};
 use serde_json::{Map, Value};
 
+pub(crate) use self::environment::read_environment;
 pub(crate) use self::gate::gate;
 pub(crate) use self::guard::admit;
 pub use self::lookups::{audit_devices, look_up_caller, look_up_token, read_state};

@@ -17,6 +17,7 @@
 //! | `personal` | `ctx, &Actor`, the query's fields | `Reply<T>` or `Plan<T>` |
 //! | `any_token` | `&MountTable, &Caller`, the path's variable part | `Reply<T>` |
 //! | `filtered` | `ctx, &Actor, &Caller`, the path's variable part, the query's fields | `Reply<T>` |
+//! | `authenticated` | `ctx, &Authenticated` | `Reply<T>` |
 //! | `anonymous` | `ctx, &Decision` | `Decided<T>` |
 //! | `when_sealed` | `&Arc<Service>, &Call` | a boxed future of `Answer<T>` |
 //! | `diagnostic` | `&Service, &Call` | `Answer<T>` |
@@ -297,6 +298,16 @@ impl Unhandled {
                 typed::<F>(function)(ctx, &request.actor(), rights, request.decision.captured(), &query)?;
             Ok(request.answer(reply.erase_type()))
         };
+        self.planned(Callers::AnyToken, Planner::Authenticated(function, caller), None, T::DECLARED)
+    }
+
+    pub const fn authenticated<F, T>(self, function: &'static F) -> Route
+    where
+        F: Fn(&mut Context<'_>, &Authenticated<'_>) -> Result<Reply<T>, Failure> + Send + Sync,
+        T: ReplyData,
+    {
+        let caller: CallAuthenticated =
+            |function, ctx, request| Ok(request.answer(typed::<F>(function)(ctx, request)?.erase_type()));
         self.planned(Callers::AnyToken, Planner::Authenticated(function, caller), None, T::DECLARED)
     }
 

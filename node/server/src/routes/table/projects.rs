@@ -1,16 +1,19 @@
 //! Projects, with their members and services.
 
-use conclave_api::teams::{ClusterAddress, ProjectDetails, ProjectMember, ProjectQuery, ProjectSummary};
+use conclave_api::teams::{
+    ClusterAddress, ENVIRONMENT_PATH, EnvironmentQuery, ProjectDetails, ProjectMember, ProjectQuery,
+    ProjectSummary,
+};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::trash::DELETION;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_schema::Either;
 use conclave_teams::project::{api, group, member};
 use conclave_teams::request::approver;
-use conclave_teams::service::{ServiceRequest, own_environment};
+use conclave_teams::service::ServiceRequest;
 use conclave_teams::{preview, rename, sharing};
 
-use crate::pipeline::plan::Permitted;
+use crate::pipeline::plan::{Permitted, read_environment};
 use crate::pipeline::route::Label::Sys;
 use crate::pipeline::route::row::{Route, route};
 
@@ -25,10 +28,12 @@ pub(super) const ROUTES: &[Route] = &[
     route(
         Sys,
         &[Read],
-        "sys/environment",
-        "Read which environment of a project the calling service was added to.",
+        ENVIRONMENT_PATH,
+        "Resolve the keys or the values of an environment, or read which one the calling service was added to.",
     )
-    .personal(&|ctx, actor, _| own_environment(ctx, actor)),
+    .authenticated(&read_environment)
+    .parameters(&[EnvironmentQuery::FIELDS])
+    .without_recorded_data(),
     route(Sys, &[Read], PROJECT_PATH, "Read a project, with its members and services.")
         .on(&read_project)
         .parameters(&[ProjectQuery::FIELDS])
@@ -121,6 +126,13 @@ pub(super) const ROUTES: &[Route] = &[
     )
     .with_payload(&|ctx, request, payload| service(request).renew_secret(ctx, payload))
     .scanning(),
+    route(
+        Sys,
+        &[Write],
+        "sys/projects/{project}/services/{environment}/{name}/all-secrets",
+        "Give a service from an earlier release all secrets of its environment.",
+    )
+    .on(&|ctx, request| service(request).use_all_secrets(ctx)),
 ];
 
 fn read_project(

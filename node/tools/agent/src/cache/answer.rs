@@ -2,11 +2,11 @@
 //!
 //! On disk it is a zero byte, the metadata as one line of JSON, and the body.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use conclave_api::kv::VersionedSecret;
+use conclave_api::teams::ENVIRONMENT_PATH;
 use conclave_api::token::Envelope;
 use conclave_client::{Kept, access_ttl};
 use conclave_proto::path_names::PathNames;
@@ -25,10 +25,6 @@ use super::revocation::Revocable;
 const FORMAT: u8 = 0;
 /// Caps durations from the server, so that adding one to a time cannot overflow.
 pub const DURATION_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
-
-/// How values refer to other keys of their secret. Each key maps to a list in which literal text alternates
-/// with the name of another key.
-pub type Templates = BTreeMap<String, Vec<String>>;
 
 /// What repeating the request would return.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,10 +70,6 @@ pub struct Answer {
     /// The certificate in the answer, if its revocation status can be looked up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revocable: Option<Revocable>,
-    /// For `conclave run`: how values are built from other keys of their secret, or `None` if that is
-    /// unknown.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub templates: Option<Templates>,
     /// The maximum age that the responding node reported, if it served a stale read.
     #[serde(skip)]
     pub stale_for: Option<Duration>,
@@ -93,7 +85,9 @@ impl Answer {
 
         let data = &response["data"];
         let VersionedSecret { metadata, .. } = lenient(data);
+        let of_environment = if path == ENVIRONMENT_PATH { data["watched_paths"].as_array() } else { None };
         let is_kv = metadata.version > 0
+            || of_environment.is_some()
             || (data["keys"].is_array() && path.contains("/metadata/"))
             // KV version 1 sets `lease_duration` as a refresh hint.
             || envelope.lease_duration > 0;
@@ -104,6 +98,10 @@ impl Answer {
         let targets = metadata.targets.keys().map(String::as_str);
         let aws_targets = response["targets"].as_array().into_iter().flatten();
         let aws_targets = aws_targets.filter_map(|target| target["data_path"].as_str());
+        let paths = match of_environment {
+            Some(watched) => watched.iter().filter_map(Json::as_str).map(str::to_owned).collect(),
+            None => std::iter::once(path).chain(targets).chain(aws_targets).map(str::to_owned).collect(),
+        };
 
         // The fields of a KV secret may have any names, so they do not show a lifetime.
         let secret_lifetime = if is_kv { None } else { lifetime(response, read_at) };
@@ -111,7 +109,7 @@ impl Answer {
 
         Self {
             body,
-            paths: std::iter::once(path).chain(targets).chain(aws_targets).map(str::to_owned).collect(),
+            paths,
             renamed_paths: serde_json::from_value(response[FIELD_RENAMED_PATHS].clone()).unwrap_or_default(),
             kind: match (&lease, is_kv) {
                 (Some(_), _) => Kind::Issued,
@@ -127,7 +125,6 @@ impl Answer {
             digest: countdown::digest(response, counts_down),
             counts_down,
             revocable: None,
-            templates: None,
             stale_for: envelope.warnings.iter().flatten().find_map(|warning| stale_for(warning)),
         }
     }

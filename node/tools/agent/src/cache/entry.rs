@@ -135,11 +135,13 @@ impl ChangeLog {
 }
 
 /// Whether a change of the secret at `changed` may affect a request for one of the paths in `asked`. A path
-/// that ends with a slash is a listed folder.
+/// that ends with a slash is a listed folder, or the folder of an environment.
 pub fn affects_any(changed: &str, asked: &[String]) -> bool {
     let metadata = changed.replacen("/data/", "/metadata/", 1);
     asked.iter().any(|asked| {
-        changed == asked || metadata == *asked || (asked.ends_with('/') && metadata.starts_with(asked))
+        changed == asked
+            || metadata == *asked
+            || (asked.ends_with('/') && (metadata.starts_with(asked) || changed.starts_with(asked)))
     })
 }
 
@@ -153,6 +155,7 @@ mod tests {
         assert!(affects_any("secret/data/a/b", "secret/data/a/b"));
         assert!(affects_any("secret/data/a/b", "secret/metadata/a/"));
         assert!(affects_any("secret/data/a/b", "secret/metadata/a/b"));
+        assert!(affects_any("secret/data/a/b", "secret/data/a/"));
         assert!(!affects_any("secret/data/ab", "secret/metadata/a/"));
         assert!(!affects_any("secret/data/a", "secret/data/a/b"));
     }

@@ -41,7 +41,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-pub use self::answer::{Answer, Kind, Templates, seconds, time_until};
+pub use self::answer::{Answer, Kind, seconds, time_until};
 pub use self::backoff::Backoff;
 pub use self::body::{ANSWER_BYTES_MAX, collect_body};
 pub use self::connectivity::{Connectivity, FALLBACK_DELAY};
@@ -156,7 +156,6 @@ pub struct CacheHit {
     pub lease_age: Duration,
     /// Whether the data has [fields that change by themselves](countdown::FIELDS).
     pub counts_down: bool,
-    pub templates: Option<Templates>,
 }
 
 impl CacheHit {
@@ -168,7 +167,6 @@ impl CacheHit {
             time_left: answer.expires_at.map(time_until),
             lease_age: answer.lease.as_ref().map(Lease::age).unwrap_or_default(),
             counts_down: answer.counts_down,
-            templates: answer.templates.clone(),
         }
     }
 }

@@ -67,13 +67,13 @@ enum TokenEnd {
 pub type Proof = Box<dyn Fn() -> BoxFuture<'static, Result<Value, Fault>> + Send + Sync>;
 
 /// Starts a task that keeps a valid token in `upstream`. Failed logins are not logged until there has been a token,
-/// because the caller gets the failure from its cache.
+/// because the caller gets the failure from its cache. `check_interval` is `None` for a token that serves one read.
 pub fn spawn(
     method: Method,
     proof: Proof,
     upstream: Upstream,
     persistence: Persistence,
-    check_interval: Duration,
+    check_interval: Option<Duration>,
 ) -> Task {
     Task::spawn(async move {
         let work = async {
@@ -97,7 +97,8 @@ pub struct Login<'l> {
     persistence: Persistence,
     /// If set, builds the login body instead of the method's credentials.
     proof: Option<Proof>,
-    check_interval: Duration,
+    /// How often the token is looked up, or `None` if it is not kept long enough for that.
+    check_interval: Option<Duration>,
     /// Whether to keep failed logins out of the log. The first token clears this flag.
     is_quiet: bool,
     saved_login: SavedLogin,
@@ -130,7 +131,7 @@ impl<'l> Login<'l> {
             client: None,
             persistence,
             proof: None,
-            check_interval: CHECK_INTERVAL,
+            check_interval: Some(CHECK_INTERVAL),
             is_quiet: false,
             saved_login,
         };
@@ -245,7 +246,7 @@ impl<'l> Login<'l> {
     /// Publishes a token, and renews and checks it until it is replaced or has ended.
     async fn hold(&mut self, token: Token) -> Result<TokenEnd, Failure> {
         let upstream = self.upstream;
-        let check_interval = self.check_interval;
+        let check_interval = self.check_interval.unwrap_or(CHECK_INTERVAL);
         let began = Instant::now();
         self.is_quiet = false;
         let client =
@@ -267,7 +268,9 @@ impl<'l> Login<'l> {
 
         // An early lookup shows whether the token may look itself up. If it may, a later 403 means that the
         // token was revoked.
-        upstream.token.recheck();
+        if self.check_interval.is_some() {
+            upstream.token.recheck();
+        }
 
         // Renew the token until it must be replaced, and then log in while it is still valid.
         let reauthenticates = self.method.reauthenticates;

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use conclave_api::teams::ENVIRONMENT_PATH;
 use conclave_proto::wire::{HEADER_CONSISTENCY, HEADER_MFA, HEADER_TOKEN, HEADER_WRAP_TTL};
 use futures::future::BoxFuture;
 use hyper::StatusCode;
@@ -39,7 +40,10 @@ impl Query {
         let query =
             Self { is_list, target: target.to_owned(), namespace: headers.get(HEADER_NAMESPACE).cloned() };
         let is_read = is_list || head.method == "GET";
-        (is_read && !is_special && is_cacheable_path(&query.path())).then_some(query)
+        let path = query.path();
+        let reads_environment =
+            path == ENVIRONMENT_PATH && target.split(['?', '&']).any(|part| part == "resolve=values");
+        (is_read && !is_special && (is_cacheable_path(&path) || reads_environment)).then_some(query)
     }
 
     /// Returns a plain read of `target`, which is a percent-encoded path and query.
@@ -150,6 +154,7 @@ mod tests {
         for target in [
             "/v1/secret/data/a?version=2",
             "/v1/auth/token/lookup-self",
+            "/v1/sys/environment?project=a&resolve=values",
             "/v1/sys/internal/ui/mounts/secret/a",
         ] {
             assert!(of("GET", target).is_some(), "{target}");

@@ -1,11 +1,15 @@
 //! Substitutes personal overrides into the values that refer to them. The client does this, so that no
 //! override reaches the server.
 
+use std::collections::BTreeMap;
+
 use conclave_proto::user_info::{self, Part};
 use conclave_toolkit::json::variable_text;
 use serde_json::{Map, Value};
 
-use crate::cache::{CacheHit, Templates};
+/// How values refer to other keys of their secret. Each key maps to a list in which literal text alternates
+/// with the name of another key.
+pub type Templates = BTreeMap<String, Vec<String>>;
 
 /// The depth to which the server follows references.
 const DEPTH_MAX: usize = 8;
@@ -17,10 +21,13 @@ struct Expansion<'a> {
 }
 
 /// Returns the fields of a secret, with references to overridden keys resolved to the values in `overrides`.
-pub fn apply(secret: &CacheHit, overrides: &Map<String, Value>) -> Map<String, Value> {
-    let mut fields: Map<String, Value> = serde_json::from_slice(&secret.body).unwrap_or_default();
+pub fn apply(
+    mut fields: Map<String, Value>,
+    templates: Option<&Templates>,
+    overrides: &Map<String, Value>,
+) -> Map<String, Value> {
     if !overrides.is_empty()
-        && let Some(templates) = &secret.templates
+        && let Some(templates) = templates
     {
         let expansion = Expansion { fields: &fields, templates, overrides };
         let expanded: Vec<_> =

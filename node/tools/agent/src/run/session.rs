@@ -4,14 +4,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use conclave_api::teams::ServiceEnvironment;
+use conclave_api::teams::{ENVIRONMENT_PATH, ServiceEnvironment};
 use conclave_client::{Client, OfflineCache, Request, Secret};
+use conclave_toolkit::environment::Selection;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::lenient;
 use conclave_toolkit::platform;
 use futures::future::BoxFuture;
 
 use super::credential::Credential;
+use super::environment::Environment;
 use crate::cache::{
     Answer, CHECK_INTERVAL, Cache, CacheHit, Caller, Cause, Fault, PROXY_CHECK_INTERVAL, Persistence,
     Purpose, Query, Refresh, Settings, Task, Upstream,
@@ -22,8 +24,6 @@ use crate::login;
 const FALLBACK_DELAY: Duration = Duration::from_millis(2_300);
 const NOTHING_KEPT: &str = "\n  There are no earlier values to start with: that needs a run with the same login and \
     secrets within -offline-max. Check the connection: conclave status";
-/// The API path that tells a service which environment it was added to.
-pub const OWN_ENVIRONMENT: &str = "sys/environment";
 
 /// The credential with which the secrets are read.
 pub enum Identity {
@@ -32,16 +32,14 @@ pub enum Identity {
     Service(Box<Credential>),
 }
 
-/// Derives the paths of a command's secrets from a service's environment.
-type PathsOfService = Arc<dyn Fn(&ServiceEnvironment) -> Option<Vec<String>> + Send + Sync>;
-
 pub struct RunSession {
     pub(super) upstream: Upstream,
     pub(super) credential: Option<Box<Credential>>,
     persistence: Persistence,
     offline_max: Duration,
     purpose: Purpose,
-    paths_of_service: Option<PathsOfService>,
+    /// The environment that the command gets, unless it is given paths.
+    pub(super) environment: Option<Arc<Environment>>,
     _renewal: Option<Task>,
 }
 
@@ -84,37 +82,19 @@ impl RunSession {
 
                 let upstream = Upstream::new(client, None);
                 let (method, proof) = credential.into_login();
+                let check_interval = keeps_running.then_some(CHECK_INTERVAL);
                 let renewal =
-                    login::spawn(method, proof, upstream.clone(), persistence.clone(), CHECK_INTERVAL);
+                    login::spawn(method, proof, upstream.clone(), persistence.clone(), check_interval);
                 (upstream, persistence, Some(renewal))
             }
         };
 
-        Self {
-            upstream,
-            credential,
-            persistence,
-            offline_max,
-            purpose,
-            paths_of_service: None,
-            _renewal: renewal,
-        }
+        Self { upstream, credential, persistence, offline_max, purpose, environment: None, _renewal: renewal }
     }
 
-    /// Makes a command that keeps running follow renames of the service's project and environment. `paths` gives
-    /// the paths of its secrets for the present names.
-    pub fn follow_renames(
-        &mut self,
-        paths: impl Fn(&ServiceEnvironment) -> Option<Vec<String>> + Send + Sync + 'static,
-    ) {
-        self.paths_of_service = Some(Arc::new(paths));
-    }
-
-    /// Asks for the present paths of the secrets. Returns `None` if the user has given the paths, or if the
-    /// lookup fails.
-    pub(super) async fn present_paths(&self) -> Option<Vec<String>> {
-        let paths_of_service = self.paths_of_service.as_ref()?;
-        paths_of_service(&self.service_environment().await.ok()?)
+    /// Makes the command get an environment. `remark` is printed after the names of its secrets.
+    pub fn read_environment(&mut self, selection: Selection, remark: String) {
+        self.environment = Some(Arc::new(Environment::new(selection, remark)));
     }
 
     /// Resolves with the new credential when the service's secret ID has changed.
@@ -128,7 +108,7 @@ impl RunSession {
     pub(super) fn with_credential(&self, credential: Credential) -> Self {
         let identity = Identity::Service(credential.into());
         let mut next = Self::open(&self.upstream.client, identity, self.offline_max, self.purpose);
-        next.paths_of_service.clone_from(&self.paths_of_service);
+        next.environment.clone_from(&self.environment);
         next
     }
 
@@ -145,12 +125,7 @@ impl RunSession {
         self.cache_for(self.purpose, self.offline_max, scope)
     }
 
-    pub(super) fn cache_for<Q: Query>(
-        &self,
-        purpose: Purpose,
-        offline_max: Duration,
-        scope: String,
-    ) -> Cache<Q> {
+    fn cache_for<Q: Query>(&self, purpose: Purpose, offline_max: Duration, scope: String) -> Cache<Q> {
         let settings = Settings {
             purpose,
             offline_max: Arc::new(move |_| offline_max),
@@ -187,11 +162,11 @@ struct OwnEnvironment;
 
 impl Query for OwnEnvironment {
     fn name(&self) -> Vec<u8> {
-        OWN_ENVIRONMENT.into()
+        ENVIRONMENT_PATH.into()
     }
 
     fn path(&self) -> String {
-        OWN_ENVIRONMENT.to_owned()
+        ENVIRONMENT_PATH.to_owned()
     }
 
     fn fetch<'a>(
@@ -201,7 +176,7 @@ impl Query for OwnEnvironment {
         refresh: Refresh,
     ) -> BoxFuture<'a, Result<Answer, Fault>> {
         Box::pin(async move {
-            let answer = caller.client.send(Request::get(OWN_ENVIRONMENT)).await.map_err(|error| {
+            let answer = caller.client.send(Request::get(ENVIRONMENT_PATH)).await.map_err(|error| {
                 let mut fault = Fault::from(error);
                 if fault.cause != Cause::Outage {
                     fault.message += "\n  The service's environment is not known: name its secret with -path";
@@ -210,7 +185,7 @@ impl Query for OwnEnvironment {
             })?;
 
             let body = answer.data().to_string().into();
-            Ok(Answer::new(OWN_ENVIRONMENT, body, answer.body(), SystemTime::now(), refresh))
+            Ok(Answer::new(ENVIRONMENT_PATH, body, answer.body(), SystemTime::now(), refresh))
         })
     }
 }

@@ -1,9 +1,8 @@
-//! Moves a command that keeps running to a new secret ID, or to the new paths of its secrets after a rename.
+//! Moves a command that keeps running to a new secret ID.
 
 use std::time::Duration;
 
 use serde_json::{Map, Value};
-use tokio::sync::watch;
 
 use super::session::RunSession;
 use super::values::Values;
@@ -42,9 +41,6 @@ async fn wait_until_readable(
     let values = Values::open(session, paths, overrides);
     let mut has_warned = false;
     while let Err(fault) = values.first().await {
-        if let Some(renamed) = open_if_renamed(session, paths, overrides).await {
-            return renamed;
-        }
         if !has_warned {
             has_warned = true;
             eprintln!("The new secret ID is not in use yet: {fault}");
@@ -52,35 +48,4 @@ async fn wait_until_readable(
         tokio::time::sleep(RETRY_PAUSE).await;
     }
     values
-}
-
-/// Waits until the secrets have other paths, and can be read there. The paths are checked after each read or
-/// refusal that `updates` reports. That suffices, because a rename causes a read, and giving up a former name
-/// causes a refusal.
-pub async fn renamed(
-    session: &RunSession,
-    paths: &[String],
-    overrides: Option<&Map<String, Value>>,
-    mut updates: watch::Receiver<()>,
-) -> Values {
-    loop {
-        if let Some(values) = open_if_renamed(session, paths, overrides).await {
-            return values;
-        }
-        // The channel cannot close: the caller's `Values` own the sender.
-        let _is_open = updates.changed().await;
-    }
-}
-
-/// Returns the values at the present paths, if those differ from `paths` and can be read.
-async fn open_if_renamed(
-    session: &RunSession,
-    paths: &[String],
-    overrides: Option<&Map<String, Value>>,
-) -> Option<Values> {
-    let present = session.present_paths().await.filter(|present| present != paths)?;
-    let values = Values::open(session, &present, overrides);
-    values.first().await.ok()?;
-    eprintln!("Now using {}", present.join(", ").escape_debug());
-    Some(values)
 }

@@ -1,80 +1,78 @@
 //! The secrets of `conclave run`, read through the cache, which serves the last values during an outage.
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
-use conclave_api::kv::{SecretTemplates, VersionedSecret};
-use conclave_client::Request;
-use conclave_toolkit::json::{lenient, variable_text};
+use conclave_client::{Client, Request};
+use conclave_toolkit::json::variable_text;
 use conclave_toolkit::mount::{Kind, Location, Version};
 use futures::future::BoxFuture;
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 
+use super::environment::{Environment, SecretFields};
 use super::overrides;
 use super::session::{RunSession, first};
-use crate::cache::{
-    Answer, Cache, CacheHit, Caller, Fault, Query, Refresh, Templates, countdown, format_duration,
-};
+use crate::cache::{Answer, Cache, CacheHit, Caller, Fault, Query, Refresh, countdown, format_duration};
 
-/// One of the secrets of a command.
+/// A request for some or all secrets of a command.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct SecretQuery {
     /// Identifies the cluster and all secrets of the command.
     command: String,
-    path: String,
-    /// Whether to fetch the templates of references. They are fetched even before there are overrides,
+    source: Source,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Source {
+    Path(String),
+    /// The flag says whether to fetch the templates of references. They are fetched even before there are overrides,
     /// because the user may add some during an outage.
-    needs_templates: bool,
+    Environment(Arc<Environment>, bool),
 }
 
 impl Query for SecretQuery {
     fn name(&self) -> Vec<u8> {
-        format!("{} {}", self.command, self.path).into()
+        match &self.source {
+            Source::Path(path) => format!("{} {path}", self.command).into(),
+            Source::Environment(environment, _) => format!("{} {}", self.command, environment.name).into(),
+        }
     }
 
     fn path(&self) -> String {
-        self.path.clone()
+        match &self.source {
+            Source::Path(path) => path.clone(),
+            Source::Environment(environment, _) => environment.shown.clone(),
+        }
     }
 
-    /// Reads the secret. The cached body holds the decrypted fields of its newest version.
     fn fetch<'a>(
         &'a self,
         caller: &'a Caller,
         _: Option<&'a Answer>,
         refresh: Refresh,
     ) -> BoxFuture<'a, Result<Answer, Fault>> {
-        Box::pin(async move {
-            let client = &caller.client;
-            let at = SystemTime::now();
-            let location = Location::find(client, None, &self.path).await?.with_key()?;
-            let path = location.path(Kind::Data);
-            let mut body =
-                client.send(Request::get(&path)).await.map_err(|error| Fault::at(&path, error))?.into_body();
-
-            // `templates` stays `None` if the secret has references whose templates are not known.
-            let has_references = lenient::<VersionedSecret>(&body["data"]).metadata.state.references;
-            let mut templates = (!has_references).then(Templates::new);
-            // The templates are fetched by a second request, because a policy may forbid the parameter
-            // `templates`.
-            if has_references && self.needs_templates {
-                match client.send(Request::get(&path).query("templates", "true")).await {
-                    Err(error) if error.is_denied() => {}
-                    answer => {
-                        let answer = answer.map_err(|error| Fault::at(&path, error))?;
-                        templates = Some(lenient::<SecretTemplates>(answer.data()).templates);
-                        body = answer.into_body();
-                    }
-                }
+        match &self.source {
+            Source::Path(path) => Box::pin(fetch_secret(&caller.client, path, refresh)),
+            Source::Environment(environment, needs_templates) => {
+                Box::pin(environment.fetch(&caller.client, *needs_templates, refresh))
             }
-
-            let data = if location.version() == Version::Two { &body["data"]["data"] } else { &body["data"] };
-            let data = data.as_object().cloned().unwrap_or_default();
-            let fields = client.decrypt_data(location.key(), &data).await;
-            let fields = fields.map_err(|error| Fault::at("the transit key of this secret", error))?;
-            let answer = Answer::new(&path, Value::Object(fields).to_string().into(), &body, at, refresh);
-            Ok(Answer { templates, ..answer })
-        })
+        }
     }
+}
+
+/// Reads one secret. The cached body holds the decrypted fields of its newest version.
+async fn fetch_secret(client: &Client, path: &str, refresh: Refresh) -> Result<Answer, Fault> {
+    let at = SystemTime::now();
+    let location = Location::find(client, None, path).await?.with_key()?;
+    let path = location.path(Kind::Data);
+    let body = client.send(Request::get(&path)).await.map_err(|error| Fault::at(&path, error))?.into_body();
+
+    let data = if location.version() == Version::Two { &body["data"]["data"] } else { &body["data"] };
+    let data = data.as_object().cloned().unwrap_or_default();
+    let fields = client.decrypt_data(location.key(), &data).await;
+    let fields = fields.map_err(|error| Fault::at("the transit key of this secret", error))?;
+    Ok(Answer::new(&path, Value::Object(fields).to_string().into(), &body, at, refresh))
 }
 
 /// The secrets of one command, with the personal overrides that apply to them.
@@ -88,16 +86,16 @@ pub struct Values {
 }
 
 impl Values {
+    /// Opens the secrets at `paths`, or the environment that the session reads.
     pub fn open(session: &RunSession, paths: &[String], overrides: Option<&Map<String, Value>>) -> Self {
+        let paths = if session.environment.is_some() { &[] } else { paths };
         let command = json!([session.upstream.client.addresses(), paths]).to_string();
-        let queries: Vec<_> = paths
-            .iter()
-            .map(|path| SecretQuery {
-                command: command.clone(),
-                path: path.clone(),
-                needs_templates: overrides.is_some(),
-            })
-            .collect();
+        let sources = match &session.environment {
+            Some(environment) => vec![Source::Environment(Arc::clone(environment), overrides.is_some())],
+            None => paths.iter().cloned().map(Source::Path).collect(),
+        };
+        let queries =
+            sources.into_iter().map(|source| SecretQuery { command: command.clone(), source }).collect();
 
         // With a single secret, the watch is limited to its path.
         let scope = if let [path] = paths { path.trim_matches('/').to_owned() } else { String::new() };
@@ -107,18 +105,13 @@ impl Values {
         Self { updates: cache.updates(), cache, queries, overrides, countdowns: Vec::new() }
     }
 
+    /// Returns the paths of the secrets, or a text that identifies the environment.
     pub fn paths(&self) -> Vec<String> {
-        self.queries.iter().map(SecretQuery::path).collect()
-    }
-
-    /// Returns a receiver that is notified each time that a secret has been read or refused.
-    pub fn updates(&self) -> watch::Receiver<()> {
-        self.cache.updates()
-    }
-
-    /// Deletes the cached values.
-    pub fn forget(self) {
-        self.cache.forget(|_| true);
+        let path = |query: &SecretQuery| match &query.source {
+            Source::Path(path) => path.clone(),
+            Source::Environment(environment, _) => environment.name.clone(),
+        };
+        self.queries.iter().map(path).collect()
     }
 
     /// Returns the fields of all secrets. Prints a notice if they are stale.
@@ -126,17 +119,18 @@ impl Values {
         let read = self.queries.iter().map(|query| first(&self.cache, query));
         let hits = futures::future::try_join_all(read).await?;
 
+        let secrets = self.secrets(&hits)?;
         let age = hits.iter().filter(|hit| hit.is_stale).map(|hit| hit.age).max();
         if let Some(age) = age {
             eprintln!("Using the values of {} ago", format_duration(age));
         }
-        if !self.overrides.is_empty() && hits.iter().any(|hit| hit.templates.is_none()) {
+        if !self.overrides.is_empty() && secrets.iter().any(|secret| secret.templates.is_none()) {
             eprintln!(
                 "Warning: the cluster has not said which values refer to your overrides. If a value refers to one, override that value too"
             );
         }
 
-        let fields = self.merge(&hits);
+        let fields = self.merge(secrets);
         let unmatched: Vec<_> =
             self.overrides.keys().map(String::as_str).filter(|key| !fields.contains_key(*key)).collect();
         if !unmatched.is_empty() {
@@ -150,6 +144,16 @@ impl Values {
 
     pub fn warn_of_expiry(&self) {
         self.cache.warn_of_expiry("-watch renews it");
+    }
+
+    /// Returns how long the issued credential or certificate lasts that has `value`. Stored values have no such limit.
+    pub fn time_left(&self, value: &str) -> Option<std::time::Duration> {
+        let has_value = |answer: &Answer| {
+            let fields: Map<String, Value> = serde_json::from_slice(&answer.body).unwrap_or_default();
+            fields.values().any(|field| variable_text(field) == value)
+        };
+        let (_, answer) = self.cache.expiring().into_iter().find(|(_, answer)| has_value(answer))?;
+        Some(answer.ends_at()?.duration_since(SystemTime::now()).unwrap_or_default())
     }
 
     /// Resolves when one of the secrets may have changed.
@@ -169,7 +173,7 @@ impl Values {
             let fields: Value = serde_json::from_slice(&hit.body).unwrap_or_default();
             self.countdowns.extend(countdown::FIELDS.map(|name| (name, variable_text(&fields[name]))));
         }
-        Ok(self.merge(&hits))
+        Ok(self.merge(self.secrets(&hits)?))
     }
 
     /// Whether `variables`, which come from the current fields, differ from the variables that the command was `given`.
@@ -185,8 +189,26 @@ impl Values {
             })
     }
 
+    /// Decodes the answers to the queries.
+    fn secrets(&self, hits: &[CacheHit]) -> Result<Vec<SecretFields>, Fault> {
+        let mut secrets = Vec::new();
+        for (query, hit) in self.queries.iter().zip(hits) {
+            match &query.source {
+                Source::Path(_) => secrets.push(SecretFields {
+                    fields: serde_json::from_slice(&hit.body).unwrap_or_default(),
+                    templates: None,
+                }),
+                Source::Environment(environment, _) => secrets.extend(environment.secrets(hit)?),
+            }
+        }
+        Ok(secrets)
+    }
+
     /// Merges the fields of all secrets. If several secrets have the same field, the last secret wins.
-    fn merge(&self, hits: &[CacheHit]) -> Map<String, Value> {
-        hits.iter().flat_map(|secret| overrides::apply(secret, &self.overrides)).collect()
+    fn merge(&self, secrets: Vec<SecretFields>) -> Map<String, Value> {
+        let apply = |secret: SecretFields| {
+            overrides::apply(secret.fields, secret.templates.as_ref(), &self.overrides)
+        };
+        secrets.into_iter().flat_map(apply).collect()
     }
 }

@@ -4,7 +4,7 @@ use clap::Command;
 
 /// The readers of each group, and the names of its commands. Each command is in one group.
 const GROUPS: [(&str, &str); 6] = [
-    ("developers", "login setup run get set unset keys key env import scan access logout"),
+    ("developers", "login setup run get set unset keys key env check import scan access logout"),
     ("team leads", "project team invitation identity leaked trash history protect unprotect"),
     ("secrets outside projects", "kv watch agent secrets lease pki ssh transit export"),
     ("administrators", "auth policy token access-key audit receiver"),

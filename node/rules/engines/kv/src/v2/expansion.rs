@@ -294,7 +294,7 @@ pub(crate) fn with_inherited(
 }
 
 /// For a value with references, returns the templates that [`conclave_api::kv::SecretTemplates`] describes.
-pub(super) fn templates(
+pub(crate) fn templates(
     ctx: &Context<'_>,
     rights: Option<&dyn ReadRights>,
     origin: Origin<'_>,

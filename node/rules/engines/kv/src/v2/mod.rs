@@ -35,7 +35,7 @@ pub(crate) mod resource_policy;
 mod retention;
 pub(crate) mod rotation;
 pub(crate) mod rule_warnings;
-mod subkeys;
+pub(crate) mod subkeys;
 pub(crate) mod value;
 pub(crate) mod value_authors;
 pub(crate) mod versions;

@@ -99,7 +99,7 @@ pub(super) fn read(
 
 /// Works out which keys are references, inherited or empty. `own` has the fields of `stored`, and `all` also
 /// has the inherited fields.
-fn key_origins(stored: &value::Value, own: &Value, all: &Value) -> KeyOrigins {
+pub(crate) fn key_origins(stored: &value::Value, own: &Value, all: &Value) -> KeyOrigins {
     let parent = if stored.has_references { reference_syntax::parent(own) } else { None };
     let mut origins = KeyOrigins { parent: parent.map(str::to_owned), ..KeyOrigins::default() };
     for (key, value) in all.as_object().into_iter().flatten() {

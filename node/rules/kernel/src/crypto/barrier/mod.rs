@@ -65,6 +65,7 @@ pub struct Barrier {
     accessor_key: MacKey,
     audit_key: MacKey,
     name_key: MacKey,
+    content_key: MacKey,
     snapshot_key: MacKey,
     carrier: Carrier,
     seals: AtomicU64,
@@ -87,6 +88,7 @@ impl Barrier {
             accessor_key: keyring.sub_key("accessor"),
             audit_key: keyring.sub_key("audit"),
             name_key: keyring.sub_key("name"),
+            content_key: keyring.sub_key("content"),
             snapshot_key: keyring.renewed_sub_key("snapshot"),
             carrier: Carrier::new(keyring.carried_key(), cluster_id),
             seals: AtomicU64::new(0),
@@ -271,6 +273,16 @@ impl Barrier {
     /// rotation of keys, and are the same in a cluster that has restored this cluster's backup.
     pub fn name_mac(&self, name: &[u8]) -> [u8; 32] {
         blake3::keyed_hash(&self.name_key, name).into()
+    }
+
+    /// Returns a keyed digest of secret values in hexadecimal, from which nobody can guess them. It survives every
+    /// rotation of keys.
+    pub fn content_digest<'p>(&self, parts: impl IntoIterator<Item = &'p str>) -> String {
+        let mut hasher = blake3::Hasher::new_keyed(&self.content_key);
+        for part in parts {
+            hasher.update(&(part.len() as u64).to_be_bytes()).update(part.as_bytes());
+        }
+        const_hex::encode(hasher.finalize().as_bytes())
     }
 
     /// Seals data that a client carries instead of the cluster storing it. The data can be opened until the

@@ -15,6 +15,7 @@ use conclave_proto::key_name;
 use conclave_proto::log::Txn;
 use conclave_system::undo::on_view;
 
+use super::duplicates::AddedKeys;
 use super::notes::Notes;
 use super::{Verdict, writes};
 use crate::project::lockout::{has_services, names};
@@ -52,6 +53,7 @@ pub(super) struct Comparison<'a> {
     broken: BTreeSet<String>,
     /// The secrets that need keys which are not shared, if `lockouts` does not name the reference.
     unshared: BTreeSet<String>,
+    added_keys: AddedKeys,
     losses: Notes,
     wrong_values: Notes,
     cautions: Notes,
@@ -89,6 +91,7 @@ impl<'a> Comparison<'a> {
             written_referrers: BTreeSet::new(),
             broken: BTreeSet::new(),
             unshared: BTreeSet::new(),
+            added_keys: AddedKeys::default(),
             losses: Notes::default(),
             wrong_values: Notes::default(),
             cautions: Notes::default(),
@@ -196,7 +199,9 @@ impl<'a> Comparison<'a> {
                 compared => compared?,
             }
         }
-        Ok(())
+
+        let added_keys = std::mem::take(&mut self.added_keys);
+        added_keys.check(ctx, [self.before, self.after], self.preview, &mut self.lockouts)
     }
 
     /// Compares what readers get from one secret.
@@ -279,6 +284,8 @@ impl<'a> Comparison<'a> {
             self.compare_urls(ctx, secret.path, [&before, after])?;
         }
         let Some(home) = &home else { return Ok(()) };
+        let is_new = |key: &&String| before.keys.as_ref().is_none_or(|keys| !keys.contains(*key));
+        self.added_keys.add(home, after.keys.iter().flatten().filter(is_new));
         if is_served || (secret.is_written && self.owner.is_some()) {
             self.note_loss(ctx, home, secret.path, &loss)?;
         }

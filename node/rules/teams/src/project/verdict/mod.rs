@@ -6,6 +6,7 @@
 
 mod comparison;
 pub mod dry_run;
+mod duplicates;
 mod logins;
 mod notes;
 mod statements;

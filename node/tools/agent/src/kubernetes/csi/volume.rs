@@ -83,7 +83,13 @@ impl Volume {
         });
 
         Self {
-            login: login::spawn(method, proof, upstream.clone(), persistence.clone(), PROXY_CHECK_INTERVAL),
+            login: login::spawn(
+                method,
+                proof,
+                upstream.clone(),
+                persistence.clone(),
+                Some(PROXY_CHECK_INTERVAL),
+            ),
             cache: Cache::open(upstream.clone(), persistence.clone(), settings),
             seen_at: Mutex::new(Instant::now()),
             delivered: Mutex::default(),

@@ -1,16 +1,16 @@
 //! Writes or proposes a change of keys. The server merges it into the current versions, so concurrent changes lose nothing.
 
 use clap::Args;
-use conclave_api::teams::{ChangeRequest, EditRequest, ProjectSummary};
-use conclave_client::ErrorCode;
+use conclave_api::teams::{
+    ChangeRequest, ChangeResult, EditRequest, ProjectSummary, ResolvedEnvironment, SECRET_ITSELF,
+};
+use conclave_client::{Answer, Client, ErrorCode};
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::project_file::SECRET_ITSELF;
 use serde_json::Value;
 
 use super::scope::Scope;
-use crate::command::project::api::summary_request;
+use crate::command::project::api::{ask, summary_request};
 use crate::command::project::proposal;
-use crate::command::project::run::ask;
 use crate::command::project::setup::has_name;
 use crate::output::Report;
 use crate::question::{CANCELLED, Person};
@@ -47,6 +47,18 @@ impl Change {
     /// with the current versions.
     pub async fn apply(mut self, scope: &Scope, mut edits: Vec<EditRequest<'_>>) -> Result<Report, Failure> {
         let mut uses_cas = false;
+
+        // Most changes need no preview, because the names have told whether they need approval.
+        let needs_approval = scope.layout().await?.resolved.needs_approval;
+        if !self.dry_run && (!needs_approval || self.flags.reason.is_some()) {
+            match self.send(scope, &edits, Some(needs_approval)).await {
+                Err(failure) if may_pass_after_preview(&failure) => uses_cas = is_about_versions(&failure),
+                outcome => {
+                    return outcome.map(|(answer, result, diff)| proposal::report(&answer, &result, &diff));
+                }
+            }
+        }
+
         for _ in 1..ATTEMPTS_MAX {
             match self.attempt(scope, &mut edits, uses_cas).await {
                 Err(failure) if is_about_versions(&failure) => uses_cas = true,
@@ -63,27 +75,16 @@ impl Change {
         edits: &mut [EditRequest<'_>],
         uses_cas: bool,
     ) -> Result<Report, Failure> {
-        let Scope { client, project } = scope;
-        let flags = &mut self.flags;
-
         // A dry run tells what would change, and whether that needs approval.
         edits.iter_mut().for_each(|edit| edit.base_version = None);
-        let changes: Value = edits.iter().map(EditRequest::to_body).collect();
-        let request = ChangeRequest {
-            environment: project.environment.clone(),
-            changes: Some(&changes),
-            force: client.is_forced(),
-            dry_run: true,
-            ..ChangeRequest::default()
-        };
-        let (answer, preview) = proposal::send(client, &project.name, &request).await?;
-        let diff = proposal::diff(client, &preview.changes, None, false).await?;
+        let (answer, preview, diff) = self.send(scope, edits, None).await?;
         if self.dry_run || preview.changes.is_empty() {
             return Ok(proposal::report(&answer, &preview, &diff));
         }
 
-        if preview.needs_approval && flags.reason.is_none() {
-            flags.reason = Some(ask_for_reason(&why_not_written(scope).await, &diff)?);
+        if preview.needs_approval && self.flags.reason.is_none() {
+            let problem = why_not_written(&scope.client, &scope.layout().await?.resolved).await;
+            self.flags.reason = Some(ask_for_reason(&problem, &diff)?);
         }
 
         // For check-and-set, each edit names the version that the dry run has seen.
@@ -95,18 +96,38 @@ impl Change {
             }
         }
 
-        let changes: Value = edits.iter().map(EditRequest::to_body).collect();
-        let request = ChangeRequest {
-            changes: Some(&changes),
-            dry_run: false,
-            propose: (flags.propose || (preview.needs_approval && !flags.emergency)).into(),
-            emergency: flags.emergency,
-            reason: flags.reason.clone().unwrap_or_default().into(),
-            ..request
-        };
-        let (answer, result) = proposal::send(client, &project.name, &request).await?;
-        let diff = proposal::diff(client, &result.changes, None, false).await?;
+        let (answer, result, diff) = self.send(scope, edits, Some(preview.needs_approval)).await?;
         Ok(proposal::report(&answer, &result, &diff))
+    }
+
+    /// Sends the edits, and returns the response with its diff as text. While it is not known whether they need
+    /// approval, that is a dry run.
+    async fn send(
+        &self,
+        scope: &Scope,
+        edits: &[EditRequest<'_>],
+        needs_approval: Option<bool>,
+    ) -> Result<(Answer, ChangeResult, String), Failure> {
+        let client = &scope.client;
+        let ResolvedEnvironment { project, environment, .. } = &scope.layout().await?.resolved;
+        let changes: Value = edits.iter().map(EditRequest::to_body).collect();
+        let mut request = ChangeRequest {
+            environment: environment.clone(),
+            changes: Some(&changes),
+            force: client.is_forced(),
+            dry_run: needs_approval.is_none(),
+            ..ChangeRequest::default()
+        };
+        if let Some(needs_approval) = needs_approval {
+            let ChangeFlags { propose, reason, emergency } = self.flags.clone();
+            request.propose = (propose || (needs_approval && !emergency)).into();
+            request.emergency = emergency;
+            request.reason = reason.unwrap_or_default().into();
+        }
+
+        let (answer, result) = proposal::send(client, project, &request).await?;
+        let diff = proposal::diff(client, &result.changes, None, false).await?;
+        Ok((answer, result, diff))
     }
 }
 
@@ -114,20 +135,26 @@ fn is_about_versions(failure: &Failure) -> bool {
     matches!(failure.refusal(), Some(ErrorCode::CasRequired | ErrorCode::CasMismatch))
 }
 
+/// Whether a refused change may only lack its versions or an approval.
+fn may_pass_after_preview(failure: &Failure) -> bool {
+    failure
+        .refusal()
+        .is_some_and(|code| !matches!(code, ErrorCode::ForceRequired | ErrorCode::LocksOutServices))
+}
+
 /// Says why a change can only be proposed: the caller's role cannot write to the environment, or the change needs approval.
-async fn why_not_written(scope: &Scope) -> String {
-    let Scope { client, project } = scope;
-    if let Some(summary) = ask::<ProjectSummary>(client, summary_request(&project.name)).await
+async fn why_not_written(client: &Client, resolved: &ResolvedEnvironment) -> String {
+    if let Some(summary) = ask::<ProjectSummary>(client, summary_request(&resolved.project)).await
         && let Some(environment) = summary
             .environments
             .iter()
-            .find(|one| has_name(&one.name, &one.former_names, &project.environment))
+            .find(|one| has_name(&one.name, &one.former_names, &resolved.environment))
         && let Some(role) = summary.role.as_deref()
         && (role == "viewer" || (role == "developer" && environment.production))
     {
-        return format!("A {role} cannot write to {}", scope.shown());
+        return format!("A {role} cannot write to {}", resolved.shown());
     }
-    format!("This change of {} needs approval", scope.shown())
+    format!("This change of {} needs approval", resolved.shown())
 }
 
 fn ask_for_reason(problem: &str, diff: &str) -> Result<String, Failure> {

@@ -1,6 +1,7 @@
-//! `conclave get`, `set`, `unset`, `keys`, `key` and `env`: the single keys of a project's environment.
+//! `conclave get`, `set`, `unset`, `keys`, `key`, `env` and `check`: the single keys of a project's environment.
 
 pub mod change;
+pub mod check;
 pub mod env;
 pub mod read;
 pub mod scope;

@@ -1,7 +1,5 @@
 //! The commands that read keys: their names, a value, and its history.
 
-use std::collections::BTreeSet;
-
 use clap::Args;
 use conclave_api::kv::{SecretDiff, SecretDifference, VersionedSecret};
 use conclave_client::Request;
@@ -11,10 +9,13 @@ use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::variable_text;
 use serde_json::{Value, json};
 
-use super::scope::{Scope, ScopeFlags};
+use super::scope::{Layout, Scope, ScopeFlags, no_such_key};
 use crate::command::common::pages::{cell, time_cell};
 use crate::output::{Report, table};
 use crate::session::Session;
+
+/// Maximum number of secrets whose histories are searched for a key that was removed.
+const SEARCHED_MAX: usize = 32;
 
 #[derive(Args)]
 pub struct Get {
@@ -41,12 +42,13 @@ pub struct KeyHistory {
 pub async fn keys(flags: ScopeFlags, session: &Session) -> Result<Report, Failure> {
     let list = async |scope: &Scope| {
         let layout = scope.layout().await?;
-        if layout.is_empty() {
-            return Err(scope.no_secret());
+        if layout.resolved.secrets.is_empty() {
+            return Err(Failure::refused(layout.resolved.describe_missing(&layout.resolved.default_secret)));
         }
-        let keys: BTreeSet<_> = layout.keys().collect();
-        let lines: String = keys.iter().map(|key| key_name::visible(key) + "\n").collect();
-        Ok(Report::new(lines, &json!(keys)))
+        let lines: String = layout.keys().map(|key| key_name::visible(key) + "\n").collect();
+        let mut report = Report::new(lines, &layout.keys().collect());
+        layout.obstacles().into_iter().chain(layout.gaps()).for_each(|warning| report.warn(warning));
+        Ok(report)
     };
     flags.enter(session, list).await
 }
@@ -64,21 +66,23 @@ pub async fn get(args: Get, session: &Session) -> Result<Report, Failure> {
     Ok(Report::new(variable_text(&value) + end, &json!({ key: value })))
 }
 
-/// Reads the value of `key` from the last secret that has the key. That is the value that `run` would use.
+/// Reads the value that `run` would give `key`.
 async fn value(scope: &Scope, key: &str, is_raw: bool) -> Result<Value, Failure> {
-    let layout = scope.layout().await?;
-    if layout.is_empty() {
-        return Err(scope.no_secret());
+    if is_raw {
+        let layout = scope.layout().await?;
+        let secret = layout.require(key)?.pop().unwrap_or_default();
+        return field(scope, layout.read_raw(secret), key).await?.ok_or_else(|| {
+            Failure::refused(format!(
+                "{} inherits {key}: omit -raw, or name its parent with -env",
+                layout.shown()
+            ))
+        });
     }
-    let secret = layout.secrets_with(key).pop().ok_or_else(|| scope.no_such_key(key))?;
 
-    let request = scope.read("data", secret);
-    if !is_raw {
-        return field(scope, request, key).await?.ok_or_else(|| scope.no_such_key(key));
-    }
-    field(scope, request.query("raw", "true"), key).await?.ok_or_else(|| {
-        Failure::refused(format!("{} inherits {key}: omit -raw, or name its parent with -env", scope.shown()))
-    })
+    // Text after an equals sign may be a value, which does not belong into a URL.
+    let resolved = scope.values(Some(key).filter(|key| !key.contains('='))).await?;
+    let lacking = no_such_key(&resolved.environment, key);
+    resolved.into_fields().remove(key).ok_or(lacking)
 }
 
 async fn field(scope: &Scope, request: Request, key: &str) -> Result<Option<Value>, Failure> {
@@ -86,14 +90,24 @@ async fn field(scope: &Scope, request: Request, key: &str) -> Result<Option<Valu
     Ok(VersionedSecret::from_json(answer.data())?.data.and_then(|mut fields| fields.remove(key)))
 }
 
-/// Returns the secret that has `key`, and the key's changes in that secret. For a removed key, returns the last
-/// secret of the scope that once had it.
+/// Returns the secrets that may once have had a key which none has now, the likeliest first.
+pub fn former_holders(Layout { resolved, .. }: &Layout) -> Vec<&str> {
+    let all = resolved.secrets.iter().rev().map(|secret| &secret.name).chain(resolved.deleted.keys());
+    let mut secrets = Vec::from_iter(all.map(String::as_str));
+    if !resolved.narrowed {
+        secrets.sort_by_key(|secret| *secret != resolved.default_secret);
+    }
+    secrets
+}
+
+/// Returns the secret that has `key`, and the key's changes in that secret. For a removed key, returns a secret that
+/// once had it.
 pub async fn changes<'a>(scope: &'a Scope, key: &str) -> Result<(&'a str, SecretDiff), Failure> {
     let layout = scope.layout().await?;
-    let all = scope.project.secrets.iter().map(String::as_str);
-    let present = layout.secrets_with(key).pop();
-    for secret in all.rev().filter(|secret| present.is_none_or(|present| present == *secret)) {
-        let request = Request::get(format!("sys/secrets/diff/{}/{}", scope.mount(), scope.path(secret)));
+    let present = layout.secrets_with(key)?.pop();
+    let secrets = present.map_or_else(|| former_holders(layout), |secret| vec![secret]);
+    for &secret in secrets.iter().take(SEARCHED_MAX) {
+        let request = Request::get(format!("sys/secrets/diff/{}", layout.resolved.path(secret)));
         let history = match scope.client.send(request.query("key", key)).await {
             Err(error) if error.is_missing() => continue,
             answer => SecretDiff::from_json(answer?.data())?,
@@ -105,7 +119,12 @@ pub async fn changes<'a>(scope: &'a Scope, key: &str) -> Result<(&'a str, Secret
             return Ok((secret, history));
         }
     }
-    Err(scope.no_such_key(key))
+
+    let failure = no_such_key(&layout.resolved, key);
+    if secrets.len() > SEARCHED_MAX {
+        return Err(failure.with_hint("For a key that was removed, name its secret with -secret"));
+    }
+    Err(failure)
 }
 
 pub async fn history(args: KeyHistory, session: &Session) -> Result<Report, Failure> {
@@ -115,6 +134,7 @@ pub async fn history(args: KeyHistory, session: &Session) -> Result<Report, Fail
 
 async fn history_report(scope: &Scope, key: &str, show_values: bool) -> Result<Report, Failure> {
     let (secret, history) = changes(scope, key).await?;
+    let layout = scope.layout().await?;
 
     let mut rows = Vec::new();
     let mut items = Vec::new();
@@ -128,7 +148,7 @@ async fn history_report(scope: &Scope, key: &str, show_values: bool) -> Result<R
             "written_by": written.written_by,
             "change": change,
         });
-        let request = scope.read("data", secret).query("version", &version).query("raw", "true");
+        let request = layout.read_raw(secret).query("version", &version);
         if show_values && let Some(value) = field(scope, request, key).await? {
             change = key_name::visible(&format!("{change}: {value}"));
             item["value"] = value;
@@ -141,7 +161,7 @@ async fn history_report(scope: &Scope, key: &str, show_values: bool) -> Result<R
     if history.incomplete || history.next.is_some() {
         report.warn("Some versions are deleted or no longer kept, so changes may be missing");
     } else if rows.is_empty() {
-        report.warn(format!("{} inherits {key}: name its parent with -env", scope.shown()));
+        report.warn(format!("{} inherits {key}: name its parent with -env", layout.shown()));
     }
     Ok(report)
 }

@@ -1,18 +1,20 @@
-//! Finds the secrets that a command about keys works on: from flags, the project file or a service's login.
+//! The environment that a command about keys works on. Flags and the project file describe it, and the server resolves it.
+
+use std::collections::BTreeMap;
 
 use clap::Args;
 use conclave_agent::Credential;
-use conclave_client::{Client, Error, ErrorCode, Outcome, Request, is_encrypted};
+use conclave_api::teams::{ResolvedEnvironment, ResolvedSecret};
+use conclave_client::{Client, Request};
+use conclave_toolkit::environment::{Resolved, Selection};
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::json::object;
-use conclave_toolkit::project_file::{self, Project, SECRET_DEFAULT, SECRET_ITSELF};
+use conclave_toolkit::json::variable_text;
+use conclave_toolkit::project_file;
+use tokio::sync::OnceCell;
 
-use crate::command::kv::version_of;
-use crate::command::project::run::explain;
-use crate::command::project::{api, setup};
-use crate::command::trimmed;
+use crate::command::project::api;
 use crate::session::Session;
-use crate::terminal::quoted;
+use crate::terminal::{printable, quoted};
 
 #[derive(Args)]
 pub struct ScopeFlags {
@@ -22,7 +24,7 @@ pub struct ScopeFlags {
     /// The environment, such as staging [env: CONCLAVE_ENV] [default: that of the service or the project file, or the first that is not production]
     #[arg(long, value_name = "NAME")]
     pub env: Option<String>,
-    /// Only this secret of the environment [default: those of the project file, or app]
+    /// Only this secret of the environment [default: those that the project file names, or all]
     #[arg(long, value_name = "NAME")]
     pub secret: Option<String>,
 }
@@ -30,11 +32,18 @@ pub struct ScopeFlags {
 /// The environment that a command works on, and a client that is logged in.
 pub struct Scope {
     pub client: Client,
-    pub project: Project,
+    selection: Selection,
+    layout: OnceCell<Layout>,
 }
 
-/// The names of the keys of each secret, in the order of the project file.
-pub struct Layout<'a>(Vec<(&'a str, Vec<String>)>);
+/// The secrets of an environment, with the names of their keys.
+pub struct Layout {
+    pub resolved: ResolvedEnvironment,
+    /// Whether the server has resolved the environment. If not, nothing is known about the keys but their names.
+    pub is_by_server: bool,
+    /// For each key, the positions of the secrets that have it.
+    holders: BTreeMap<String, Vec<usize>>,
+}
 
 impl ScopeFlags {
     /// Runs `command` in the scope, and adds advice if it fails.
@@ -43,15 +52,8 @@ impl ScopeFlags {
         session: &Session,
         command: impl AsyncFnOnce(&Scope) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let scope = self.resolve(session).await?;
-        match command(&scope).await {
-            Err(failure) => Err(explain(failure, &scope.client, &scope.project).await),
-            done => done,
-        }
-    }
-
-    async fn resolve(self, session: &Session) -> Result<Scope, Failure> {
         let credential = Credential::of_process()?;
+        let selection = self.into_selection(session, credential.is_some())?;
         let client = match &credential {
             Some(credential) => {
                 session.client_with(Some(credential.log_in(&session.client_with(None)?).await?))?
@@ -59,143 +61,161 @@ impl ScopeFlags {
             None => session.client()?,
         };
 
-        // The project file and the service count only if they match `-project`.
-        let name = self.project.as_deref();
-        let environment = self.env.or_else(project_file::environment_variable);
-        let file = session.project_files()?.project.as_ref().map(|(_, project)| project);
-        let file = file.filter(|project| name.is_none_or(|name| name == project.name));
-        let service =
-            if credential.is_some() || file.is_none() { api::own_service(&client).await? } else { None };
-        let service = service.filter(|service| name.is_none_or(|name| project_file::serves(service, name)));
-
-        // A service's environment takes precedence over that of the project file.
-        let mut project = match (file, service) {
-            (Some(file), Some(service)) if project_file::serves(&service, &file.name) => {
-                Project { environment: service.environment, ..file.clone() }
-            }
-            (_, Some(service)) => Project::of_service(&service),
-            (Some(file), None) => file.clone(),
-            (None, None) => {
-                let name = name.ok_or_else(|| {
-                    Failure::usage(
-                        "name a project with -project, or write a project file: conclave setup PROJECT",
-                    )
-                })?;
-                setup::defaults(&client, name, environment.as_deref()).await?
-            }
-        };
-
-        // The flags and `CONCLAVE_ENV` override both the project file and the service.
-        project.environment = environment.unwrap_or(project.environment);
-        if let Some(secret) = self.secret {
-            project.secrets = vec![secret];
+        let scope = Scope { client, selection, layout: OnceCell::new() };
+        match command(&scope).await {
+            Err(failure) => Err(api::explain(failure, &scope.client, &scope.selection).await),
+            done => done,
         }
-        project.paths(&project.environment).map_err(Failure::usage)?;
-        Ok(Scope { client, project })
+    }
+
+    /// Combines the flags with `CONCLAVE_ENV` and the project file. The file counts only if it matches `-project`.
+    pub fn into_selection(self, session: &Session, is_service: bool) -> Result<Selection, Failure> {
+        let Self { project, env, secret } = self;
+        let file = session.project_files()?.project.as_ref().map(|(_, file)| file);
+        let file = file.filter(|file| project.as_ref().is_none_or(|name| *name == file.name)).cloned();
+        let environment = env.or_else(project_file::environment_variable);
+        let selection = Selection { project, environment, secret, file, is_service };
+        selection.check()?;
+        Ok(selection)
     }
 }
 
 impl Scope {
-    /// Returns the environment's name as `PROJECT/ENV`.
-    pub fn shown(&self) -> String {
-        format!("{}/{}", self.project.name, self.project.environment)
+    /// Returns the names of the keys, which needs no right to read values. The server is asked only once.
+    pub async fn layout(&self) -> Result<&Layout, Failure> {
+        let load = async || Layout::new(self.selection.keys(&self.client).await?);
+        self.layout.get_or_try_init(load).await
     }
 
-    pub fn mount(&self) -> &str {
-        trimmed(&self.project.mount)
+    /// Reads the values. With `key`, the result may lack the other keys.
+    pub async fn values(&self, key: Option<&str>) -> Result<Resolved, Failure> {
+        let resolved = self.selection.values(&self.client, key, false).await?;
+        print_notice(&resolved.environment);
+        Ok(resolved)
     }
 
-    /// Returns the path of a secret, relative to the mount.
-    pub fn path(&self, secret: &str) -> String {
-        if secret == SECRET_ITSELF { self.shown() } else { format!("{}/{secret}", self.shown()) }
+    /// Reads all keys, with their values as environment variables have them.
+    pub async fn variables(&self) -> Result<BTreeMap<String, String>, Failure> {
+        let fields = self.values(None).await?.into_fields();
+        Ok(fields.into_iter().map(|(name, value)| (name, variable_text(&value))).collect())
     }
+}
 
-    /// Builds the request that reads `secret` at an endpoint of the mount, such as `data`.
-    pub fn read(&self, endpoint: &str, secret: &str) -> Request {
-        Request::get(format!("{}/{endpoint}/{}", self.mount(), self.path(secret)))
+fn print_notice(resolved: &ResolvedEnvironment) {
+    if !resolved.notice.is_empty() {
+        eprintln!("Warning: {}", printable(&resolved.notice));
     }
+}
 
-    /// Reads the names of each secret's keys, which needs no right to read values. Secrets that do not exist
-    /// are left out.
-    pub async fn layout(&self) -> Result<Layout<'_>, Failure> {
-        let mut secrets = Vec::new();
-        for secret in &self.project.secrets {
-            let answer = match self.client.send(self.read("subkeys", secret)).await {
-                Err(error) if error.is_missing() => {
-                    self.warn_if_deleted(secret, &error);
-                    continue;
-                }
-                answer => answer?,
-            };
-
-            let keys = object(&answer.data()["subkeys"]);
-            if is_encrypted(keys) {
-                return Err(encrypted(&format!("{}/{}", self.mount(), self.path(secret))));
-            }
-            secrets.push((secret.as_str(), keys.keys().cloned().collect()));
-        }
-        Ok(Layout(secrets))
-    }
-
-    /// Warns if the newest version of `secret` is deleted, because a write would start again without its
-    /// keys. The server's 404 has the number of that version.
-    fn warn_if_deleted(&self, secret: &str, error: &Error) {
-        if let Some(version) = error.refusal().and_then(|refusal| version_of(refusal.answer())) {
-            let path = quoted(&format!("{}/{}", self.mount(), self.path(secret)));
+impl Layout {
+    fn new(Resolved { environment: resolved, is_by_server, .. }: Resolved) -> Result<Self, Failure> {
+        print_notice(&resolved);
+        // A write would start such a secret again without its keys.
+        for (secret, version) in &resolved.deleted {
+            let path = quoted(&resolved.path(secret));
             eprintln!(
                 "Warning: version {version} of {path} was deleted with all its keys. To see its versions: conclave kv metadata get {path}"
             );
         }
+        let is_in_the_way =
+            |secret: &&ResolvedSecret| resolved.narrowed || secret.name == resolved.default_secret;
+        if let Some(secret) = resolved.secrets.iter().filter(|secret| secret.encrypted).find(is_in_the_way) {
+            return Err(encrypted(&secret.path));
+        }
+
+        let mut holders = BTreeMap::<_, Vec<_>>::new();
+        for (position, secret) in resolved.secrets.iter().enumerate() {
+            for key in &secret.keys {
+                holders.entry(key.clone()).or_default().push(position);
+            }
+        }
+        Ok(Self { resolved, is_by_server, holders })
     }
 
-    /// Returns the secret from which `run` takes the value of `key`. A new key belongs to `app`, or else to the
-    /// last secret.
-    pub fn secret_for<'a>(&'a self, layout: &Layout<'a>, key: &str) -> &'a str {
-        let secrets = &self.project.secrets;
-        let main = secrets.iter().find(|secret| *secret == SECRET_DEFAULT).or(secrets.last());
-        layout.secrets_with(key).pop().or(main.map(String::as_str)).unwrap_or(SECRET_DEFAULT)
+    /// Returns the environment's name as `PROJECT/ENV`.
+    pub fn shown(&self) -> String {
+        self.resolved.shown()
     }
 
-    /// Returns the secrets that have `key`. Fails if there is none.
-    pub fn require<'a>(&self, layout: &Layout<'a>, key: &str) -> Result<Vec<&'a str>, Failure> {
-        let secrets = layout.secrets_with(key);
-        if secrets.is_empty() { Err(self.no_such_key(key)) } else { Ok(secrets) }
+    /// Builds the request that reads a secret as it is written.
+    pub fn read_raw(&self, secret: &str) -> Request {
+        let mount = &self.resolved.mount;
+        let path = self.resolved.path(secret);
+        Request::get(format!("{mount}/data{}", path.trim_prefix(mount.as_str()))).query("raw", "true")
     }
 
-    pub fn no_such_key(&self, key: &str) -> Failure {
-        let Project { name, environment, .. } = &self.project;
-        // Text after an equals sign may be a value, so the message leaves it out.
-        let key = key.split_inclusive('=').next().unwrap_or_default();
-        Failure::refused(format!(
-            "{name}/{environment} has no key {key}. To list its keys: conclave keys -project={name} -env={environment}"
-        ))
+    /// Returns all keys, sorted by name.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        self.holders.keys().map(String::as_str)
     }
 
-    /// Returns the error for an environment without a secret. It has the same message as in `run`, and the code
-    /// `NotFound`, for which [`explain`] adds a hint.
-    pub fn no_secret(&self) -> Failure {
-        Failure::refused(format!(
-            "No value found at {}/{}",
-            self.mount(),
-            self.path(&self.project.secrets[0])
-        ))
-        .with_outcome(Some(Outcome::Refused(ErrorCode::NotFound)))
+    pub fn has(&self, key: &str) -> bool {
+        self.holders.contains_key(key)
+    }
+
+    /// Returns the secrets that have `key`. Fails if there are several, unless the user has named them in an order.
+    pub fn secrets_with(&self, key: &str) -> Result<Vec<&str>, Failure> {
+        let positions = self.holders.get(key).into_iter().flatten();
+        let secrets =
+            Vec::from_iter(positions.map(|position| self.resolved.secrets[*position].name.as_str()));
+        match secrets[..] {
+            [first, second, ..] if !self.resolved.narrowed => {
+                Err(Failure::refused(self.resolved.describe_duplicate(key, [first, second])))
+            }
+            _ => Ok(secrets),
+        }
+    }
+
+    /// Returns the secret from which readers get `key`, or else the secret that new keys belong to.
+    pub fn secret_for(&self, key: &str) -> Result<&str, Failure> {
+        Ok(self.secrets_with(key)?.pop().unwrap_or(&self.resolved.default_secret))
+    }
+
+    /// Like [`Layout::secrets_with`], but fails if there is none.
+    pub fn require(&self, key: &str) -> Result<Vec<&str>, Failure> {
+        let secrets = self.secrets_with(key)?;
+        if secrets.is_empty() { Err(no_such_key(&self.resolved, key)) } else { Ok(secrets) }
+    }
+
+    /// Describes what keeps readers from getting the values.
+    pub fn obstacles(&self) -> Vec<String> {
+        let broken = self.resolved.secrets.iter().filter(|secret| !secret.problem.is_empty());
+        let broken =
+            broken.map(|secret| printable(&format!("{} cannot be read: {}", secret.path, secret.problem)));
+        let duplicates = self.resolved.duplicates.iter().filter_map(|key| self.secrets_with(key).err());
+        broken.chain(duplicates.map(|failure| failure.to_string())).collect()
+    }
+
+    /// Describes the secrets whose keys are not known.
+    pub fn gaps(&self) -> Vec<String> {
+        let sealed = self.resolved.secrets.iter().filter(|secret| secret.encrypted);
+        let describe = |secret: &ResolvedSecret| {
+            format!(
+                "The keys of {} are not known, because a client has encrypted it",
+                printable(&secret.path)
+            )
+        };
+        let mut gaps = Vec::from_iter(sealed.map(describe));
+        if self.resolved.hidden > 0 {
+            gaps.push(format!(
+                "Secrets of {} whose keys you may not see: {}",
+                self.shown(),
+                self.resolved.hidden
+            ));
+        }
+        gaps
     }
 }
 
-impl<'a> Layout<'a> {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    pub fn keys(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().flat_map(|(_, keys)| keys).map(String::as_str)
-    }
-
-    pub fn secrets_with(&self, key: &str) -> Vec<&'a str> {
-        let found = self.0.iter().filter(|(_, keys)| keys.iter().any(|own| own == key));
-        found.map(|(secret, _)| *secret).collect()
-    }
+pub fn no_such_key(
+    ResolvedEnvironment { project, environment, .. }: &ResolvedEnvironment,
+    key: &str,
+) -> Failure {
+    // Text after an equals sign may be a value, so the message leaves it out.
+    let key = key.split_inclusive('=').next().unwrap_or_default();
+    Failure::refused(format!(
+        "{project}/{environment} has no key {key}. To list its keys: conclave keys -project={project} -env={environment}"
+    ))
 }
 
 /// Returns the error for a secret that a client has encrypted, whose keys cannot be read or changed one by one.

@@ -162,7 +162,7 @@ pub async fn set_values(
     let layout = scope.layout().await?;
     let mut by_secret = BTreeMap::<_, Map<_, _>>::new();
     for (key, value) in values {
-        by_secret.entry(scope.secret_for(&layout, &key)).or_default().insert(key, value);
+        by_secret.entry(layout.secret_for(&key)?).or_default().insert(key, value);
     }
 
     let edits = by_secret.iter().map(|(secret, set)| EditRequest {
@@ -180,9 +180,9 @@ pub async fn unset(args: Unset, session: &Session) -> Result<Report, Failure> {
         let layout = scope.layout().await?;
         let mut by_secret = BTreeMap::new();
         for key in keys {
-            // Remove the key from all secrets that have it. Otherwise `run` would fall back to the value in an
-            // earlier secret, which was overridden until now.
-            for secret in scope.require(&layout, &key)? {
+            // Remove the key from all named secrets that have it. Otherwise `run` would fall back to the value in
+            // an earlier secret, which was overridden until now.
+            for secret in layout.require(&key)? {
                 by_secret
                     .entry(secret)
                     .or_insert_with(|| edit(EditAction::Patch, secret))
@@ -199,12 +199,12 @@ pub async fn rollback(args: KeyRollback, session: &Session) -> Result<Report, Fa
     let KeyRollback { key, version, scope, change } = args;
     let roll_back = async |scope: &Scope| {
         let layout = scope.layout().await?;
-        let is_present = !layout.secrets_with(&key).is_empty();
+        let is_present = layout.has(&key);
         // With several secrets, only the history can tell which of them once had a removed key.
-        let is_located = scope.project.secrets.len() == 1 || is_present;
+        let is_located = is_present || read::former_holders(layout).len() <= 1;
         let (secret, version) = if version.is_some() && is_located {
             // The history is not needed here, and a proposer may not be allowed to read it.
-            (scope.secret_for(&layout, &key), version)
+            (layout.secret_for(&key)?, version)
         } else {
             let (secret, history) = read::changes(scope, &key).await?;
             let is_new = is_present && history.differences.first().map(read::kind) == Some("added");
@@ -212,7 +212,7 @@ pub async fn rollback(args: KeyRollback, session: &Session) -> Result<Report, Fa
                 return Err(Failure::refused(format!(
                     "the last change added {key} to {}, so there is no previous value. To undo it, use 'conclave unset', \
                      or 'conclave key rename' if it was a rename. For an older value, add -version",
-                    scope.shown()
+                    layout.shown()
                 )));
             }
             (secret, version.or_else(|| history.differences.first()?.from.as_ref()?.version))
@@ -221,7 +221,7 @@ pub async fn rollback(args: KeyRollback, session: &Session) -> Result<Report, Fa
         if version.is_none() {
             return Err(Failure::refused(format!(
                 "{} keeps no earlier value of {key}: set a new one",
-                scope.shown()
+                layout.shown()
             )));
         }
         let roll_back_key = EditRequest { version, keys: vec![key], ..edit(EditAction::Rollback, secret) };
@@ -234,11 +234,11 @@ pub async fn rename(args: KeyRename, session: &Session) -> Result<Report, Failur
     let KeyRename { old, new, scope, change } = args;
     let rename = async |scope: &Scope| {
         let layout = scope.layout().await?;
-        let secrets = scope.require(&layout, &old)?;
-        if !layout.secrets_with(&new).is_empty() {
+        let secrets = layout.require(&old)?;
+        if layout.has(&new) {
             return Err(Failure::refused(format!(
                 "{} already has {new}: choose another name",
-                scope.shown()
+                layout.shown()
             )));
         }
 

@@ -2,11 +2,12 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
-use conclave_agent::OWN_ENVIRONMENT;
-use conclave_api::teams::ServiceEnvironment;
-use conclave_client::{Answer, Client, Error, Request};
-use conclave_schema::Response as _;
+use conclave_api::teams::{ApprovalKind, ApprovalList, ApprovalState, ENVIRONMENT_PATH, ServiceEnvironment};
+use conclave_client::{Answer, Client, Error, ErrorCode, Request};
+use conclave_schema::Response;
+use conclave_toolkit::environment::Selection;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
 use serde_json::json;
@@ -17,6 +18,8 @@ use crate::terminal::printable;
 pub const API: &str = "sys/projects";
 /// The HTTP status with which the server says that its time ran out before the request's last step.
 const UNFINISHED: u16 = 202;
+/// Time limit for a request that only improves a message.
+const HINT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Checks that a typed name is one segment of a path, so that a request reaches the route that it is meant
 /// for. The other rules for names are left to the server.
@@ -31,7 +34,7 @@ pub fn name(typed: &str) -> Result<String, String> {
 /// Asks for the environment of the service that is logged in. Returns `None` if the caller is not a service
 /// of a project, or if the server is Vault or OpenBao.
 pub async fn own_service(client: &Client) -> Result<Option<ServiceEnvironment>, Failure> {
-    match client.send(Request::get(OWN_ENVIRONMENT)).await {
+    match client.send(Request::get(ENVIRONMENT_PATH)).await {
         Ok(answer) => Ok(Some(ServiceEnvironment::from_json(answer.data())?)),
         Err(error) if error.is_denied() || error.is_missing() => Ok(None),
         Err(error) => Err(error.into()),
@@ -92,6 +95,37 @@ pub fn with_roles(error: Error) -> Failure {
     let hint = "Members see a project, maintainers change it, and administrators create and delete it. \
                 'conclave project list' shows your roles";
     Failure::with_permission_hint(error, hint)
+}
+
+/// Adds to the failure of a command about an environment what the server's response does not say.
+pub async fn explain(failure: Failure, client: &Client, selection: &Selection) -> Failure {
+    let names = selection.project_name().zip(selection.environment_name());
+    match (failure.refusal(), names) {
+        (Some(ErrorCode::InvalidToken | ErrorCode::NoToken), _) => {
+            failure.with_hint("Log in: conclave login")
+        }
+        (Some(ErrorCode::AccessRequired), Some((project, environment))) => {
+            let list = ask::<ApprovalList>(client, Request::get(format!("{API}/{project}/requests"))).await;
+            let rows = list.iter().flat_map(|list| &list.requests);
+            let pending = rows.filter(|row| row.is_mine).map(|row| &row.request).find(|one| {
+                one.kind == ApprovalKind::Access
+                    && one.environment == environment
+                    && one.state == ApprovalState::Pending
+            });
+            let Some(pending) = pending else { return failure };
+            Failure::refused(format!(
+                "Error: permission denied: your request for {project}/{environment} still waits for approval"
+            ))
+            .with_hint(&format!("To see who can approve it: conclave access show {}", printable(&pending.id)))
+        }
+        _ => failure,
+    }
+}
+
+/// Sends a request whose answer only improves a message. Returns `None` if it fails or takes long.
+pub async fn ask<T: Response>(client: &Client, request: Request) -> Option<T> {
+    let answer = tokio::time::timeout(HINT_TIMEOUT, client.send(request)).await;
+    T::from_json(answer.ok()?.ok()?.data()).ok()
 }
 
 /// Reports `shown` with the server's warnings. The JSON output is the response's data, without an envelope.

@@ -41,6 +41,8 @@ pub enum Service {
         #[arg(long, short)]
         yes: bool,
     },
+    /// Give a service that 0.6.0 or earlier has added all secrets of its environment, and not only the main one
+    UseAllSecrets(Named),
     /// Remove a service, and revoke its tokens
     Remove {
         #[command(flatten)]
@@ -249,6 +251,10 @@ pub async fn run(command: Service, client: &Client) -> Result<Report, Failure> {
             }
             (named.new_secret(keep_old, cluster), format!("Success! Made a new secret for {}", named.shown()))
         }
+        Service::UseAllSecrets(named) => (
+            Request::post(format!("{}/all-secrets", named.path()), serde_json::json!({})),
+            format!("Success! All secrets go to {} from its next read on", named.shown()),
+        ),
         Service::Remove { named, yes } => {
             question::double_check(&format!("Remove {}, and revoke its tokens?", named.shown()), yes)?;
             (Request::delete(named.path()).long_running(), format!("Success! Removed {}", named.shown()))

@@ -4,15 +4,16 @@ use std::io::Write as _;
 use std::path::Path;
 
 use clap::Args;
-use conclave_api::teams::{ProjectList, ProjectSummary, ServiceEnvironment};
-use conclave_api::token::TokenLookup;
-use conclave_client::{Client, ErrorKind, Request};
-use conclave_proto::text_file;
-use conclave_schema::Response;
-use conclave_toolkit::failure::Failure;
-use conclave_toolkit::project_file::{
-    self, Cluster, LOGIN_METHODS, NAME, Nearest, Project, ProjectFile, SECRET_DEFAULT, SECRET_ITSELF,
+use conclave_api::teams::{
+    ProjectList, ProjectSummary, ResolvedEnvironment, SECRET_ITSELF, ServiceEnvironment,
 };
+use conclave_api::token::TokenLookup;
+use conclave_client::{Client, ErrorCode, Request};
+use conclave_proto::text_file;
+use conclave_schema::Response as _;
+use conclave_toolkit::environment::{Selection, describe_secrets};
+use conclave_toolkit::failure::Failure;
+use conclave_toolkit::project_file::{self, Cluster, LOGIN_METHODS, NAME, Nearest, Project, ProjectFile};
 use conclave_toolkit::token_file;
 use serde_json::json;
 
@@ -22,6 +23,7 @@ use crate::command::trimmed;
 use crate::output::Report;
 use crate::renewal;
 use crate::session::Session;
+use crate::terminal::printable;
 use crate::trust;
 
 #[derive(Args)]
@@ -31,7 +33,7 @@ pub struct Setup {
     /// Environment that 'conclave run' uses without -env [default: the first that is not production]
     #[arg(long, value_name = "NAME")]
     env: Option<String>,
-    /// A secret in the environment whose fields become variables; can be repeated [default: app, or else all]
+    /// Use only this secret of the environment; can be repeated, and later ones override earlier ones [default: all]
     #[arg(long, value_name = "NAME")]
     secret: Vec<String>,
     /// How 'conclave login' logs in [default: as you did, or userpass]
@@ -52,7 +54,9 @@ pub async fn run(args: Setup, session: &Session) -> Result<Report, Failure> {
     let path = folder.join(NAME);
     let before = session.project_files()?.project.as_ref().filter(|(file, _)| *file == path);
     let project = project(&args, &client, &folder, before.map(|(_, project)| project)).await?;
-    let paths = project.paths(&project.environment).map_err(Failure::usage)?;
+    project.check().map_err(Failure::usage)?;
+    let (shown, paths) = secrets_of(&client, &project).await?;
+    let keeps_narrowing = args.secret.is_empty() && !project.secrets.is_empty();
     let cluster = cluster(args, session, &client).await?;
 
     // In a monorepo the cluster is named once, so it is left out if a parent folder's project file names it.
@@ -77,8 +81,11 @@ pub async fn run(args: Setup, session: &Session) -> Result<Report, Failure> {
     }
     std::fs::write(&path, text).map_err(|error| Failure::local(format!("cannot write {NAME}: {error}")))?;
 
-    let shown = format!("Wrote {NAME} for {}. It has no secrets: commit it.\n", paths.join(", "));
+    let shown = format!("Wrote {NAME} for {}. It has no secrets: commit it.\n", printable(&shown));
     let mut report = Report::new(shown, &json!({ "file": path.to_string_lossy(), "paths": paths }));
+    if keeps_narrowing {
+        report.warn("the file still names its secrets. To get all secrets of an environment, remove its line 'secrets'");
+    }
     if let Err(reason) = ignore_overrides(&folder.join(".gitignore")) {
         report.warn(format!("add {OVERRIDES} to .gitignore yourself: {reason}"));
     }
@@ -91,6 +98,31 @@ pub async fn run(args: Setup, session: &Session) -> Result<Report, Failure> {
     Ok(report.with_hint(format!(
         "After a clone: conclave login (by {method}: see -login-method), then conclave run -- COMMAND"
     )))
+}
+
+/// Returns the secrets that a project file stands for, as text and as paths. Named secrets need not exist yet.
+async fn secrets_of(client: &Client, project: &Project) -> Result<(String, Vec<String>), Failure> {
+    let Project { name, mount, environment, secrets } = project.clone();
+    let default_secret = SECRET_ITSELF.to_owned();
+    let folder =
+        ResolvedEnvironment { project: name, mount, environment, default_secret, ..Default::default() };
+    let mut paths = Vec::from_iter(secrets.iter().map(|secret| folder.path(secret)));
+    if !paths.is_empty() {
+        return Ok((paths.join(", "), paths));
+    }
+
+    let resolved =
+        match (Selection { file: Some(project.clone()), ..Selection::default() }).keys(client).await {
+            // A service keeps the environment of an existing file, which it may not read.
+            Err(failure) if failure.refusal() == Some(ErrorCode::NotAllowed) => folder,
+            resolved => resolved?.environment,
+        };
+    let shown = describe_secrets(&resolved);
+    paths.extend(resolved.secrets.into_iter().map(|secret| secret.path));
+    if paths.is_empty() {
+        paths.push(shown.clone());
+    }
+    Ok((shown, paths))
 }
 
 /// Chooses the project, environment and secrets for the project file. The flags take precedence over `before`,
@@ -131,13 +163,21 @@ async fn project(
     })?;
 
     let before = before.filter(|project| has_name(&summary.name, &summary.former_names, &project.name));
-    let secrets = if args.secret.is_empty() {
-        before.map(|project| project.secrets.clone())
-    } else {
-        Some(args.secret.clone())
+    let secrets = match before {
+        Some(before) if args.secret.is_empty() => before.secrets.clone(),
+        _ => args.secret.clone(),
     };
-    complete(client, summary, environment.or(before.map(|project| project.environment.as_str())), secrets)
-        .await
+
+    let ProjectSummary { name, environments, mount, .. } = summary;
+    let found = match environment.or(before.map(|project| project.environment.as_str())) {
+        Some(wanted) => environments.iter().find(|one| has_name(&one.name, &one.former_names, wanted)),
+        None => environments.iter().find(|one| !one.production),
+    };
+    let environment = found.map(|one| one.name.clone()).ok_or_else(|| {
+        let all: Vec<_> = environments.iter().map(|one| one.name.clone()).collect();
+        Failure::usage(format!("name an environment of {name} with -env: {}", all.join(", ")))
+    })?;
+    Ok(Project { name: name.clone(), mount: trimmed(mount).to_owned(), environment, secrets })
 }
 
 /// Returns the project of the service that is logged in. `name`, `environment` and `secrets` are from the command line.
@@ -173,7 +213,7 @@ fn project_of_service(
         )));
     }
 
-    let mut project = Project::of_service(service);
+    let mut project = Project { secrets: Vec::new(), ..Project::of_service(service) };
     if let Some(before) = before.filter(|before| project_file::serves(service, &before.name)) {
         project.environment.clone_from(&before.environment);
         project.secrets.clone_from(&before.secrets);
@@ -190,62 +230,6 @@ fn project_of_service(
 /// Whether `wanted` is the present name or one of the former names of a project or environment.
 pub fn has_name(present: &str, former: &[String], wanted: &str) -> bool {
     present == wanted || former.iter().any(|name| name == wanted)
-}
-
-/// Returns the project as a new project file would describe it.
-pub async fn defaults(client: &Client, name: &str, environment: Option<&str>) -> Result<Project, Failure> {
-    let answer = client.send(api::summary_request(name)).await.map_err(|error| match error.kind() {
-        Some(ErrorKind::Missing) => {
-            Failure::refused(format!("there is no project {name}: 'conclave project list' shows yours"))
-        }
-        _ => api::with_roles(error),
-    })?;
-    complete(client, &ProjectSummary::from_json(answer.data())?, environment, None).await
-}
-
-/// Chooses the environment and the secrets, where they are not given.
-async fn complete(
-    client: &Client,
-    summary: &ProjectSummary,
-    environment: Option<&str>,
-    given_secrets: Option<Vec<String>>,
-) -> Result<Project, Failure> {
-    let ProjectSummary { name, environments, .. } = summary;
-    let found = match environment {
-        Some(wanted) => environments.iter().find(|one| has_name(&one.name, &one.former_names, wanted)),
-        None => environments.iter().find(|one| !one.production),
-    };
-    let environment = found.map(|one| one.name.clone()).ok_or_else(|| {
-        let all: Vec<_> = environments.iter().map(|one| one.name.clone()).collect();
-        Failure::usage(format!("name an environment of {name} with -env: {}", all.join(", ")))
-    })?;
-
-    let mount = trimmed(&summary.mount).to_owned();
-    let secrets = match given_secrets {
-        Some(secrets) => secrets,
-        None => secrets(client, &format!("{mount}/metadata/{name}"), &environment).await?,
-    };
-    Ok(Project { name: name.to_owned(), mount, environment, secrets })
-}
-
-/// Chooses the secrets of `environment`. That is the default secret, unless the environment has only secrets with
-/// other names, as an adopted folder may. In that case all of them are chosen.
-async fn secrets(client: &Client, project: &str, environment: &str) -> Result<Vec<String>, Failure> {
-    let mut names = list(client, format!("{project}/{environment}/")).await?;
-    names.retain(|name| !name.ends_with('/'));
-    if list(client, format!("{project}/")).await?.iter().any(|name| name == environment) {
-        names.insert(0, SECRET_ITSELF.to_owned());
-    }
-
-    let is_usual = names.is_empty() || names.iter().any(|name| name == SECRET_DEFAULT);
-    Ok(if is_usual { vec![SECRET_DEFAULT.to_owned()] } else { names })
-}
-
-async fn list(client: &Client, path: String) -> Result<Vec<String>, Failure> {
-    match client.send(Request::list(path)).await {
-        Err(error) if error.is_missing() => Ok(Vec::new()),
-        listed => Ok(listed?.keys().into_iter().map(str::to_owned).collect()),
-    }
 }
 
 /// Describes the connection that has just worked, for the project file. Of an existing project file,

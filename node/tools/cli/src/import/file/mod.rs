@@ -28,7 +28,7 @@ pub struct EnvironmentFlags {
     /// that of the project file]
     #[arg(long, value_name = "NAME")]
     env: Option<String>,
-    /// The secret in that environment [default: those of the project file, or app]
+    /// The secret in that environment [default: the one that has the key, or else app]
     #[arg(long, value_name = "NAME")]
     secret: Option<String>,
     #[command(flatten)]
@@ -78,8 +78,9 @@ async fn into_environments(
     // The first scope is used for its own files too, because entering another logs a service in again.
     let mut others = flags(given)
         .enter(session, async |scope| {
-            let usual = &scope.project.environment;
-            let environments = Environments::of_project(&scope.client, &scope.project.name).await?;
+            let resolved = &scope.layout().await?.resolved;
+            let usual = &resolved.environment;
+            let environments = Environments::of_project(&scope.client, &resolved.project).await?;
             let mut by_environment = BTreeMap::<String, Vec<Source>>::new();
             for source in sources {
                 let environment =
@@ -124,11 +125,11 @@ async fn into_environment(scope: &Scope, sources: Vec<Source>, args: &Import) ->
 
     // The keys of one file may belong to different secrets of the environment. A reference then needs its target's path.
     for (name, target) in &keys.references {
-        let home = scope.secret_for(&layout, target);
-        if home != scope.secret_for(&layout, name)
+        let home = layout.secret_for(target)?;
+        if home != layout.secret_for(name)?
             && let Some(Value::String(text)) = values.get_mut(name)
         {
-            let path = format!("{}/{}", scope.mount(), scope.path(home));
+            let path = layout.resolved.path(home);
             *text = text.replace(&format!("${{#{target}}}"), &format!("${{{path}#{target}}}"));
         }
     }

@@ -1,0 +1,204 @@
+//! Questions about an environment that the server asks by itself. No caller's rights are checked, and nothing here
+//! counts as a read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow::{Break, Continue};
+
+use conclave_access::policy::Acl;
+use conclave_api::teams::{SECRET_DEFAULT, SECRET_ITSELF};
+use conclave_kernel::backend::read_rights::TargetRead;
+use conclave_kernel::{Context, Error, MountTable};
+use conclave_kv::member::Member;
+use conclave_kv::references::{self, Rights};
+use conclave_kv::{Location, last_read};
+
+use super::digest::Digest;
+use crate::project::startup::main_secret;
+use crate::project::unshared::Readers;
+use crate::project::{Environment, Project};
+
+/// What the leader's tasks need to know about an environment. It contains no value.
+pub struct Summary {
+    /// The keyed digest of the keys and values that readers get.
+    pub digest: String,
+    /// The environment's secrets and all targets of their references, as `kv get` takes them.
+    pub dependencies: BTreeSet<String>,
+    /// The secrets that services cannot read, because a reference is broken or not shared with them. These secrets
+    /// enter the digest as they were written.
+    pub unreadable: Vec<String>,
+}
+
+/// Resolves an environment as its services get it.
+pub fn summary(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    project: &Project,
+    environment: &Environment,
+) -> Result<Summary, Error> {
+    let mut digest = Digest::of_environment(ctx.barrier, project, environment);
+    let mut dependencies = BTreeSet::new();
+    let mut unreadable = Vec::new();
+    let root = Rights { caller: &Acl::root().into(), table };
+    let mut services = ServiceRights::new(table, project, environment);
+
+    each_current(ctx, table, project, environment, |member| {
+        let path = member.path();
+        let (fields, targets) = match member.read(ctx, &root) {
+            Ok(read) => (Some(read.fields), read.targets),
+            Err(Error::Invalid(_) | Error::Refused(_)) => {
+                (None, references::targets(ctx, table, &path)?.targets)
+            }
+            Err(error) => return Err(error),
+        };
+
+        // The digest must not even show when a key changes that is not shared.
+        match fields {
+            Some(fields) if services.may_use(ctx, &path, &targets)? => digest.add(&fields.0),
+            _ => {
+                digest.add(&member.stored(ctx)?.0);
+                unreadable.push(path.clone());
+            }
+        }
+
+        dependencies.insert(path);
+        dependencies.extend(targets.into_iter().map(|target| target.path));
+        Ok(())
+    })?;
+
+    unreadable.sort_unstable();
+    Ok(Summary { digest: digest.finish(), dependencies, unreadable })
+}
+
+/// Returns the keys that several secrets of an environment have, each with the paths of two of these secrets.
+pub(crate) fn duplicates(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    project: &Project,
+    environment: &Environment,
+) -> Result<BTreeMap<String, [String; 2]>, Error> {
+    let root = Rights { caller: &Acl::root().into(), table };
+    let mut holders = Holders::default();
+    each_current(ctx, table, project, environment, |member| {
+        holders.add(&member.path(), &member.outline(ctx, &root)?.keys);
+        Ok(())
+    })?;
+    Ok(holders.duplicates)
+}
+
+/// Whether an environment has other secrets than its main secret.
+pub(crate) fn has_further_secrets(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    project: &Project,
+    environment: &Environment,
+) -> Result<bool, Error> {
+    let Some(folder) = folder_of(table, project, environment) else { return Ok(false) };
+    let main = main_name(ctx, table, project, &environment.name)?;
+    let mut is_found = false;
+    Member::each(ctx, &folder, |member| {
+        is_found = member.name != main && member.version(ctx).is_some();
+        Ok(if is_found { Break(()) } else { Continue(()) })
+    })?;
+    Ok(is_found)
+}
+
+/// Whether a service has ever resolved all values of its environment. Other services read their secrets by path, as the
+/// agent and Vault's clients do.
+pub(crate) fn is_read_whole(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    project: &Project,
+    environment: &Environment,
+) -> Result<bool, Error> {
+    let Some(mount) = table.find(&project.mount) else { return Ok(false) };
+    last_read::is_marked(ctx, mount, &whole_read_mark(project, environment))
+}
+
+pub(super) fn whole_read_mark(project: &Project, environment: &Environment) -> String {
+    last_read::mark(&format!("{} {}", project.id, environment.fixed_name()))
+}
+
+/// Returns the name of an environment's main secret.
+pub(super) fn main_name(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    project: &Project,
+    environment: &str,
+) -> Result<&'static str, Error> {
+    let is_itself = main_secret(ctx, table, project, environment)? == project.folder(environment);
+    Ok(if is_itself { SECRET_ITSELF } else { SECRET_DEFAULT })
+}
+
+/// Returns the folder of an environment, or `None` if the project's mount is gone.
+pub(super) fn folder_of<'t>(
+    table: &'t MountTable,
+    project: &Project,
+    environment: &Environment,
+) -> Option<Location<'t>> {
+    Location::find(table, &format!("{}{}", project.mount, project.folder(&environment.name))).ok()
+}
+
+/// Visits the secrets of an environment that have a current version.
+fn each_current(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    project: &Project,
+    environment: &Environment,
+    mut visit: impl FnMut(&Member<'_>) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let Some(folder) = folder_of(table, project, environment) else { return Ok(()) };
+    Member::each(ctx, &folder, |member| {
+        if member.version(ctx).is_some() {
+            visit(&member)?;
+        }
+        Ok(Continue(()))
+    })
+}
+
+/// The rights of an environment's services. They are loaded only if a secret has references.
+pub(super) struct ServiceRights<'a> {
+    table: &'a MountTable,
+    place: (&'a Project, &'a Environment),
+    loaded: Option<Readers<'a>>,
+}
+
+impl<'a> ServiceRights<'a> {
+    pub fn new(table: &'a MountTable, project: &'a Project, environment: &'a Environment) -> Self {
+        Self { table, place: (project, environment), loaded: None }
+    }
+
+    /// Whether the services may use all keys that `secret` needs of its `targets`.
+    pub fn may_use(
+        &mut self,
+        ctx: &Context<'_>,
+        secret: &str,
+        targets: &[TargetRead],
+    ) -> Result<bool, Error> {
+        if targets.is_empty() {
+            return Ok(true);
+        }
+        let readers = match &mut self.loaded {
+            Some(loaded) => loaded,
+            unloaded => unloaded.insert(Readers::load(ctx, self.table, self.place.0, self.place.1)?),
+        };
+        Ok(readers.lacking(secret, targets).is_empty())
+    }
+}
+
+/// Finds the keys that several secrets have.
+#[derive(Default)]
+pub(super) struct Holders {
+    first: BTreeMap<String, String>,
+    pub duplicates: BTreeMap<String, [String; 2]>,
+}
+
+impl Holders {
+    pub fn add(&mut self, secret: &str, keys: &[String]) {
+        for key in keys {
+            let first = self.first.entry(key.clone()).or_insert_with(|| secret.to_owned());
+            if first != secret {
+                self.duplicates.entry(key.clone()).or_insert_with(|| [first.clone(), secret.to_owned()]);
+            }
+        }
+    }
+}
