@@ -12,10 +12,10 @@ import { member } from "./seed.ts";
 const change = (environment: string, set: object) =>
   api("POST", "sys/projects/atlas/changes", { environment, changes: [{ set, references: true }] });
 
-/** Returns a list that grows by the path of each request that the page sends from now on. */
+/** Returns a list that grows by the path and query of each request that the page sends from now on. */
 function requestsOf(page: Page): string[] {
   const paths: string[] = [];
-  page.on("request", (request) => paths.push(new URL(request.url()).pathname));
+  page.on("request", (request) => paths.push(request.url().slice(new URL(request.url()).origin.length)));
   return paths;
 }
 
@@ -29,7 +29,7 @@ async function previews(page: Page): Promise<void> {
   await page.reload();
   await see(page.getByRole("columnheader", { name: "prod" }), "3 keys, 1 missing");
   assert.equal(await page.getByRole("columnheader").count(), 4);
-  assert(!requests.some((path) => path.includes("/pr-")), "the main grid loads no preview");
+  assert(!requests.some((path) => /[/=]pr-/.test(path)), "the main grid loads no preview");
   assert.equal(await page.getByText(/TRIAL|in no environment/).count(), 0);
 
   await follow(page, "Previews");
@@ -77,8 +77,7 @@ async function column(page: Page): Promise<void> {
   await choose(page, "the environment dev", "Show all values");
   await see(cell(page, "URL", "dev"), `pg://dev-${CANARY}`);
   await see(page, "it's #1");
-  const reads = requests.filter((path) => path.includes("/data/"));
-  assert.deepEqual(reads.toSorted(), ["/v1/secret/data/atlas/dev/app", "/v1/secret/data/atlas/dev/worker"]);
+  assert.equal(requests.filter((path) => /\/data\/|resolve=values/.test(path)).length, 1, "one request reads the column");
   await inspect(page, "grid-column");
   await change("dev", { PW: "new" });
   await page.getByText(`pg://dev-${CANARY}`).waitFor({ state: "hidden" });

@@ -33,7 +33,7 @@ async function developer(): Promise<void> {
   const page = await visit("/ui/", await member("checkout", "dora", "developer"));
   const [refused, reads]: [string[], string[]] = [[], []];
   page.on("response", (response) => response.status() === 403 && refused.push(response.url()));
-  page.on("request", (request) => request.url().includes("/secret/data/") && reads.push(request.url()));
+  page.on("request", (request) => /\/secret\/data\/|resolve=values/.test(request.url()) && reads.push(request.url()));
   await follow(page, "checkout");
   await see(page, "Ask for access");
   assert.equal(await button(page, /^(Show|Copy) .* in prod$|Invite|service/).count(), 0);

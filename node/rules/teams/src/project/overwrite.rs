@@ -1,5 +1,5 @@
-//! Warns when a whole secret is written into a project: that the write drops keys, or that `conclave run`
-//! will not read the secret.
+//! Warns when a whole secret is written into a project: that the write drops keys, or that it makes a further secret
+//! where one key may have been meant.
 
 use conclave_api::kv::WriteSecretRequest;
 use conclave_kernel::shell::quoted;
@@ -45,8 +45,8 @@ pub fn warning(
     let force = if own_services(&project, found).is_empty() { "" } else { " -force" };
     match KeyNames::read(ctx, rights.caller, mount, path.clone())? {
         KeyNames::NoSecret if leaf != "app" => Ok(Some(format!(
-            "'conclave run' reads the secret app, and not {shown} unless the project file lists {leaf:?} in its secrets. \
-             To give the application a key: conclave set -project={name} -env={environment} KEY=VALUE"
+            "{shown} is a further secret of its environment. 'conclave run' gives commands its fields, unless a project \
+             file names other secrets. To add only a key: conclave set -project={name} -env={environment} KEY=VALUE"
         ))),
         KeyNames::NoSecret | KeyNames::Hidden => Ok(None),
         KeyNames::Stored { version, keys } => Ok(dropped(keys, body).map(|keys| {
