@@ -60,4 +60,4 @@ mod usage;
 
 #[cfg(unix)]
 pub use self::command::{Agent, run_agent};
-pub use self::run::{Credential, Identity, OWN_ENVIRONMENT, ProjectLookup, Run, RunSession, run_command};
+pub use self::run::{Credential, Identity, Run, RunSession, Selection, run_command};
