@@ -146,7 +146,7 @@ def deliveries() -> None:
 
     only_maintainers_add_hooks_to_open_addresses(cluster, hook, clock)
     put(cluster, "shared/db", PASSWORD=f"{CANARY}-0")
-    put(cluster, "shop/prod/app", DB="${secret/shared/db#PASSWORD}")
+    cluster.run("set -force -references -project=shop -env=prod DB=${secret/shared/db#PASSWORD}")
     headers_are_write_only(cluster, hook)
 
     is_done, is_up = threading.Event(), threading.Event()

@@ -175,6 +175,11 @@ project service credential add shop/dev api => (?i)secret
 project service credential retire -force shop/dev api {credential} => Success
 project service new-secret -yes shop/dev api => (?i)secret
 project service remove shop/dev api => Success
+write sys/config/outbound allowed_networks=127.0.0.1 => Success
+project hook add shop/dev deploy url={webhook} => Success
+project hook test shop/dev deploy => accepted
+project hook list shop => deploy
+project hook remove shop/dev deploy => Success
 ann: project propose -reason=now -format=json shop/prod PORT=3 => "id": "(?P<proposal>[^"]+)"
 access requests => ann
 access show {proposal} => PORT
