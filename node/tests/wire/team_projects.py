@@ -140,6 +140,16 @@ def platforms_prove_their_services() -> None:
         said = request(FIRST, "POST", f"/v1/secret/data/{folder}/logging", {"data": {"Logging:Level": "x"}}).json["warnings"]
         equal("the sync leaves the key" in str(said), is_warned, f"whether a writer in {folder} is warned of a key that Kubernetes refuses")
 
+    job = project("service", "add", "-mount=staff", "-github=acme/yard", "-branch=main", "yard/prod", "both")
+    equal(yaml.safe_load(job["instructions"][0]["text"])["steps"][0]["with"]["secrets"],
+          "secret/data/yard/prod/app **; secret/data/yard/prod/logging **", "the step for two secrets")
+    project("service", "remove", "yard/prod", "both")
+    manifests = {one["tool"]: one["text"] for one in project("service", "add", "-mount=pods", "-kubernetes=shop", "yard/prod", "both")["instructions"]}
+    external = list(yaml.safe_load_all(manifests["external-secrets"]))[1]["spec"]["dataFrom"]
+    equal([one["extract"]["key"] for one in external], ["yard/prod/app", "yard/prod/logging"], "what External Secrets reads")
+    check("yard/prod/logging" in manifests["sync"], "the sync's manifest does not name the second secret")
+    project("service", "remove", "yard/prod", "both")
+
 
 def a_moved_mount_is_reported_and_followed() -> None:
     project("create", "-mount=before", "moved")

@@ -50,7 +50,8 @@ pub struct Instructions<'a> {
     /// The path of the login mount, without `auth/` and without its trailing slash.
     pub login_mount: &'a str,
     pub address: &'a str,
-    pub secret: &'a str,
+    /// The paths of the service's secrets, below the project's mount. Tools that read by path must name each.
+    pub secrets: &'a [String],
     pub role_id: &'a str,
     /// The secret ID, which is known only to the request that creates it.
     pub secret_id: Option<&'a str>,
@@ -120,25 +121,42 @@ impl Instructions<'_> {
         )
     }
 
+    /// Returns the paths of the secrets. One that a tool could misread is left for the user to quote.
+    fn secrets(&self) -> impl Iterator<Item = &str> {
+        self.secrets.iter().map(|path| check_literal(path).map_or("YOUR_SECRET", |()| path))
+    }
+
     /// Fills in the placeholders of a Kubernetes manifest.
     fn manifest(&self, template: &str) -> String {
         let bound = |field: &str| self.service.bound.get(field).map_or("", String::as_str);
         // The other values were checked when they were given, but the login mount may have been moved since.
         let login_mount = check_literal(self.login_mount).map_or("LOGIN_PATH", |()| self.login_mount);
+        let extracts: Vec<_> =
+            self.secrets().map(|path| format!("{{extract: {{key: \"{path}\"}}}}")).collect();
+        let further: Vec<_> = self.secrets().skip(1).collect();
+        let mut template = template.trim_end().to_owned();
+        if template.contains("$secret") && !further.is_empty() {
+            template.insert_str(
+                0,
+                &format!("# Repeat the part that names $secret for: {}\n", further.join(", ")),
+            );
+        }
+
         [
             ("$account", bound("service_account")),
             ("$addresses", self.address),
+            ("$extracts", &extracts.join(", ")),
             ("$first_address", self.address.split(',').next().unwrap_or_default()),
             ("$login_mount", login_mount),
             ("$mount", self.project.mount.trim_end_matches('/')),
             ("$namespace", bound("namespace")),
             ("$name", &self.service.name.replace('_', "-")),
             ("$role", &self.project.service_role(self.service)),
-            ("$secret", self.secret),
+            ("$secret", self.secrets().next().unwrap_or_default()),
             ("$version", env!("CARGO_PKG_VERSION")),
         ]
         .iter()
-        .fold(template.trim_end().to_owned(), |text, (placeholder, value)| text.replace(placeholder, value))
+        .fold(template, |text, (placeholder, value)| text.replace(placeholder, value))
     }
 
     fn write_command(&self) -> String {
@@ -204,7 +222,9 @@ script:
         let url = json!(self.address.split(',').next());
         let path = json!(self.login_mount);
         let role = self.project.service_role(self.service);
-        let secrets = json!(format!("{}data/{} **", self.project.mount, self.secret));
+        let secrets: Vec<_> =
+            self.secrets().map(|path| format!("{}data/{path} **", self.project.mount)).collect();
+        let secrets = json!(secrets.join("; "));
         format!(
             "\
 {environment}permissions:

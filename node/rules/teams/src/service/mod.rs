@@ -31,7 +31,7 @@ pub use self::admission::finding;
 use self::instructions::Instructions;
 use crate::actor::Actor;
 use crate::draft::{Draft, decode};
-use crate::project::resolution::{duplicates, has_further_secrets};
+use crate::project::resolution::{duplicates, has_further_secrets, secret_paths};
 use crate::project::startup::main_secret;
 use crate::project::{self, PassedOn, Project, Service, checked_name, confinement, has_login_role};
 
@@ -280,6 +280,18 @@ impl ServiceRequest<'_> {
         }
     }
 
+    /// Returns the paths of the secrets that a service gets, the main one first. That one stands in while there is none.
+    fn secrets(&self, ctx: &Context<'_>, project: &Project, service: &Service) -> Result<Vec<String>, Error> {
+        let main = main_secret(ctx, self.actor.mounts, project, &service.environment)?;
+        if !service.has_all_secrets {
+            return Ok(vec![main]);
+        }
+        let mut others =
+            secret_paths(ctx, self.actor.mounts, project, project.environment(&service.environment)?)?;
+        let has_main = others.remove(&main) || others.is_empty();
+        Ok(has_main.then_some(main).into_iter().chain(others).collect())
+    }
+
     /// Finishes the draft with the response that describes the service, and how to start it. With
     /// `with_secret`, an AppRole service also gets a new secret ID.
     fn answer(
@@ -320,7 +332,7 @@ impl ServiceRequest<'_> {
             service,
             login_mount: mount.own_path().trim_end_matches('/'),
             address: &instructions::address(cluster)?,
-            secret: &main_secret(ctx, self.actor.mounts, project, &service.environment)?,
+            secrets: &self.secrets(ctx, project, service)?,
             role_id: role_id.as_deref().unwrap_or_default(),
             secret_id: secret_id.as_deref().map(String::as_str),
         };

@@ -102,6 +102,25 @@ pub(crate) fn has_further_secrets(
     Ok(is_found)
 }
 
+/// Returns the paths of an environment's secrets, below the project's mount.
+pub(crate) fn secret_paths(
+    ctx: &Context<'_>,
+    table: &MountTable,
+    project: &Project,
+    environment: &Environment,
+) -> Result<BTreeSet<String>, Error> {
+    let folder = project.folder(&environment.name);
+    let mut paths = BTreeSet::new();
+    each_current(ctx, table, project, environment, |member| {
+        paths.insert(match member.name.as_str() {
+            SECRET_ITSELF => folder.clone(),
+            name => format!("{folder}/{name}"),
+        });
+        Ok(())
+    })?;
+    Ok(paths)
+}
+
 /// Whether a service has ever resolved all values of its environment. Other services read their secrets by path, as the
 /// agent and Vault's clients do.
 pub(crate) fn is_read_whole(

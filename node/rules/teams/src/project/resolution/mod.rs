@@ -15,7 +15,7 @@ use conclave_kv::references::Rights;
 use conclave_system::undo::on_view;
 
 pub use self::contents::{Summary, summary};
-pub(crate) use self::contents::{duplicates, has_further_secrets, is_read_whole};
+pub(crate) use self::contents::{duplicates, has_further_secrets, is_read_whole, secret_paths};
 use self::selection::Selection;
 pub use self::selection::{Denial, Resolution};
 use super::{Project, Service};

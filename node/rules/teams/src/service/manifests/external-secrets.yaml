@@ -21,4 +21,4 @@ metadata: {name: "$name", namespace: "$namespace"}
 spec:
   refreshInterval: 1m
   secretStoreRef: {kind: SecretStore, name: "$name"}
-  dataFrom: [{extract: {key: "$secret"}}]
+  dataFrom: [$extracts]
