@@ -375,3 +375,8 @@ fn the_package_keeps_a_secret_in_a_bare_debian() {
     let log = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && told.ends_with("sk-123"), "{told}\n{log}");
 }
+
+#[test]
+fn halted_restarts_outlast_a_leader_and_are_reported() {
+    Extended.run_with_faults(&["replicas.py slow"]);
+}

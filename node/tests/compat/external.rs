@@ -260,3 +260,13 @@ fn imported_env_files_give_what_dotenv_libraries_do() {
 fn each_format_of_env_reaches_its_real_reader() {
     External.run_on_one_node(&["env_formats.py"]);
 }
+
+#[test]
+fn run_selects_keys_gives_files_and_masks_what_real_encoders_print() {
+    External.run_on_one_node(&["run_keys.py"]);
+}
+
+#[test]
+fn replicas_behind_nginx_serve_every_request_through_a_good_and_a_bad_change() {
+    External.run(&["replicas.py"]);
+}

@@ -119,6 +119,16 @@ fn services_rotate_credentials_write_and_log_in_from_gitlab() {
 }
 
 #[test]
+fn every_reader_of_an_environment_gets_the_same_keys() {
+    Basic.run_on_one_node(&["environments.py"]);
+}
+
+#[test]
+fn an_earlier_service_keeps_its_variables_and_project_files_work_with_openbao() {
+    Basic.run_alone("environments_elsewhere.py");
+}
+
+#[test]
 fn a_secret_is_the_same_by_each_of_its_names() {
     Basic.run_on_one_node(&["team_names.py"]);
 }

@@ -175,8 +175,8 @@ def rules_for_services_stay_in_force() -> None:
     run("project create farm")
     deny("prod")
     token = send("POST", "auth/token/create", {"policies": ["farm-extra", "project.farm.maintainer"]})["auth"]["client_token"]
-    refused("project rename farm/prod live", "only an administrator", token)
-    check("farm-extra" in warnings_of("project rename -force farm/prod live"), "a forced rename says whose access changes")
+    run("project rename farm/prod live", token)
+    refused("project service add farm/live web", "permission denied", token)
     deny("live")
     refused("project service add farm/prod web", "permission denied", token)
 

@@ -113,6 +113,7 @@ fn only_these_routes_need_no_policy() {
         "sys/projects Read List",
         "sys/projects/{project}/activity Read",
         "sys/requests Read",
+        "sys/restarts Write",
         "sys/teams Read List",
     ];
     assert_eq!(
