@@ -129,6 +129,11 @@ fn an_earlier_service_keeps_its_variables_and_project_files_work_with_openbao() 
 }
 
 #[test]
+fn a_deploy_hook_is_called_exactly_when_values_change() {
+    Basic.run_alone("deploy_hooks.py");
+}
+
+#[test]
 fn a_secret_is_the_same_by_each_of_its_names() {
     Basic.run_on_one_node(&["team_names.py"]);
 }

@@ -54,6 +54,7 @@ pub(super) const BUILT_IN: &[Row] = &[
     ("sys/cluster", "/lost-snapshot/{path}", SNAPSHOT),
     ("sys/cluster", BELOW, REMOVE_PEER),
     ("sys/config/cloud-apis", "", &[]),
+    ("sys/config/outbound", "", &[]),
     ("sys/doctor", "", &[]),
     ("sys/failing", "", &["sys/leases/lookup/"]),
     ("sys/generate-root-token", NAME, &["sys/generate-root/{}"]),

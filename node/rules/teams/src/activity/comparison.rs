@@ -9,23 +9,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_access::policy::{Acl, Caller};
-use conclave_api::teams::{ActivityAction, ActivityEntry, ActivityKind, EnvironmentQuery, ResolvedPart};
+use conclave_api::teams::{ActivityAction, ActivityEntry, ActivityKind};
 use conclave_kernel::backend::RecordTypes;
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Context, Error, MountTable, hold, stored};
-use conclave_kv::references::Rights;
+use conclave_kernel::{Context, Error, MountTable, hold};
 use conclave_proto::log::Txn;
 use conclave_system::alert::Settings;
 use conclave_system::alert::outbox::project_hook::{self, HookName, require_receiver};
 use conclave_system::alert::outbox::{Projects, Queue, Selection, Subscription, Topic};
-use serde::Deserialize;
 
 use super::event::{Event, Events, Reader, entry};
 use super::members::Groups;
 use super::notice::Notice;
 use super::progress::{Digests, Progress};
-use crate::project::resolution::{self, Resolution, Summary};
-use crate::project::{Environment, Project};
+use crate::project::{Environment, Project, resolution};
 
 pub const PROJECTS: Projects = Projects { parse: parse_selection, show: show_selection, note_values };
 
@@ -66,7 +63,7 @@ fn note_values(
 
         let mut progress = Progress::new(subscription, &project);
         for environment in project.environments.iter().filter(|one| watches(subscription, &project, one)) {
-            let digest = summarize(ctx, &mounts, &project, environment)?.digest;
+            let digest = resolution::summary(ctx, &mounts, &project, environment)?.digest;
             progress.digests.insert(environment.fixed_name().to_owned(), digest);
         }
         progress.put(ctx, &mut noting, receiver, &project)?;
@@ -144,7 +141,7 @@ pub fn compare(
             && is_wanted
             && listeners.iter().any(|one| watches(&one.subscription, &project, environment))
         {
-            let summary = summarize(ctx, &mounts, &project, environment)?;
+            let summary = resolution::summary(ctx, &mounts, &project, environment)?;
             let folder = format!("{}{}", project.mount, project.folder(&environment.name));
             let inputs = secret_keys(ctx, &mounts, &folder, &summary.dependencies);
             comparison.inputs.insert(Some(environment.fixed_name().to_owned()), inputs);
@@ -161,44 +158,6 @@ pub fn compare(
         }
     }
     Ok(comparison)
-}
-
-/// Resolves an environment for its digest. A deployment may read with more rights than the environment's services,
-/// so a reference counts with its value even if it is not shared. Its watchers get an event for that change too.
-fn summarize(
-    ctx: &mut Context<'_>,
-    mounts: &MountTable,
-    project: &Project,
-    environment: &Environment,
-) -> Result<Summary, Error> {
-    #[derive(Deserialize)]
-    struct OnlyDigest {
-        digest: String,
-    }
-
-    let mut summary = resolution::summary(ctx, mounts, project, environment)?;
-    if summary.unreadable.is_empty() {
-        return Ok(summary);
-    }
-
-    let query = EnvironmentQuery {
-        resolve: ResolvedPart::Values.into(),
-        project: project.name.clone(),
-        environment: environment.name.clone(),
-        ..EnvironmentQuery::default()
-    };
-    let root = Rights { caller: &Acl::root().into(), table: mounts };
-    match resolution::resolve(ctx, ctx.view, &root, None, &query) {
-        Ok(Resolution::Resolved { reply, .. }) => {
-            let data = reply.data.unwrap_or_default();
-            summary.digest =
-                serde_json::from_slice::<OnlyDigest>(&data).map_err(|_| stored::unknown())?.digest;
-        }
-        Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
-        // Nobody can read the whole environment, for example because a reference is broken.
-        Ok(Resolution::Denied(_)) | Err(_) => {}
-    }
-    Ok(summary)
 }
 
 /// Returns the keys of the project's record, its hooks and its groups.

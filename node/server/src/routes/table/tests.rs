@@ -180,6 +180,7 @@ const NEED_SUDO: &[&str] = &[
     "sys/config/auditing/request-headers/{name} Read Write Delete",
     "sys/config/cloud-apis Write",
     "sys/config/cors Read Write Delete",
+    "sys/config/outbound Read Write Delete",
     "sys/doctor Read",
     "sys/failing Read",
     "sys/history/versions/{path} Delete",

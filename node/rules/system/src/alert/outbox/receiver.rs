@@ -209,7 +209,7 @@ fn changed_headers(
             let mut kept = before.headers.clone();
             kept.retain(|name, _| name != AUTHORIZATION || token.is_none());
 
-            // Whoever may change the destination could otherwise read the headers at a server of their own.
+            // A caller who may change the destination could otherwise read the headers at a server of their own.
             let is_moved =
                 before.webhook.url != webhook.url || before.webhook.authorities != webhook.authorities;
             if is_moved && !kept.is_empty() {

@@ -23,12 +23,10 @@ pub struct Summary {
     pub digest: String,
     /// The environment's secrets and all targets of their references, as `kv get` takes them.
     pub dependencies: BTreeSet<String>,
-    /// The secrets that services cannot read, because a reference is broken or not shared with them. These secrets
-    /// enter the digest as they were written.
-    pub unreadable: Vec<String>,
 }
 
-/// Resolves an environment as its services get it.
+/// Resolves an environment for its digest. A deployment may read with more rights than the environment's services,
+/// so a reference counts with its value even if it is not shared. A secret with a broken one counts as it was written.
 pub fn summary(
     ctx: &Context<'_>,
     table: &MountTable,
@@ -37,36 +35,23 @@ pub fn summary(
 ) -> Result<Summary, Error> {
     let mut digest = Digest::of_environment(ctx.barrier, project, environment);
     let mut dependencies = BTreeSet::new();
-    let mut unreadable = Vec::new();
     let root = Rights { caller: &Acl::root().into(), table };
-    let mut services = ServiceRights::new(table, project, environment);
 
     each_current(ctx, table, project, environment, |member| {
         let path = member.path();
         let (fields, targets) = match member.read(ctx, &root) {
-            Ok(read) => (Some(read.fields), read.targets),
+            Ok(read) => (read.fields, read.targets),
             Err(Error::Invalid(_) | Error::Refused(_)) => {
-                (None, references::targets(ctx, table, &path)?.targets)
+                (member.stored(ctx)?, references::targets(ctx, table, &path)?.targets)
             }
             Err(error) => return Err(error),
         };
-
-        // The digest must not even show when a key changes that is not shared.
-        match fields {
-            Some(fields) if services.may_use(ctx, &path, &targets)? => digest.add(&fields.0),
-            _ => {
-                digest.add(&member.stored(ctx)?.0);
-                unreadable.push(path.clone());
-            }
-        }
-
+        digest.add(&fields.0);
         dependencies.insert(path);
         dependencies.extend(targets.into_iter().map(|target| target.path));
         Ok(())
     })?;
-
-    unreadable.sort_unstable();
-    Ok(Summary { digest: digest.finish(), dependencies, unreadable })
+    Ok(Summary { digest: digest.finish(), dependencies })
 }
 
 /// Returns the keys that several secrets of an environment have, each with the paths of two of these secrets.
