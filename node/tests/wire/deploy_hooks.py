@@ -111,6 +111,14 @@ def only_maintainers_add_hooks_to_open_addresses(cluster: Cluster, hook: Callabl
     cluster.run("write sys/config/outbound allowed_networks=127.0.0.1")
     eventually(lambda: deployments("named"), "an opened address is not called", PATIENCE_S)
     hook("remove shop/dev named")
+
+    preview = {"project": "shop", "name": "pr-1"}
+    cluster.send("POST", "sys/previews", preview)
+    hook(f"add shop/pr-1 gone url={URL}/gone")
+    cluster.send("POST", "sys/previews/remove", preview)
+    cluster.send("POST", "sys/previews", preview)
+    check("gone" not in str(cluster.first.ask("GET", "sys/projects/shop/hooks")), "a removed preview's hook serves its namesake")
+    cluster.send("POST", "sys/previews/remove", preview)
     clock.tick()
 
 

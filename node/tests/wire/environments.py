@@ -13,7 +13,7 @@ from typing import Any
 from basics import TIMEOUT_S, check, equal, eventually
 from generated_environments import World
 from run_flags import read_until
-from team_calls import FORCE, NODE, log_in, member, run, send, write
+from team_calls import FORCE, NODE, log_in, member, run, send, write, write_unshared
 from team_dev import ADMIN, PROGRAM, Person
 from wire import TOKEN, Answer, keep_connections, request
 
@@ -162,6 +162,16 @@ def two_secrets_with_one_key(top: Path, lead: Person) -> None:
     web.sh("conclave run -- true")
     eventually(lambda: "would be in both" in lead.sh("conclave set -dry-run -env=prod -secret=worker A=2 2>&1"), "the guard does not know the service")
     lead.sh("conclave set -env=prod -secret=worker A=2", "would be in both", "-force", code=2)
+    for turn in range(20):
+        with ThreadPoolExecutor() as pool:
+            writes = [pool.submit(request, NODE, "POST", f"/v1/secret/data/twice/prod/{side}{turn}", {"data": {f"K{turn}": side}}) for side in "ab"]
+        equal([done.result().status for done in writes].count(200), 1, "accepted writes of one key to two new secrets")
+    lead.sh("conclave set -env=prod -secret=empty E=1; conclave unset -env=prod E; conclave kv delete secret/twice/prod/empty")
+
+    write("twice/staging/app", FAR="1")
+    write_unshared("twice/prod/far", FAR="${secret/twice/staging/app#FAR}")
+    lead.sh("echo A= > example; conclave check -env=prod -env-file=example", "not shared", code=2)
+    lead.sh("conclave kv delete -force secret/twice/prod/far")
     lead.sh("conclave set -env=prod -secret=worker C=2; conclave kv delete -force secret/twice/prod/app")
     lead.sh("conclave run -env=prod -- true", "No value found at secret/twice/prod/app", "is deleted", code=2)
 

@@ -31,6 +31,16 @@ pub fn is_marked(ctx: &Context<'_>, mount: &Mount, mark: &str) -> Result<bool, E
     Ok(ctx.view.stamp(&mark_key(ctx, mount, mark))?.is_some())
 }
 
+/// Requires and rewrites a mark, so that two transactions which do so are decided one after the other. Returns whether
+/// the mark exists.
+pub fn claim_mark(ctx: &mut Context<'_>, txn: &mut Txn, mount: &Mount, mark: &str) -> Result<bool, Error> {
+    let key = mark_key(ctx, mount, mark);
+    let Some(found) = stored::load::<u64>(ctx.view, ctx.barrier, &key, 0)? else { return Ok(false) };
+    txn.require(key.clone(), found.revision);
+    stored::put(ctx, txn, &key, "", &found.value, 0)?;
+    Ok(true)
+}
+
 fn mark_key(ctx: &Context<'_>, mount: &Mount, mark: &str) -> Vec<u8> {
     ctx.barrier.key(Kind::KvLastRead, std::iter::once(mount.uuid()).chain(mark.split('/')))
 }

@@ -125,7 +125,7 @@ fn require_hook(
     Ok(hook.filter(|hook| environment_of(project, name, hook).is_some()))
 }
 
-/// Removes the hooks whose environments are gone, as those of expired previews are. Fails if the project still has no
+/// Removes the hooks that an earlier project of this name has left. Fails if the project still has no
 /// room for another hook.
 fn make_room(ctx: &Context<'_>, txn: &mut Txn, project: &Project) -> Result<(), Error> {
     let mut count = 0;

@@ -10,6 +10,7 @@ use conclave_kernel::{Context, Error, MountTable, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::Choice as _;
 use conclave_schema::Payload;
+use conclave_system::alert::outbox::project_hook;
 use serde_json::{Map, json};
 
 use super::policies::{self, has_rule};
@@ -73,7 +74,30 @@ fn put_record(
 ) -> Result<(), Error> {
     let key = Project::key(ctx.barrier, project.fixed_name());
     stored::put(ctx, txn, &key, project.fixed_name(), project, 0)?;
+    if let Some(before) = before {
+        remove_stray_hooks(ctx, txn, before, project)?;
+    }
     index::plan(ctx, txn, before, Some(project))
+}
+
+/// Removes the deploy hooks of environments that go, or that are new, so that none serves a later namesake.
+fn remove_stray_hooks(
+    ctx: &Context<'_>,
+    txn: &mut Txn,
+    before: &Project,
+    after: &Project,
+) -> Result<(), Error> {
+    let [old, new] = [before, after]
+        .map(|project| BTreeSet::from_iter(project.environments.iter().map(|one| one.fixed_name())));
+    if old == new {
+        return Ok(());
+    }
+    project_hook::each(ctx, Some(after.fixed_name()), |hook, _| {
+        if old.contains(hook.environment) && new.contains(hook.environment) {
+            return Ok(());
+        }
+        hook.plan_removal(ctx, txn)
+    })
 }
 
 fn delete_policies<'n>(

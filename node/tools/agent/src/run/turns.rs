@@ -154,6 +154,9 @@ impl Turns {
                 Err(unanswered) => unanswered,
             };
 
+            // Another replica may have got a turn from a leader that has died since, and the next must first hear of it.
+            step = RestartStep::Waiting;
+
             // An outage of the cluster must not let values through that are known to be bad.
             if last_verdict == Some(RestartVerdict::Halted) {
                 sleep(HALTED_INTERVAL).await;

@@ -55,7 +55,8 @@ impl Rejection {
                 (Blame::Receiver, ", because its workflow is turned off: turn it on in Power Automate")
             }
             400 | 422 => (Blame::Unclear, ": check its format and its URL"),
-            401 | 403 | 404 | 410 => (Blame::Receiver, ": check its URL"),
+            401 | 403 => (Blame::Receiver, ": check its URL, and its token or headers"),
+            404 | 410 => (Blame::Receiver, ": check its URL"),
             413 => (Blame::Message, ": the message is too large for it"),
             _ => (Blame::Receiver, ""),
         };

@@ -13,7 +13,7 @@ use conclave_kv::references::{self, Rights};
 use conclave_kv::{Location, last_read};
 
 use super::digest::Digest;
-use crate::project::startup::main_secret;
+use crate::project::startup::{main_secret, own_services};
 use crate::project::unshared::Readers;
 use crate::project::{Environment, Project};
 
@@ -108,7 +108,7 @@ pub(crate) fn secret_paths(
 
 /// Whether a service has ever resolved all values of its environment. Other services read their secrets by path, as the
 /// agent and Vault's clients do.
-pub(crate) fn is_read_whole(
+pub(super) fn is_read_whole(
     ctx: &Context<'_>,
     table: &MountTable,
     project: &Project,
@@ -118,7 +118,7 @@ pub(crate) fn is_read_whole(
     last_read::is_marked(ctx, mount, &whole_read_mark(project, environment))
 }
 
-pub(super) fn whole_read_mark(project: &Project, environment: &Environment) -> String {
+pub(crate) fn whole_read_mark(project: &Project, environment: &Environment) -> String {
     last_read::mark(&format!("{} {}", project.id, environment.fixed_name()))
 }
 
@@ -169,6 +169,10 @@ pub(super) struct ServiceRights<'a> {
 impl<'a> ServiceRights<'a> {
     pub fn new(table: &'a MountTable, project: &'a Project, environment: &'a Environment) -> Self {
         Self { table, place: (project, environment), loaded: None }
+    }
+
+    pub fn has_services(&self) -> bool {
+        !own_services(self.place.0, self.place.1).is_empty()
     }
 
     /// Whether the services may use all keys that `secret` needs of its `targets`.

@@ -103,6 +103,9 @@ pub(super) fn possible_holders<'a>(
     Ok(possible.into_iter().map(|(member, _)| member).collect())
 }
 
+const UNSHARED: &str = "it refers to a key that is not shared with the environment's services: \
+    'conclave project share' shares it";
+
 /// Describes secrets whose keys the caller may know.
 struct Outliner<'a> {
     rights: &'a Rights<'a>,
@@ -121,6 +124,12 @@ impl<'a> Outliner<'a> {
         let Rights { caller, table } = *self.rights;
         let mut outline = member.outline(ctx, self.rights)?;
         if member.may_read_values(caller) {
+            if outline.problem.is_none()
+                && let Some(services) = self.services.as_mut().filter(|services| services.has_services())
+                && !services.may_use(ctx, &member.path(), &outline.targets)?
+            {
+                outline.problem = Some(Message::new(UNSHARED));
+            }
             return Ok(outline);
         }
 

@@ -15,7 +15,7 @@ use conclave_kv::references::Rights;
 use conclave_system::undo::on_view;
 
 pub use self::contents::{Summary, summary};
-pub(crate) use self::contents::{duplicates, has_further_secrets, is_read_whole, secret_paths};
+pub(crate) use self::contents::{duplicates, has_further_secrets, secret_paths, whole_read_mark};
 use self::selection::Selection;
 pub use self::selection::{Denial, Resolution};
 use super::{Project, Service};
@@ -51,10 +51,10 @@ pub fn resolve(
     if let Resolution::Resolved { mark, .. } = &mut resolution
         && is_own
         && is_whole
-        && !is_read_whole(ctx, table, project, environment)?
+        && !contents::is_read_whole(ctx, table, project, environment)?
     {
         let mount_uuid = selection.folder.mount.uuid().to_owned();
-        *mark = Some((mount_uuid, contents::whole_read_mark(project, environment)));
+        *mark = Some((mount_uuid, whole_read_mark(project, environment)));
     }
     Ok(resolution)
 }

@@ -54,6 +54,7 @@ pub(super) struct Comparison<'a> {
     /// The secrets that need keys which are not shared, if `lockouts` does not name the reference.
     unshared: BTreeSet<String>,
     added_keys: AddedKeys,
+    claims: Txn,
     losses: Notes,
     wrong_values: Notes,
     cautions: Notes,
@@ -92,6 +93,7 @@ impl<'a> Comparison<'a> {
             broken: BTreeSet::new(),
             unshared: BTreeSet::new(),
             added_keys: AddedKeys::default(),
+            claims: Txn::default(),
             losses: Notes::default(),
             wrong_values: Notes::default(),
             cautions: Notes::default(),
@@ -116,7 +118,12 @@ impl<'a> Comparison<'a> {
         harms.extend(wrong_values.map(|text| Harm::new(HarmKind::WrongValue, text)));
         let exposures = self.exposures.into_lines().into_iter();
         harms.extend(exposures.map(|text| Harm::new(HarmKind::WiderAudience, text)));
-        Ok(Verdict { harms, cautions: self.cautions.into_lines(), changes_only_values: !self.narrows })
+        Ok(Verdict {
+            harms,
+            cautions: self.cautions.into_lines(),
+            changes_only_values: !self.narrows,
+            claims: self.claims,
+        })
     }
 
     /// Adds the secrets that a change reaches without writing them: a project's mount can be lost or replaced, or
@@ -201,7 +208,8 @@ impl<'a> Comparison<'a> {
         }
 
         let added_keys = std::mem::take(&mut self.added_keys);
-        added_keys.check(ctx, [self.before, self.after], self.preview, &mut self.lockouts)
+        self.claims = added_keys.check(ctx, [self.before, self.after], self.preview, &mut self.lockouts)?;
+        Ok(())
     }
 
     /// Compares what readers get from one secret.
@@ -231,7 +239,7 @@ impl<'a> Comparison<'a> {
             (Reading::Missing, Reading::Broken) if !secret.is_written => {
                 _ = self.broken.insert(secret.path.to_owned())
             }
-            (Reading::Readable(_), Reading::Missing) => self.note_missing(ctx, secret)?,
+            (Reading::Readable(before), Reading::Missing) => self.note_missing(ctx, secret, &before)?,
             (Reading::Missing, Reading::Broken) => {
                 let is_known = references::is_known(&on_view(ctx, self.preview), self.after, secret.path)?;
                 let path = secret.path;
@@ -303,7 +311,12 @@ impl<'a> Comparison<'a> {
     }
 
     /// Notes that a secret which existed before the change is gone.
-    fn note_missing(&mut self, ctx: &Context<'_>, secret: Reached<'_>) -> Result<(), Error> {
+    fn note_missing(
+        &mut self,
+        ctx: &Context<'_>,
+        secret: Reached<'_>,
+        before: &Readable,
+    ) -> Result<(), Error> {
         let Reached { path, former_path, .. } = secret;
         let Some(Home { project, environment }) =
             Home::find(ctx, self.before.table, former_path)?.filter(is_served)
@@ -314,8 +327,10 @@ impl<'a> Comparison<'a> {
         let folder = project.folder(&environment.name);
         let line = if former_path == main_path(ctx, self.before.table, &project, &environment)? {
             format!("The services of {folder} cannot start without {path}")
+        } else if before.keys.as_ref().is_some_and(BTreeSet::is_empty) {
+            return Ok(());
         } else {
-            format!("Services of {folder} that read {path} cannot start without it")
+            format!("Services of {folder} lose the keys of {path}, and those that name it cannot start")
         };
         self.lockouts.add(references::is_known(ctx, self.before, former_path)?.then_some(line));
         Ok(())

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_kernel::{Context, Error, View};
+use conclave_kv::last_read::claim_mark;
 use conclave_kv::references::{self, Rights};
 use conclave_proto::key_name;
+use conclave_proto::log::Txn;
 use conclave_system::undo::on_view;
 
 use super::notes::Notes;
-use crate::project::resolution::{duplicates, is_read_whole};
+use crate::project::resolution::{duplicates, whole_read_mark};
 use crate::project::unshared::Home;
 
 /// The keys that a change adds to the environments whose services get all secrets.
@@ -29,15 +31,19 @@ impl AddedKeys {
 
     /// Adds a lockout for each environment that a service has read as a whole, and that gets its first duplicate. Where
     /// there is one already, the services must be naming their secrets by now.
+    ///
+    /// Returns what makes two additions to one environment conflict, since neither sees a secret that the other creates.
     pub fn check(
         self,
         ctx: &mut Context<'_>,
         [before, after]: [&Rights<'_>; 2],
         preview: &dyn View,
         lockouts: &mut Notes,
-    ) -> Result<(), Error> {
+    ) -> Result<Txn, Error> {
+        let mut claims = Txn::default();
         for (folder, (Home { project, environment }, added)) in self.0 {
-            if !is_read_whole(ctx, after.table, &project, &environment)? {
+            let Some(mount) = after.table.find(&project.mount) else { continue };
+            if !claim_mark(ctx, &mut claims, mount, &whole_read_mark(&project, &environment))? {
                 continue;
             }
 
@@ -64,6 +70,6 @@ impl AddedKeys {
                 )
             }));
         }
-        Ok(())
+        Ok(claims)
     }
 }

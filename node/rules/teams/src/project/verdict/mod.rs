@@ -36,6 +36,8 @@ pub struct Verdict {
     pub cautions: Vec<String>,
     /// Whether the change only gives keys other values, which no simultaneous change of a referrer can make harmful.
     changes_only_values: bool,
+    /// What the change must also require and write, so that this verdict still holds when it is applied.
+    claims: Txn,
 }
 
 /// A change that a request has planned.
@@ -78,11 +80,12 @@ impl PlannedChange<'_> {
 
         let rights = Rights { caller: load_caller(ctx)?, table: self.table };
         let witness = Witness::new(ctx.view);
-        let verdict = self.compare(&mut on_view(ctx, &witness), &rights, txn)?;
+        let mut verdict = self.compare(&mut on_view(ctx, &witness), &rights, txn)?;
 
         // A revocation goes ahead whatever its verdict is.
         if self.consent != Consent::ToLockouts {
             witness.require(txn, verdict.changes_only_values);
+            txn.append(std::mem::take(&mut verdict.claims));
         }
         reading::pin_new_targets(ctx, self.table, txn)?;
         Ok(verdict)

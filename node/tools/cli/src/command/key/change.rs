@@ -149,10 +149,15 @@ async fn why_not_written(client: &Client, resolved: &ResolvedEnvironment) -> Str
             .environments
             .iter()
             .find(|one| has_name(&one.name, &one.former_names, &resolved.environment))
-        && let Some(role) = summary.role.as_deref()
-        && (role == "viewer" || (role == "developer" && environment.production))
     {
-        return format!("A {role} cannot write to {}", resolved.shown());
+        if let Some(role) = summary.role.as_deref()
+            && (role == "viewer" || (role == "developer" && environment.production))
+        {
+            return format!("A {role} cannot write to {}", resolved.shown());
+        }
+        if !environment.approve_changes {
+            return format!("You may not write this secret of {} without approval", resolved.shown());
+        }
     }
     format!("This change of {} needs approval", resolved.shown())
 }
