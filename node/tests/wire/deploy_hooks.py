@@ -117,7 +117,7 @@ def only_maintainers_add_hooks_to_open_addresses(cluster: Cluster, hook: Callabl
     hook(f"add shop/pr-1 gone url={URL}/gone")
     cluster.send("POST", "sys/previews/remove", preview)
     cluster.send("POST", "sys/previews", preview)
-    check("gone" not in str(cluster.first.ask("GET", "sys/projects/shop/hooks")), "a removed preview's hook serves its namesake")
+    check("gone" not in cluster.attempt("project hook list shop").stdout, "a removed preview's hook serves its namesake")
     cluster.send("POST", "sys/previews/remove", preview)
     clock.tick()
 
