@@ -88,7 +88,7 @@ def what_run_says(login: dict[str, str]) -> None:
     check("account=first" in shown and "CONCLAVE_" not in shown, f"its own environment, and no credential: {shown}")
     check("is not renewed: -watch" in once("-path=database/creds/tls", "--", "true", **login), "a lease without -watch")
     check("invalid role or secret" in once("--", "true", code=2, **login | {"CONCLAVE_SECRET_ID": "wrong"}), "a wrong secret ID")
-    check("reads shop/prod, not dev" in once("-env=dev", "--", "true", code=1, **login), "another environment")
+    check("reads shop/prod, not dev" in once("-env=dev", "--", "true", code=2, **login), "another environment")
     ending = watching_with_token(ttl="1h", renewable=False)
     eventually(lambda: "cannot be renewed" in ending.text("log"), "a token that will end is not warned of")
     ending.process.terminate()

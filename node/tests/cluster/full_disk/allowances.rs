@@ -50,6 +50,8 @@ async fn default_limits_fit_the_disk_and_others_are_warned_of() {
     assert!(shell.run(TOO_LARGE, 0).contains("the audit device file may take 11264 MiB"));
     shell.cure("disk-allowance", Path::new("")).await;
 
+    // The only node's data was moved to its small disk, so schedules are held.
+    shell.run("conclave operator activate", 0);
     let folder = disks[0].folder.path().join("backups");
     let schedule =
         "conclave write sys/storage/raft/snapshot-auto/config/daily interval=24h storage_type=local";
