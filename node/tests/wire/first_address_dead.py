@@ -156,6 +156,7 @@ set PORT=1 OLD=1 => PORT
 set PORT=2 => PORT
 get PORT => ^2
 keys => PORT
+check -env-file=example.env => has all
 env -for=dotenv => PORT=
 key history PORT => alma
 key rollback PORT => PORT
@@ -174,6 +175,7 @@ project service credential list -format=json shop/dev api => "id": "(?P<credenti
 project service credential add shop/dev api => (?i)secret
 project service credential retire -force shop/dev api {credential} => Success
 project service new-secret -yes shop/dev api => (?i)secret
+project service use-all-secrets shop/dev api => Success
 project service remove shop/dev api => Success
 write sys/config/outbound allowed_networks=127.0.0.1 => Success
 project hook add shop/dev deploy url={webhook} => Success
@@ -318,6 +320,7 @@ def prepare() -> dict[str, str]:
         "bao-token": bao.token,
         "token": TOKEN,
         "keys.env": f"API_KEY={secrets.token_hex(20)}\n",
+        "example.env": "PORT=\n",
         "reader.hcl": 'path "secret/*" { capabilities = ["read"] }',
         "editor": '#!/bin/sh\nsed -i s/more/most/ "$1"\n',
         "agent.hcl": 'auto_auth {\n method "token_file" { config = { token_file_path = "token" } }\n}\n'

@@ -8,7 +8,7 @@ import json
 import re
 import threading
 import time
-from datetime import datetime
+from datetime import UTC, datetime
 
 from basics import check, equal
 from databases import PostgreSql
@@ -129,7 +129,7 @@ def by_a_newer_backup() -> None:
     moment.put_back()
     forget_marks(site)
     site.start()
-    moment.is_held_for(newer)
+    moment.is_held_for(f"a backup at {datetime.fromtimestamp(began(newer), UTC):%FT%TZ}")
     activate(site)
     restart_starts_no_hold(site)
     equal(files - site.files(), set(), "the backups that were deleted")
