@@ -123,8 +123,8 @@ def no_advice_drops_keys() -> None:
     with access_changes():
         follow(run(f"kv put -force {PROD} NEW=1", "max"), "kv rollback", "max")
     with access_changes():
-        follow(run("kv put secret/shop/prod NEW=1", "max"), "set -project", "max", KEY="NEW", VALUE="1")
-        equal(values()["NEW"], "1", "the key that had gone astray")
+        follow(run("kv put secret/shop/prod NEW=1", "max"), "set -project", "max", KEY="MORE", VALUE="1")
+        equal(values()["MORE"], "1", "the key that was added as advised")
         run("kv metadata delete -force -purge secret/shop/prod")
 
 

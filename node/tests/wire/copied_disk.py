@@ -78,6 +78,7 @@ def moved_by_the_operator() -> None:
     for node in (n3, n2):
         node.shut_down()
         node.move()
+        logged = len(node.log.read_text())
         node.start()
         finding = stays_sealed(site, node)
         if node is n3:
@@ -85,6 +86,7 @@ def moved_by_the_operator() -> None:
             site.run(command.split(maxsplit=1)[1])
         else:
             node.unseal(site.shares)
+            node.until(lambda logged=logged: "at which peers unseal" in n2.log.read_text()[logged:], "its address is not saved")
         node.serves()
         site.first.until(lambda: not site.findings("node-moved"), f"the finding about {node.name} stays")
         node.restart()

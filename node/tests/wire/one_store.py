@@ -84,7 +84,7 @@ def a_restore_names_what_differs(backup: str) -> None:
     vault("POST", "secret/destroy/saved", {"versions": [1]})
     words = [os.environ["CONCLAVE"], "operator", "snapshot", "restore", "-only=secret/saved", "-to=secret/back", "-force", backup]
     shown = subprocess.check_output(words, env=environment(NODES[0]), stderr=subprocess.STDOUT, text=True)
-    check("destroyed after the backup" in shown, shown)
+    check("destroyed or purged after the backup" in shown, shown)
 
 
 def replicas_are_followed(backup: str) -> None:

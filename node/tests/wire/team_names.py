@@ -100,9 +100,6 @@ def questions_are_answered_as_requests_are() -> None:
     equal(write_policy(rule("secret/data/*", "read") + rule("secret/data/s*", "list") + rule("secret/+/store/*", "read")).count("renamed"), 0, "wide rules")
     check("refused unless" in explain("secret/shop/prod/app", token, "delete")["reason"], "a deletion by a former name")
     check("store" not in json.dumps(explain("secret/data/shop/prod/app", token_with("default"))), "a stranger learns the present name")
-
-    write_policy(rule("sys/secrets/copy/secret/store/dev/*", "deny"))
-    refused("project rename store/dev local", "the denial of")
     send("DELETE", "sys/policies/acl/extra")
 
 

@@ -30,7 +30,7 @@ async function readAll(project: Project, environment: string, only: Held[] | und
   const { secrets, duplicates: [duplicate] = [] } = await resolve("values", project, environment, only && namesOf(project, only));
   if (duplicate !== undefined) throw new Error(`The key ${duplicate} is in two of these secrets. Download them one by one.`);
   const sealed = secrets.find(({ encrypted }) => encrypted);
-  if (sealed) throw new Error(`A client has encrypted ${sealed.path}. Use conclave env, which can decrypt it.`);
+  if (sealed) throw new Error(`A client has encrypted ${sealed.path}. To decrypt it: conclave env -for=dotenv`);
   return new Map(secrets.flatMap((secret) => [...fieldsOf(secret)]));
 }
 

@@ -101,6 +101,7 @@ async fn save_homes(node: &Node, cluster: &Cluster) -> Result<(), JobError> {
     })?;
     if !txn.is_empty() {
         cluster.propose(txn).await?;
+        tracing::info!("saved the address at which peers unseal this node");
     }
     Ok(())
 }

@@ -31,7 +31,7 @@ pub struct Guard {
 impl Guard {
     /// Removes `folder` if this process is killed. Returns `None` if no shell can be started.
     pub fn removing(folder: &Path) -> Option<Self> {
-        Self::start(r#"rm -rf -- "$1""#, &[folder.as_os_str()])
+        Self::start(r#"rm -r -f -- "$1""#, &[folder.as_os_str()])
     }
 
     /// Stops a child and its descendants if this process is killed: by SIGTERM, and ten seconds later by SIGKILL.
