@@ -25,7 +25,12 @@ export function Initialise({ status }: { status: SealStatus }) {
   const inputs = {
     shares: { label: "Key shares", type: "number", value: "5", hint: "One for each person who keeps a part of the key." },
     threshold: { label: "Shares needed", type: "number", value: "3", hint: "The threshold: how many shares it takes to unseal." },
-    token: { label: "Node's token", type: "password", optional: true, hint: "The file init-token in its data directory. Not needed on its own machine." },
+    token: {
+      label: "Node's token",
+      type: "password",
+      optional: true,
+      hint: "The file init-token in its data directory. Not needed on its own machine.",
+    },
   } as const;
   return (
     <Frame title="Set up a new cluster">
