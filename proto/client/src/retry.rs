@@ -37,10 +37,9 @@ pub(crate) enum Verdict {
     OtherNodes,
     /// Try the other nodes, and then all nodes again after at least this time.
     Again { after: Duration },
-    /// The same, but the failure ends by itself, so it is worth all of the request's time.
+    /// Like `Again`, but until the request's time limit, because the failure ends by itself.
     Patiently { after: Duration },
-    /// Try no node before this time has passed, because a rate limit asks for fewer requests. This too is worth all of
-    /// the request's time.
+    /// A rate limit was hit: try no node for this long, and then retry until the request's time limit.
     Pause { after: Duration },
 }
 

@@ -108,9 +108,13 @@ impl Selection {
             secret.values = Some(client.decrypt_data(secret.path.trim_prefix(&*mount), &stored).await?);
         }
 
-        // The server could not compare the keys of these secrets with the others.
+        if environment.narrowed {
+            return Ok(resolved);
+        }
+
+        // The server could not compare the keys of the encrypted secrets with the others.
         let mut holders = BTreeMap::new();
-        for secret in environment.secrets.iter().filter(|_| !environment.narrowed) {
+        for secret in &environment.secrets {
             let names = secret.values.iter().flat_map(Map::keys);
             for name in names.filter(|name| key.is_none_or(|key| key == *name)) {
                 if let Some(first) = holders.insert(name, &secret.name) {

@@ -193,9 +193,12 @@ impl<'q> Findings<'q> {
                 continue;
             }
 
-            let target_version = match target.is_requested {
-                true => record.version(),
-                false => target.version.filter(|_| record.has_succeeded()),
+            let target_version = if target.is_requested {
+                record.version()
+            } else if record.has_succeeded() {
+                target.version
+            } else {
+                None
             };
             let reads = target.operation.is_none();
             let operation = target.operation.as_deref().unwrap_or("read");

@@ -101,7 +101,7 @@ impl<'a> Member<'a> {
     pub fn as_target(&self, ctx: &Context<'_>, table: &MountTable) -> TargetRead {
         let data_path = self.data_path();
         let names = table.resolve_path(&data_path).names();
-        let version = self.version(ctx).filter(|_| self.secret.mount.is_versioned());
+        let version = if self.secret.mount.is_versioned() { self.version(ctx) } else { None };
         TargetRead { path: self.path(), data_path, names, version, ..TargetRead::default() }
     }
 

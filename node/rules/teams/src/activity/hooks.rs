@@ -1,7 +1,7 @@
 //! `sys/projects/PROJECT/hooks`: the deploy hooks that a project's maintainers manage.
 //!
-//! A hook stays stored when its project or environment is deleted, so that it works again if that comes back from
-//! the trash. Until then it is neither called nor listed.
+//! A hook is removed with its environment. It stays stored when its whole project is deleted, so that it works again if
+//! the project comes back from the trash. Until then it is neither called nor listed.
 
 use std::collections::BTreeMap;
 

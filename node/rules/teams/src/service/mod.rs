@@ -280,7 +280,8 @@ impl ServiceRequest<'_> {
         }
     }
 
-    /// Returns the paths of the secrets that a service gets, the main one first. That one stands in while there is none.
+    /// Returns the paths of the secrets that a service gets, the main one first. In an empty environment,
+    /// that is the path of the main secret.
     fn secrets(&self, ctx: &Context<'_>, project: &Project, service: &Service) -> Result<Vec<String>, Error> {
         let main = main_secret(ctx, self.actor.mounts, project, &service.environment)?;
         if !service.has_all_secrets {

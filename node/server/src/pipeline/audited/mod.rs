@@ -197,7 +197,7 @@ impl Service {
         }
         let bytes_max = trace.last_bytes_max(self.node.audit(), call, answer)?;
 
-        let refused_secret = trace.refused_secret.lock().take().filter(|_| answer.status == 403);
+        let refused_secret = if answer.status == 403 { trace.refused_secret.lock().take() } else { None };
         let targets = targets_json(&answer.headers).or(refused_secret.as_deref());
         let response = Response::from_answer(answer, targets, trace.records_data);
         let error = trace.denial(call);
@@ -397,7 +397,7 @@ impl Trace {
         *self.seen.lock() = Some(seen);
     }
 
-    /// Notes the secret for whose sake the request is refused, so that a search for that secret finds the attempt.
+    /// Notes the secret that the caller may not read, so that a search for that secret finds the attempt.
     pub fn refuse_secret(&self, secret: &TargetRead) {
         *self.refused_secret.lock() = serde_json::to_string(&[secret]).ok();
     }

@@ -30,7 +30,7 @@ const END_REPORTS_MAX: usize = 4;
 /// A change of the variables, by digests that are equal at all replicas.
 #[derive(Clone, Default)]
 pub struct Change {
-    /// Stands for the secrets that the command reads. Only replicas that read the same secrets wait for each other.
+    /// A digest of which secrets the command reads. Only replicas that read the same secrets wait for each other.
     group: String,
     id: String,
 }
@@ -154,7 +154,8 @@ impl Turns {
                 Err(unanswered) => unanswered,
             };
 
-            // Another replica may have got a turn from a leader that has died since, and the next must first hear of it.
+            // The leader may have died while another replica has the turn. A new leader holds back a replica that says
+            // `Waiting` until all others have reported.
             step = RestartStep::Waiting;
 
             // An outage of the cluster must not let values through that are known to be bad.

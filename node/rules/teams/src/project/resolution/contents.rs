@@ -26,7 +26,8 @@ pub struct Summary {
 }
 
 /// Resolves an environment for its digest. A deployment may read with more rights than the environment's services,
-/// so a reference counts with its value even if it is not shared. A secret with a broken one counts as it was written.
+/// so a reference counts with its value even if it is not shared. A secret with a broken reference
+/// counts as it was written.
 pub fn summary(
     ctx: &Context<'_>,
     table: &MountTable,

@@ -13,6 +13,8 @@ use super::selection::{BYTES_MAX, Resolution, Selection, too_large};
 
 const UNRESOLVED: &str =
     "one of its references is broken, or leads to a key that is not shared. A maintainer can see which";
+const UNSHARED: &str = "it refers to a key that is not shared with the environment's services: \
+    'conclave project share' shares it";
 
 pub(super) fn resolve(
     ctx: &Context<'_>,
@@ -38,7 +40,10 @@ pub(super) fn resolve(
             continue;
         };
 
-        let outline = outliner.describe(ctx, member)?;
+        let mut outline = outliner.describe(ctx, member)?;
+        if outline.problem.is_none() && outliner.locks_services_out(ctx, member, &outline)? {
+            outline.problem = Some(Message::new(UNSHARED));
+        }
         let labels = member.labels();
         bytes += outline.keys.iter().chain(labels.values()).map(String::len).sum::<usize>();
         if bytes > BYTES_MAX {
@@ -103,9 +108,6 @@ pub(super) fn possible_holders<'a>(
     Ok(possible.into_iter().map(|(member, _)| member).collect())
 }
 
-const UNSHARED: &str = "it refers to a key that is not shared with the environment's services: \
-    'conclave project share' shares it";
-
 /// Describes secrets whose keys the caller may know.
 struct Outliner<'a> {
     rights: &'a Rights<'a>,
@@ -118,18 +120,25 @@ impl<'a> Outliner<'a> {
         Self { rights, services }
     }
 
+    /// Whether the caller can read `member`, but the environment's services cannot follow its references.
+    fn locks_services_out(
+        &mut self,
+        ctx: &Context<'_>,
+        member: &Member<'_>,
+        outline: &Outline,
+    ) -> Result<bool, Error> {
+        let Some(services) = &mut self.services else { return Ok(false) };
+        Ok(services.has_services()
+            && member.may_read_values(self.rights.caller)
+            && !services.may_use(ctx, &member.path(), &outline.targets)?)
+    }
+
     /// A caller who may not read the values learns which keys the environment's services get, and nothing about where
     /// those come from.
     fn describe(&mut self, ctx: &Context<'_>, member: &Member<'_>) -> Result<Outline, Error> {
         let Rights { caller, table } = *self.rights;
         let mut outline = member.outline(ctx, self.rights)?;
         if member.may_read_values(caller) {
-            if outline.problem.is_none()
-                && let Some(services) = self.services.as_mut().filter(|services| services.has_services())
-                && !services.may_use(ctx, &member.path(), &outline.targets)?
-            {
-                outline.problem = Some(Message::new(UNSHARED));
-            }
             return Ok(outline);
         }
 

@@ -219,7 +219,8 @@ impl<'a> Selection<'a> {
         })
     }
 
-    /// Selects the named secrets, or else `app`, of a folder that is given with its mount.
+    /// Selects from a folder that is no project's environment: the named secrets, or else `app`. Returns `None` unless
+    /// the request names a mount, a project and an environment.
     fn of_plain_folder(
         rights: Rights<'a>,
         wanted: &Wanted<'_>,
@@ -322,7 +323,7 @@ impl<'a> Selection<'a> {
         self.named.iter().map(|name| data_path(name)).collect()
     }
 
-    /// Returns the response without its secrets.
+    /// Begins the response: names the environment and its default secret. The caller adds the secrets.
     pub fn head(&self, ctx: &Context<'_>, members: &[Member<'_>]) -> Result<ResolvedEnvironment, Error> {
         let default_secret = match members {
             _ if members.iter().any(|member| member.name == SECRET_DEFAULT) => SECRET_DEFAULT,
@@ -344,7 +345,7 @@ impl<'a> Selection<'a> {
         })
     }
 
-    /// Refuses the request for the sake of `member`, which the caller may not read at `endpoint`.
+    /// Refuses the whole request, because the caller may not read `member`. `endpoint` is `data` or `subkeys`.
     pub fn deny(
         &self,
         ctx: &Context<'_>,

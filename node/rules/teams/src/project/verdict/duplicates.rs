@@ -32,7 +32,8 @@ impl AddedKeys {
     /// Adds a lockout for each environment that a service has read as a whole, and that gets its first duplicate. Where
     /// there is one already, the services must be naming their secrets by now.
     ///
-    /// Returns what makes two additions to one environment conflict, since neither sees a secret that the other creates.
+    /// Returns a transaction to append to the change. It makes two simultaneous additions to one environment conflict,
+    /// because neither sees a secret that the other creates.
     pub fn check(
         self,
         ctx: &mut Context<'_>,

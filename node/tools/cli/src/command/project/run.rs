@@ -67,7 +67,9 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
     let nearest = session.project_files()?;
     let mut remark = String::new();
     let mut own = None;
-    if let Some((file, project)) = nearest.project.as_ref().filter(|_| selection.file.is_some()) {
+    if selection.file.is_some()
+        && let Some((file, project)) = &nearest.project
+    {
         let addresses = client.addresses();
         if nearest.cluster.as_ref().is_some_and(|(_, cluster)| !cluster.has_any(&addresses)) {
             remark = format!(" at {}", addresses.join(", "));

@@ -87,7 +87,7 @@ impl Child {
         Listeners(self.group.clone())
     }
 
-    /// Stops what a child that has exited has left running, so that its ports are free for the next start.
+    /// Stops the descendants of a child that has exited, so that their ports are free for the next start.
     pub async fn end_descendants(&mut self) {
         if !self.are_all_signalled {
             self.signal_all(Signal::TERM);
