@@ -4,9 +4,11 @@ import { render } from "preact";
 import { isCallback, returnToLoginPage } from "./entry/oidc.ts";
 import { fromVault } from "./lib/bookmarks.ts";
 import { stayLive } from "./lib/live.ts";
+import { forgetWarningsOfReads } from "./lib/notices.ts";
 import { followLinks, go, route } from "./lib/router.ts";
 import { resumeSession } from "./lib/session.ts";
-import { App } from "./shell/app.tsx";
+import { App, separatePeople } from "./shell/app.tsx";
+import { closeAllDialogs } from "./ui/dialog.tsx";
 
 /** All of `styles/`, which the bundler puts in. */
 declare const STYLES: string;
@@ -23,7 +25,9 @@ function start(): void {
   if (isLoggingIn) sessionStorage.removeItem("token");
   else if (/^vault(\/|$)/.test(path)) go(fromVault(location.pathname, query), true);
 
-  followLinks();
+  followLinks(closeAllDialogs);
+  route.subscribe(forgetWarningsOfReads);
+  separatePeople();
   // Accepting an invitation logs this tab out, which must not revoke the token of the sender's tabs.
   resumeSession(!isLoggingIn && path !== "invite");
   stayLive();

@@ -20,7 +20,7 @@ const NARROW = { width: 375, height: 740 };
 const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 let browser: Browser;
-let context: BrowserContext;
+const contexts: BrowserContext[] = [];
 /** Tabs are used again, since opening one takes longer than most journeys. These are in use. */
 const used: Page[] = [];
 const faults: string[] = [];
@@ -32,7 +32,12 @@ export async function startBrowser(): Promise<void> {
   // No name resolves, so the browser itself reaches nothing but loopback.
   const args = ["--disable-gpu", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"];
   browser = await chromium.launch({ executablePath, args, timeout: 10 * options.patienceMs });
-  context = await browser.newContext({ viewport: WIDE, reducedMotion: "reduce", permissions: ["clipboard-read", "clipboard-write"] });
+  contexts.push(await newProfile());
+}
+
+/** A browser profile, which shares no login and no storage with the others. */
+async function newProfile(): Promise<BrowserContext> {
+  const context = await browser.newContext({ viewport: WIDE, reducedMotion: "reduce", permissions: ["clipboard-read", "clipboard-write"] });
   context.setDefaultTimeout(options.patienceMs);
   context.on("weberror", (failure) => faults.push(`error in the page: ${failure.error().stack}`));
   context.on("console", (message) => /Content Security|Trusted/.test(message.text()) && faults.push(message.text()));
@@ -41,12 +46,18 @@ export async function startBrowser(): Promise<void> {
     if (!url.startsWith("http://127.0.0.1:")) faults.push(`a request to another host: ${url}`);
     if (url.includes(CANARY) || hasToken(url)) faults.push(`a secret in an address: ${url}`);
   });
+  return context;
 }
 
 export const stopBrowser = (): Promise<void> => browser.close();
 
 /** One more tab for this journey. With a `token`, it has logged in before. */
-export async function visit(path: string, token = "", origin = cluster.origin): Promise<Page> {
+export const visit = (path: string, token = "", origin = cluster.origin): Promise<Page> => openTab(0, path, token, origin);
+/** Like `visit`, in the browser of another person. */
+export const visitAsOther = (path: string, token = "", origin = cluster.origin): Promise<Page> => openTab(1, path, token, origin);
+
+async function openTab(profile: number, path: string, token: string, origin: string): Promise<Page> {
+  const context = (contexts[profile] ??= await newProfile());
   const page = context.pages().find((one) => !used.includes(one)) ?? (await context.newPage());
   used.push(page);
   await page.bringToFront();
@@ -115,6 +126,16 @@ export async function choose(page: Page, row: string, item: string): Promise<voi
 export async function save(page: Page): Promise<void> {
   await press(page, "Review and save");
   await submit(page, "Save");
+}
+
+/** Answers the page's next questions, such as "Discard?", in turn. Returns the list that collects their texts. */
+export function answerQuestions(page: Page, ...answers: boolean[]): string[] {
+  const asked: string[] = [];
+  page.removeAllListeners("dialog").on("dialog", (question) => {
+    asked.push(question.message());
+    void (answers.shift() || question.type() === "beforeunload" ? question.accept() : question.dismiss());
+  });
+  return asked;
 }
 
 /** Goes to another view without loading the page again. */

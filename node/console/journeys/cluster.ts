@@ -161,3 +161,18 @@ export async function startCluster(): Promise<void> {
   assert(nodes[0]);
   await serveFrom(nodes[0]);
 }
+
+/** Runs `work` on a new cluster without the seed's data, which it may break. Meanwhile `cluster` stands for the new one. */
+export async function withOwnCluster(name: string, size: number, work: () => Promise<void>): Promise<void> {
+  const shared = { ...cluster };
+  const { nodes, administrator, stop } = await startDev(name, "--nodes", String(size));
+  try {
+    Object.assign(cluster, { nodes, administrator });
+    assert(nodes[0]);
+    await serveFrom(nodes[0]);
+    await work();
+  } finally {
+    Object.assign(cluster, shared);
+    stop();
+  }
+}

@@ -15,7 +15,8 @@ const inConsole = (path) => fileURLToPath(new URL(`../${path}`, import.meta.url)
 const names = new Set([...FIRST_STYLES, ...readdirSync(inConsole("app/styles")).toSorted()]);
 const sheets = [...names].filter((name) => name.endsWith(".css")).map((name) => readFileSync(inConsole(`app/styles/${name}`), "utf8"));
 const styles = await transform(sheets.join(""), { loader: "css", minify: true });
-const licence = readFileSync(inConsole("node_modules/preact/LICENSE"), "utf8");
+const libraries = Object.keys(JSON.parse(readFileSync(inConsole("package.json"), "utf8")).dependencies);
+const licences = libraries.map((name) => `/* This contains ${name}.\n${readFileSync(inConsole(`node_modules/${name}/LICENSE`), "utf8")}*/`);
 const { outputFiles } = await build({
   entryPoints: [inConsole("app/main.tsx")],
   bundle: true,
@@ -24,7 +25,7 @@ const { outputFiles } = await build({
   format: "esm",
   target: "es2023",
   define: { STYLES: JSON.stringify(styles.code) },
-  footer: { js: `/* This contains Preact.\n${licence}*/` },
+  footer: { js: licences.join("\n") },
 });
 const script = outputFiles[0]?.contents ?? new Uint8Array();
 const packed = gzipSync(script, { level: 9 });

@@ -2,6 +2,7 @@
 
 import type { UserpassAuthSecondFactor } from "../lib/api-types.ts";
 import { read, write } from "../lib/api.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { useLoad } from "../lib/load.ts";
 import { readIfAllowed } from "../lib/rights.ts";
 import { me } from "../lib/session.ts";
@@ -48,7 +49,8 @@ async function setUp(path: string): Promise<void> {
 
 function SecondFactor({ path }: { path: string }) {
   const loaded = useLoad(path, () => readIfAllowed<UserpassAuthSecondFactor>(path));
-  const action = loaded.data && <Button onClick={() => setUp(path)}>{loaded.data.required ? "Move to a new device" : "Set up"}</Button>;
+  const present = dataOf(loaded);
+  const action = present && <Button onClick={() => setUp(path)}>{present.required ? "Move to a new device" : "Set up"}</Button>;
   return (
     <Card title="Second factor" actions={action}>
       <Await of={loaded}>

@@ -11,6 +11,7 @@ import type {
 import { read } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
 import { items } from "../lib/format.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { ifAllowed, listIfAllowed, readIfAllowed } from "../lib/rights.ts";
 import { me } from "../lib/session.ts";
@@ -70,7 +71,7 @@ export async function people(): Promise<Entry[]> {
 }
 
 function OwnPolicies({ path }: { path: string }) {
-  const { data } = useLoad(path, () => readIfAllowed<Holder>(path));
+  const data = dataOf(useLoad(path, () => readIfAllowed<Holder>(path)));
   return data ? <Policies names={data.token_policies ?? data.policies ?? data.allowed_policies ?? items(data.value ?? "")} /> : null;
 }
 

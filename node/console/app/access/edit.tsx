@@ -3,6 +3,7 @@
 import type { ApproleAuthRoleSetting, EntityResponse, GroupResponse, NewSecretId, PersonEntity } from "../lib/api-types.ts";
 import { call, read, write } from "../lib/api.ts";
 import { items } from "../lib/format.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { listIfAllowed, readIfAllowed } from "../lib/rights.ts";
 import { me } from "../lib/session.ts";
@@ -114,7 +115,7 @@ export async function newGroup(): Promise<void> {
 /** Entities that logins have made have random names. */
 function MemberName({ id }: { id: string }) {
   const load = () => readIfAllowed<EntityResponse>(`identity/entity/id/${id}`);
-  const { data } = useLoad(id, load, { once: true });
+  const data = dataOf(useLoad(id, load, { once: true }));
   return <>{data?.aliases?.[0]?.name ?? data?.name ?? id}</>;
 }
 

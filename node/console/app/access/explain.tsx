@@ -1,9 +1,9 @@
 //! Which rule decides a request, and what would allow it.
 
 import { useState } from "preact/hooks";
+import { messageOf } from "../lib/advice.ts";
 import type { Explanation } from "../lib/api-types.ts";
 import { write } from "../lib/api.ts";
-import { messageOf } from "../lib/format.ts";
 import { useLoad } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";

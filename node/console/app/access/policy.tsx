@@ -2,14 +2,18 @@
 
 import { useState } from "preact/hooks";
 import { HistoryButton } from "../history/history.tsx";
+import { useAction } from "../lib/action.ts";
+import { messageOf } from "../lib/advice.ts";
 import type { AclPolicy, PolicyDryRun, PrincipalChanges } from "../lib/api-types.ts";
 import { call, list, read, remove } from "../lib/api.ts";
+import { useDraft } from "../lib/drafts.ts";
 import { hasReason, unless } from "../lib/errors.ts";
 import type { With } from "../lib/derived.ts";
-import { counted, messageOf } from "../lib/format.ts";
+import { counted } from "../lib/format.ts";
+import { dataOf, failureOf } from "../lib/knowledge.ts";
 import { stores } from "../lib/kv.ts";
-import { POLLED, useAction, useLoad, useRights, useSettled } from "../lib/load.ts";
-import { go, link, useUnsaved } from "../lib/router.ts";
+import { POLLED, useLoad, useRights, useSettled } from "../lib/load.ts";
+import { go, link } from "../lib/router.ts";
 import { me, refreshSession } from "../lib/session.ts";
 import { Await, Badges, Button, Card, Copyable, Empty, Failure, Menu, Notice, tell, Time, Warnings } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
@@ -38,7 +42,7 @@ export function PolicyList() {
         const name = values.name.trim().toLowerCase();
         if (!isName(name))
           throw new Error("Choose a name such as shop-rw: up to 128 ASCII characters, without commas, quotes or wildcards.");
-        if (loaded.data?.includes(name)) throw new Error(`There is a policy ${name} already.`);
+        if (dataOf(loaded)?.includes(name)) throw new Error(`There is a policy ${name} already.`);
         go(link(`access/policies/${name}`));
       },
     });
@@ -99,14 +103,15 @@ function Editor({ name, first }: { name: string; first: Stored }) {
   const [text, setText] = useState(first.policy);
   const [theirs, setTheirs] = useState<string | null>(null);
   const [reach, setReach] = useState<Reach | null>(null);
-  const action = useAction();
-  useUnsaved(text !== stored.policy);
+  const action = useAction("Save");
+  useDraft(text !== stored.policy);
   const tried = useSettled(text, 400);
   const mayTry = may(dryRun, "update") && tried.trim() !== "";
   const trial = useLoad([tried, mayTry, stored.version], async () =>
     mayTry ? call<PolicyDryRun>("POST", dryRun, { body: { policy: tried } }) : null,
   );
-  const findings = hasReason(trial.error, "invalid") ? [messageOf(trial.error)] : (trial.data?.warnings ?? []);
+  const answer = dataOf(trial);
+  const findings = hasReason(failureOf(trial), "invalid") ? [messageOf(failureOf(trial))] : (dataOf(trial)?.warnings ?? []);
   const mayWrite = may(path, "create", "update");
   const save = async () => {
     try {
@@ -173,13 +178,13 @@ function Editor({ name, first }: { name: string; first: Stored }) {
       <Card title={text === stored.policy ? "Rules" : "Rules, not saved"} actions={actions}>
         <Source text={text} isReadOnly={!mayWrite} change={setText} marked={findings.map((one) => Number(/line (\d+)/i.exec(one)?.[1]))} />
       </Card>
-      <div class={trial.error ? "stack pinned" : "stack"}>
-        <Failure error={trial.error} />
-        <Warnings texts={trial.data?.warnings} />
-        {trial.data && findings.length === 0 && <Notice tone="good">No problems found.</Notice>}
+      <div class={failureOf(trial) ? "stack pinned" : "stack"}>
+        <Failure error={failureOf(trial)} />
+        <Warnings texts={dataOf(trial)?.warnings} />
+        {dataOf(trial) && findings.length === 0 && <Notice tone="good">No problems found.</Notice>}
       </div>
       <div class="split even">
-        {trial.data && <Effects trial={trial.data.data} />}
+        {answer && <Effects trial={answer.data} />}
         {me().may("sys/policies/explain", "update") && <ExplainBeside />}
       </div>
     </>

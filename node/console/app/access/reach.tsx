@@ -5,6 +5,7 @@ import type { PrincipalReach, ReachReport } from "../lib/api-types.ts";
 import { call } from "../lib/api.ts";
 import type { With } from "../lib/derived.ts";
 import { counted } from "../lib/format.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { secretLink } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
 import { link } from "../lib/router.ts";
@@ -83,7 +84,7 @@ function Paths({ holder }: { holder: PrincipalReach }) {
 
 export function Reach({ name }: { name: string }) {
   const loaded = useLoad(name, () => call<Answer>("GET", `sys/access/of/${name}`, { query: { secrets: true, limit: 5000 } }));
-  const holders = loaded.data?.data.principals ?? [];
+  const holders = dataOf(loaded)?.data.principals ?? [];
   const person = holders.find(isPerson);
   const filter = person
     ? { [person.kind === "entity" ? "entity" : "user"]: name }

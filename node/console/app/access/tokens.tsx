@@ -3,6 +3,7 @@
 import type { MatchingToken } from "../lib/api-types.ts";
 import { ask, call, write } from "../lib/api.ts";
 import { counted, items } from "../lib/format.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { rightsOn } from "../lib/rights.ts";
 import { go, link } from "../lib/router.ts";
@@ -71,10 +72,11 @@ export function Tokens({ query }: { query: URLSearchParams }) {
   const filter = { user: query.get("user"), role: query.get("role"), entity: query.get("entity") };
   const holder = filter.user ?? filter.role ?? filter.entity;
   const loaded = useLoad(filter, () => ask<MatchingToken>("auth/token/search", "tokens", filter), POLLED);
-  const title = `${loaded.data ? counted(loaded.data.total, "token") : "Tokens"}${holder ? ` of ${holder}` : ""}`;
+  const found = dataOf(loaded);
+  const title = `${found ? counted(found.total, "token") : "Tokens"}${holder ? ` of ${holder}` : ""}`;
   return (
     <>
-      <Warnings texts={loaded.data?.warnings} />
+      <Warnings texts={dataOf(loaded)?.warnings} />
       <Card
         title={title}
         actions={

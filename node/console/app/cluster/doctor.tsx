@@ -4,6 +4,7 @@ import type { DoctorFinding, DoctorReport } from "../lib/api-types.ts";
 import { read } from "../lib/api.ts";
 import type { With } from "../lib/derived.ts";
 import { counted } from "../lib/format.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { useLoad } from "../lib/load.ts";
 import { Await, Badges, Button, Card, Copyable, Empty } from "../ui/basics.tsx";
 import { Icon } from "../ui/icon.tsx";
@@ -22,10 +23,11 @@ export function Doctor() {
       </div>
     </li>
   );
+  const report = dataOf(loaded);
   return (
     <Card
-      title={loaded.data ? counted(loaded.data.findings.length, "finding") : "Findings"}
-      actions={<Button onClick={loaded.reload}>Check again</Button>}
+      title={report ? counted(report.findings.length, "finding") : "Findings"}
+      actions={<Button onClick={loaded.askAgain}>Check again</Button>}
     >
       <Await of={loaded}>
         {({ findings }) =>

@@ -3,6 +3,7 @@
 import type { AutopilotState, ClusterMember, ClusterMembers, HoldResponse, NewJoinToken, Zone } from "../lib/api-types.ts";
 import { cutOff, read, write } from "../lib/api.ts";
 import { counted, shellWord } from "../lib/format.ts";
+import { dataOf, failureOf } from "../lib/knowledge.ts";
 import { health } from "../lib/live.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { me } from "../lib/session.ts";
@@ -72,7 +73,7 @@ const useNodes = () => useLoad("nodes", load, { everyMs: 2000 });
 
 /** What the cluster is left with. It stays current, since a node may die while the dialog is open. The server decides. */
 function Remaining({ id, initial }: { id: string; initial: Node[] }) {
-  const nodes = useNodes().data?.nodes ?? initial;
+  const nodes = dataOf(useNodes())?.nodes ?? initial;
   const voters = nodes.filter((node) => node.id !== id && node.role !== "learner");
   const down = voters.filter((node) => node.tone === "bad").map((node) => node.id);
   const working = voters.length - down.length;
@@ -128,7 +129,7 @@ function Actions({ node: { id, role }, nodes }: { node: Node; nodes: Node[] }) {
 }
 
 function Hold() {
-  const { data } = useLoad("hold", () => read<HoldResponse>("sys/hold"), POLLED);
+  const data = dataOf(useLoad("hold", () => read<HoldResponse>("sys/hold"), POLLED));
   return data?.held ? (
     <Notice tone="warn">
       This cluster is held: revocations, rotations and backups wait until somebody runs <code>conclave operator activate</code>.
@@ -146,7 +147,7 @@ export function Nodes() {
       <Await of={loaded}>
         {({ nodes, zones, tolerance }) => (
           <>
-            {!!loaded.error && <Notice tone="warn">This is the last known state of the cluster.</Notice>}
+            {!!failureOf(loaded) && <Notice tone="warn">This is the last known state of the cluster.</Notice>}
             <Warnings texts={nodes.flatMap(({ id, warnings }) => warnings.map(({ message }) => `The node ${id} has a ${message}.`))} />
             <Card
               title={`${nodes.filter((node) => node.tone === "good").length} of ${counted(nodes.length, "node")} serving`}

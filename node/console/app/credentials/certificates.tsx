@@ -5,6 +5,7 @@ import type { PkiExpiring, PkiExpiringCertificate, PkiLeaf } from "../lib/api-ty
 import { read, write } from "../lib/api.ts";
 import type { With } from "../lib/derived.ts";
 import { counted, items } from "../lib/format.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { ifAllowed } from "../lib/rights.ts";
 import { Await, Badge, Button, Card, Choice, Copyable, CopyButton, Empty, Facts, Notice, Time } from "../ui/basics.tsx";
@@ -136,7 +137,7 @@ function Timeline({ mount, span, expiring }: { mount: string; span: Span; expiri
 }
 
 function Authority({ mount, span }: { mount: string; span: Span }) {
-  const roles = useLoad(mount, () => namesIn(mount, "roles", "issue"), POLLED).data ?? [];
+  const roles = dataOf(useLoad(mount, () => namesIn(mount, "roles", "issue"), POLLED)) ?? [];
   const may = useRights(...roles.map((role) => `${mount}issue/${role}`));
   const usable = roles.filter((role) => may(`${mount}issue/${role}`, "update"));
   const path = `${mount}expiring`;

@@ -4,6 +4,7 @@ import type { CredentialsDynamicUser, DatabaseRoleResponse, DatabaseStaticAccoun
 import { call, read, write } from "../lib/api.ts";
 import { duration } from "../lib/format.ts";
 import { plain } from "../lib/json.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { listIfAllowed, readIfAllowed } from "../lib/rights.ts";
 import { go, link } from "../lib/router.ts";
@@ -42,10 +43,8 @@ async function fetchUser(path: string, name: string): Promise<void> {
 
 function State({ role: { mount, name, isStatic } }: { role: Role }) {
   const path = `${mount}${isStatic ? "static-roles" : "roles"}/${name}`;
-  const { data } = useLoad(
-    path,
-    () => readIfAllowed<Partial<DatabaseStaticRoleResponse & DatabaseRoleResponse>>(path),
-    isStatic ? POLLED : {},
+  const data = dataOf(
+    useLoad(path, () => readIfAllowed<Partial<DatabaseStaticRoleResponse & DatabaseRoleResponse>>(path), isStatic ? POLLED : {}),
   );
   if (!isStatic) return <>A new user each time{!!data?.default_ttl && <small>for {duration(data.default_ttl)}</small>}</>;
   return (
@@ -106,7 +105,7 @@ function Actions({ role: { mount, name, isStatic } }: { role: Role }) {
 
 function Connections({ mount: { path, type } }: { mount: Mount }) {
   const load = async () => (type === "database" ? listIfAllowed(`${path}config`) : ["connection"]);
-  const names = useLoad(path, load, POLLED).data ?? [];
+  const names = dataOf(useLoad(path, load, POLLED)) ?? [];
   const items = names.map((name) => ({ name: `History of config/${name}`, run: () => go(link(`history/${path}config/${name}`)) }));
   return <Menu label={`Connections of ${path}`} items={items} />;
 }

@@ -2,6 +2,7 @@
 
 import type { FailingResponse, FailingWork, LeaseInfo } from "../lib/api-types.ts";
 import { list, read, write } from "../lib/api.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { findPlace, parentOf, secretLink } from "../lib/kv.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { link } from "../lib/router.ts";
@@ -13,7 +14,7 @@ import { ACTIONS, Table } from "../ui/table.tsx";
 const folderLink = (prefix: string) => link("credentials/leases", { prefix });
 
 function Term({ id }: { id: string }) {
-  const { data } = useLoad(id, () => write<LeaseInfo>("sys/leases/lookup", { lease_id: id }));
+  const data = dataOf(useLoad(id, () => write<LeaseInfo>("sys/leases/lookup", { lease_id: id })));
   return data ? (
     <>
       expires <Time at={data.expire_time} otherwise="never" />
@@ -64,10 +65,10 @@ export function Leases({ query }: { query: URLSearchParams }) {
   const actions = prefix && (
     <>
       <Button href={folderLink(parentOf(prefix))}>Up</Button>
-      {may(all, "sudo") && !!loaded.data?.length && <Button onClick={revokeAll}>Revoke all</Button>}
+      {may(all, "sudo") && !!dataOf(loaded)?.length && <Button onClick={revokeAll}>Revoke all</Button>}
     </>
   );
-  const hasLeases = !!loaded.data?.some((name) => !name.endsWith("/"));
+  const hasLeases = !!dataOf(loaded)?.some((name) => !name.endsWith("/"));
   return (
     <Card title={prefix ? `Leases below ${prefix}` : "Leases"} actions={actions}>
       <Await of={loaded}>

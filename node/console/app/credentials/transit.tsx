@@ -3,6 +3,7 @@
 import type { VNode } from "preact";
 import type { TransitDecrypted, TransitEncrypted, TransitKeyResponse, TransitSigned, TransitVerified } from "../lib/api-types.ts";
 import { write } from "../lib/api.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { readIfAllowed } from "../lib/rights.ts";
 import { Await, Button, Card, Copyable, Empty, Menu, Notice } from "../ui/basics.tsx";
@@ -97,7 +98,7 @@ function Actions({ mount, name, found }: { mount: string; name: string; found: T
 }
 
 function Described({ mount, name, part }: { mount: string; name: string; part: "type" | "actions" }) {
-  const { data } = useLoad([mount, name], () => readIfAllowed<TransitKeyResponse>(`${mount}keys/${name}`));
+  const data = dataOf(useLoad([mount, name], () => readIfAllowed<TransitKeyResponse>(`${mount}keys/${name}`)));
   if (part === "type")
     return data ? (
       <>

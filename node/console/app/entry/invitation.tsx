@@ -2,6 +2,7 @@
 
 import type { AcceptedInvitation, OpenInvitation } from "../lib/api-types.ts";
 import { call } from "../lib/api.ts";
+import { dataOf, failureOf } from "../lib/knowledge.ts";
 import { useLoad } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { logIn, logOut } from "../lib/session.ts";
@@ -59,7 +60,10 @@ function Join({ code, invited: { name, role, projects, teams = [], invited_by, t
 export function Invitation() {
   const code = useFragment();
   const lookUp = async () => (code ? (await post<OpenInvitation>("sys/invitation/lookup", { code })).data : null);
-  const { data, error, reload } = useLoad(code, lookUp, { once: true });
+  const answer = useLoad(code, lookUp, { once: true });
+  const data = dataOf(answer);
+  const error = failureOf(answer);
+  const { reload } = answer;
   return (
     <Frame title={data?.reset ? "Reset your login" : data ? "Your invitation" : "Your link"}>
       {data && <Join key={code} code={code} invited={data} />}

@@ -1,10 +1,12 @@
 //! The login: by password, LDAP, OIDC or GitHub, with a second factor, or with a token. The address stays, so the view that was asked for follows.
 
 import { useEffect, useState } from "preact/hooks";
+import { useAction } from "../lib/action.ts";
 import type { Auth, MfaRequirement } from "../lib/api-types.ts";
 import { call, cutOff } from "../lib/api.ts";
 import { hasReason } from "../lib/errors.ts";
-import { useAction, useLoad } from "../lib/load.ts";
+import { dataOf } from "../lib/knowledge.ts";
+import { useLoad } from "../lib/load.ts";
 import { route } from "../lib/router.ts";
 import { expired, logIn, type Mount, visibleMounts } from "../lib/session.ts";
 import { useStore } from "../lib/store.ts";
@@ -124,8 +126,8 @@ export function Login() {
   const [chosen, setChosen] = useState(METHODS.find((one) => one === localStorage.getItem("method")));
   const [needed, setNeeded] = useState<MfaRequirement | null>(null);
   const isCutOff = useStore(cutOff);
-  const listed = useLoad("logins", async () => (await visibleMounts("").catch(() => null))?.logins ?? [], { once: true }).data;
-  const callback = useAction();
+  const listed = dataOf(useLoad("logins", async () => (await visibleMounts("").catch(() => null))?.logins ?? [], { once: true }));
+  const callback = useAction("Log in");
   const accept: Accept = async (auth) => (auth.mfa_requirement ? setNeeded(auth.mfa_requirement) : logIn(auth.client_token, true));
   useEffect(() => {
     if (isCallback(route.value.path)) void callback.run(async () => accept(await completeOidc()));

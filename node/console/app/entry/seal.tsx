@@ -3,9 +3,9 @@
 import { useState } from "preact/hooks";
 import type { InitResult, SealStatus } from "../lib/api-types.ts";
 import { send } from "../lib/api.ts";
+import { useDraft } from "../lib/drafts.ts";
 import { counted } from "../lib/format.ts";
 import { checkHealth } from "../lib/live.ts";
-import { useUnsaved } from "../lib/router.ts";
 import { Store } from "../lib/store.ts";
 import { download } from "../lib/transfer.ts";
 import { Button, Check, Copyable, Facts, Notice } from "../ui/basics.tsx";
@@ -43,7 +43,7 @@ export function Initialise({ status }: { status: SealStatus }) {
 
 export function NewKeys({ keys }: { keys: InitResult }) {
   const [isStored, setStored] = useState(false);
-  useUnsaved(true);
+  useDraft(true, "secret");
   const shares = [...(keys.keys_base64 ?? []), ...(keys.recovery_keys_base64 ?? [])];
   const named = [...shares.map((share, at) => [`Key share ${at + 1}`, share] as const), ["Root token", keys.root_token] as const];
   const save = () => download("conclave-keys.json", new Blob([JSON.stringify(keys, null, 2)], { type: "application/json" }));

@@ -1,10 +1,11 @@
 //! One form for any endpoint of the API, with the same request as a command line.
 
 import { useState } from "preact/hooks";
+import { useAction } from "../lib/action.ts";
+import { messageOf } from "../lib/advice.ts";
 import { send } from "../lib/api.ts";
-import { messageOf } from "../lib/format.ts";
 import { parse, stringify } from "../lib/json.ts";
-import { useAction, useLoad } from "../lib/load.ts";
+import { useLoad } from "../lib/load.ts";
 import { link } from "../lib/router.ts";
 import { refreshSession } from "../lib/session.ts";
 import { download } from "../lib/transfer.ts";
@@ -47,7 +48,7 @@ function RequestForm({ endpoint }: { endpoint: Endpoint }) {
   const [draft, setDraft] = useState(() => draftOf(new Map(), "Fields"));
   const [program, setProgram] = useState<"conclave" | "curl">("conclave");
   const [result, setResult] = useState<Result | null>(null);
-  const action = useAction();
+  const action = useAction("Send");
   const names = endpoint.parts.map(({ name }) => name);
   const inputs = (endpoint.inputs.get(method) ?? []).filter(({ mounts }) => mounts?.includes(parts.mount ?? "") ?? true);
   const hasSecret = inputs.some(({ schema }) => schema.format === "password");

@@ -1,9 +1,13 @@
 //! Requests to the API of the node that has served this page.
 
+import { expectAccessEnd } from "./access-end.ts";
 import type { Answer as Envelope, Keys } from "./api-types.ts";
+import { deliver } from "./delivery.ts";
 import type { With } from "./derived.ts";
 import { ApiError, errorOf, hasReason, type Reason, unless } from "./errors.ts";
+import { currentIntention, newTicket, type Ticket } from "./intention.ts";
 import { parse, stringify } from "./json.ts";
+import { notify } from "./notices.ts";
 import { Store } from "./store.ts";
 
 export type Query = Record<string, string | number | boolean | null | undefined>;
@@ -17,9 +21,19 @@ type Options = {
   signal?: AbortSignal | null;
   /** The reason of an error whose response counts as a success. */
   accepts?: Reason;
+  /** The request is a POST that changes nothing. A dry run counts as such by itself. */
+  asks?: boolean;
+  /** The server has judged a whole change and found no harm that the user has not accepted, and this write is one step of it. */
+  isJudged?: boolean;
+  /** The user has not asked for this request: it is part of no intention, and its warnings are not shown. */
+  isBackground?: boolean;
 };
 
 const TIMEOUT_MS = 60_000;
+/** The routes that take a question by POST. */
+const QUESTIONS = /^sys\/(capabilities-self|policies\/(explain|dry-run\/.*)|(leases|wrapping|invitation)\/lookup)$/;
+/** The routes that store no answer under an idempotency key, so that a repeat would act again or be refused. */
+const UNREPEATABLE = /^sys\/(init|seal|unseal|step-down|wrapping\/unwrap|audit\/.*|storage\/raft\/snapshot(-force)?)$/;
 const READ_ONLY = "Nothing can be changed until this node has a leader again. Until then, only a token that exists already can log in.";
 
 /** The token of this tab's session; empty without one. */
@@ -31,20 +45,6 @@ export const cutOff = new Store(false);
 /** When the state of a node that is cut off was last known to be current. */
 export const confirmedAt = new Store<number | null>(null);
 
-/** How many pieces of work are running whose harms the user has accepted. */
-let forcedWork = 0;
-export const isForcing = (): boolean => forcedWork > 0;
-
-/** Runs `work`, whose changes accept their harms. A dialog is modal, so no other change is sent meanwhile. */
-export async function forced<T>(work: () => T): Promise<Awaited<T>> {
-  forcedWork++;
-  try {
-    return await work();
-  } finally {
-    forcedWork--;
-  }
-}
-
 export const encodePath = (path: string): string => path.split("/").map(encodeURIComponent).join("/");
 
 export function queryText(query: Query = {}): string {
@@ -52,12 +52,14 @@ export function queryText(query: Query = {}): string {
   return given.length > 0 ? `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}` : "";
 }
 
-/** Returns the response if it is a success. */
-export async function send(method: string, path: string, options: Options = {}): Promise<Response> {
-  // The browser would resolve them, and so send the request to another path.
-  if (/(^|\/)\.\.?(\/|$)/.test(path)) throw new ApiError("invalid", path, "A path cannot have “.” or “..” as a part.");
-  const sent = options.token ?? token.value;
-  if (/[^ -~]/.test(sent)) throw new ApiError("invalid", path, "This is not a token: it has invalid characters.");
+function isQuestion(method: string, path: string, { asks, body, query }: Options): boolean {
+  const isDryRun = [body, query].some((part) => (part as { dry_run?: unknown } | null | undefined)?.dry_run === true);
+  return method === "GET" || !!asks || isDryRun || QUESTIONS.test(path);
+}
+
+/** Sends a request once, and returns the response if it is a success. */
+async function attempt(method: string, path: string, options: Options & { token: string }): Promise<Response> {
+  const sent = options.token;
   const [isRead, isStale] = [method === "GET" || path === "sys/capabilities-self", cutOff.value];
   if (isStale && !isRead) throw new ApiError("unavailable", path, READ_ONLY);
   const headers = {
@@ -66,30 +68,80 @@ export async function send(method: string, path: string, options: Options = {}):
     ...(sent && { "X-Vault-Token": sent }),
     // Without the header, a node may give old answers before the page says so.
     "X-Conclave-Consistency": isStale ? "stale" : "linearizable",
-    ...(isForcing() && !isRead && { "X-Conclave-Force": "true" }),
     ...options.headers,
   };
   const body = options.body === undefined ? null : options.body instanceof Blob ? options.body : stringify(options.body);
   const signal = options.signal === undefined ? AbortSignal.timeout(TIMEOUT_MS) : options.signal;
   const url = `/v1/${encodePath(path)}${queryText(options.query)}`;
   const request = { method, headers, signal, cache: "no-store", redirect: "error", ...(body && { body }) } as const;
-  const response = await fetch(url, request).catch(() => null);
+  const response = await fetch(url, request)
+    .then(async (begun) => {
+      // An answer that breaks off is no answer. Only a stream, which has its own signal, is handed on before its end.
+      if (options.signal === undefined || method !== "GET") await begun.clone().arrayBuffer();
+      return begun;
+    })
+    .catch(() => null);
+
   const age = response?.headers.get("X-Conclave-Stale-For");
   if (age && cutOff.value && confirmedAt.value === null) confirmedAt.set(Date.now() - Number.parseInt(age, 10));
+  const accessMs = response?.headers.get("X-Conclave-Access-Ttl-Ms");
+  if (accessMs) expectAccessEnd(Date.now() + Number(accessMs));
+
   const error = await errorOf(response, path);
   if (!error || (options.accepts && hasReason(error, options.accepts))) return response as Response;
   if (!options.signal && hasReason(error, "unanswered", "unavailable")) trouble.set("node");
   if (sent && sent === token.value && hasReason(error, "invalid_token")) trouble.set("token");
   if (isRead && !isStale && hasReason(error, "no_leader")) {
     cutOff.set(true);
-    return send(method, path, options);
+    return attempt(method, path, options);
   }
   throw error;
 }
 
-export async function call<T = unknown>(method: string, path: string, options?: Options): Promise<Answer<T>> {
+/** Returns the response if it is a success. A write gets an idempotency key, and is repeated under it if its answer is lost. */
+export async function send(method: string, path: string, given: Options = {}): Promise<Response> {
+  // The browser would resolve them, and so send the request to another path.
+  if (/(^|\/)\.\.?(\/|$)/.test(path)) throw new ApiError("invalid", path, "A path cannot have “.” or “..” as a part.");
+  const options = { ...given, token: given.token ?? token.value };
+  if (/[^ -~]/.test(options.token)) throw new ApiError("invalid", path, "This is not a token: it has invalid characters.");
+
+  const intention = options.isBackground ? undefined : currentIntention();
+  if (isQuestion(method, path, options)) {
+    const start = () => attempt(method, path, options);
+    return intention ? intention.follow(start) : start();
+  }
+
+  const abandonment = intention?.abandonment;
+  const start = (ticket: Ticket) =>
+    deliver({
+      ticket,
+      attempt: (isForced) => {
+        const force = (isForced || options.isJudged) && { "X-Conclave-Force": "true" };
+        return attempt(method, path, { ...options, headers: { "X-Conclave-Idempotency-Key": ticket.key, ...force, ...options.headers } });
+      },
+      accepts: (harms) => !abandonment?.aborted && !!intention?.accepts(harms),
+      mayRepeat: () => !abandonment?.aborted && !UNREPEATABLE.test(path),
+    });
+  if (!intention) return start(newTicket());
+  const content = options.body instanceof File ? [options.body.name, options.body.size, options.body.lastModified] : options.body;
+  return intention.write(path, stringify([method, options.query, options.headers, content]), start);
+}
+
+/** Returns the answer, and has its warnings shown. */
+export async function call<T = unknown>(method: string, path: string, options: Options = {}): Promise<Answer<T>> {
+  const intention = currentIntention();
+  const asker = token.value;
   const response = await send(method, path, options);
-  return { ...(parse((await response.text()) || "{}") as unknown as Answer<T>), status: response.status };
+  const answer = { ...(parse((await response.text()) || "{}") as unknown as Answer<T>), status: response.status };
+
+  // The banner of the outage says that answers are stale, and a review shows the warnings of its own dry run.
+  const isShownElsewhere = response.headers.has("X-Conclave-Stale-For") || (method !== "GET" && isQuestion(method, path, options));
+  if (!options.isBackground && !isShownElsewhere && asker === token.value) {
+    // A forced change repeats the accepted harms as warnings.
+    const news = answer.warnings?.filter((text) => !intention?.accepts(text.split("\n"))) ?? [];
+    notify(news, method === "GET" ? path : null);
+  }
+  return answer;
 }
 
 export const read = async <T>(path: string, query: Query = {}): Promise<T> => (await call<T>("GET", path, { query })).data;

@@ -2,8 +2,11 @@
 
 import type { Failure } from "./api-types.ts";
 
-/** `unanswered`: there was no response, or it was not the API's, as a proxy's error page is. */
-type Kind = "invalid" | "denied" | "missing" | "rate_limited" | "failed" | "unavailable" | "unanswered";
+/**
+ * `unanswered`: there was no response, or it was not the API's, as a proxy's error page is.
+ * `unknown`: a write may have been made, and repeating it has not told whether it was.
+ */
+type Kind = "invalid" | "denied" | "missing" | "rate_limited" | "failed" | "unavailable" | "unanswered" | "unknown";
 /** The values of `X-Conclave-Error` that the console tells apart. The manual lists all. */
 type Code =
   | "access_required"
@@ -20,8 +23,10 @@ type Code =
   | "no_leader"
   | "no_token"
   | "not_allowed"
+  | "outcome_unknown"
   | "reference_denied"
-  | "reference_limit";
+  | "reference_limit"
+  | "upstream_unknown";
 export type Reason = Kind | Code;
 
 export class ApiError extends Error {
@@ -41,6 +46,13 @@ export const hasReason = (error: unknown, ...reasons: Reason[]): boolean =>
 
 /** Whether the server has refused a change for its harms, which the user may accept. */
 export const isHarm = (error: unknown): boolean => hasReason(error, "force_required", "last_administrator", "locks_out_services");
+
+/** Returns the texts of the harms for which a change was refused. The guard lists them below a line that tells how to force it. */
+export function harmsOf(error: unknown): string[] {
+  if (!(error instanceof ApiError) || !isHarm(error)) return [];
+  const lines = error.message.split("\n");
+  return lines.length > 1 && lines[0]?.includes("X-Conclave-Force") ? lines.slice(1) : lines;
+}
 
 /** For `catch`: errors with these reasons are no failure. */
 export const unless =

@@ -12,15 +12,27 @@ export function counted(count: number, one: string, many = `${one}s`): string {
   return `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
 }
 
+/** Writes a duration in its two largest units, such as "1 hour 30 minutes". */
 export function duration(seconds: number): string {
-  const [unit, size] = UNITS.find(([, length]) => seconds >= length * 0.99) ?? ["second", 1];
-  return counted(Math.round(seconds / size), unit);
+  const largestIn = (amount: number) => UNITS.findIndex(([, size]) => amount >= size || size === 1);
+  const step = UNITS[largestIn(seconds) + 1]?.[1] ?? 1;
+  // Rounding can carry into a larger unit, as from 23 hours 60 minutes.
+  let rest = Math.round(seconds / step) * step;
+  const parts = [];
+  for (const [unit, size] of UNITS) {
+    if (rest >= size) parts.push(counted(Math.floor(rest / size), unit));
+    rest %= size;
+  }
+  return parts.join(" ") || "0 seconds";
 }
 
-export function relative(time: string): string {
-  const seconds = (Date.parse(time) - Date.now()) / 1000;
-  if (Math.abs(seconds) < 10) return "just now";
-  return seconds < 0 ? `${duration(-seconds)} ago` : `in ${duration(seconds)}`;
+export function relative(time: string, now = Date.now()): string {
+  const seconds = (Date.parse(time) - now) / 1000;
+  const distance = Math.abs(seconds);
+  if (distance < 10) return "just now";
+  // A time on the screen is not redrawn every second.
+  const text = duration(distance < 60 ? distance : Math.round(distance / 60) * 60);
+  return seconds < 0 ? `${text} ago` : `in ${text}`;
 }
 
 export function bytes(count: number): string {
@@ -35,10 +47,4 @@ export function shellWord(text: string): string {
 /** The items of a list that was typed with commas. */
 export function items(text: string): string[] {
   return text.split(",").flatMap((item) => item.trim() || []);
-}
-
-/** The API's messages begin in lower case. */
-export function messageOf(error: unknown): string {
-  const text = error instanceof Error ? error.message : String(error);
-  return text.replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase());
 }

@@ -1,8 +1,10 @@
 //! Follows the node's health and the changes of secrets, and tells the views when to load again.
 
+import { accessEnded } from "./access-end.ts";
 import type { SealStatus } from "./api-types.ts";
 import { confirmedAt, cutOff, send, token, trouble } from "./api.ts";
 import { hasReason } from "./errors.ts";
+import { Abandoned } from "./intention.ts";
 import { checkIndex, followInput, Pace } from "./pace.ts";
 import { isResuming, refreshSession, session } from "./session.ts";
 import { Store } from "./store.ts";
@@ -33,7 +35,11 @@ export async function checkHealth(): Promise<void> {
   const before = health.value;
   let now: Health;
   try {
-    const response = await send("GET", "sys/seal-status", { token: "", signal: AbortSignal.timeout(HEALTH_TIMEOUT_MS) });
+    const response = await send("GET", "sys/seal-status", {
+      token: "",
+      isBackground: true,
+      signal: AbortSignal.timeout(HEALTH_TIMEOUT_MS),
+    });
     now = { answers: true, status: await response.json(), node: response.headers.get("X-Conclave-Node") ?? "" };
   } catch {
     now = { ...before, answers: false };
@@ -64,7 +70,7 @@ function announce(line: string): void {
 async function follow(): Promise<void> {
   stream = new AbortController();
   try {
-    const { body } = await send("GET", "sys/events/subscribe/kv*", { signal: stream.signal });
+    const { body } = await send("GET", "sys/events/subscribe/kv*", { isBackground: true, signal: stream.signal });
     const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
     streaming.set(true);
     // Whatever has changed before the stream began.
@@ -95,12 +101,12 @@ async function keepSession(): Promise<void> {
   sessionDue = Date.now() + SESSION_MS;
   sessionPace.begin();
   try {
-    await refreshSession();
+    await refreshSession({ sparesDrafts: true });
   } catch (error) {
     sessionPace.reset();
     // A dead node is told through `trouble`. A token that may not even see its mounts is of no more use than a dead one.
     if (hasReason(error, "denied")) trouble.set("token");
-    else sessionError.set(error);
+    else if (!(error instanceof Abandoned)) sessionError.set(error);
   }
 }
 
@@ -120,6 +126,7 @@ export function stayLive(): void {
   // Another tab's token may arrive between two ticks.
   token.subscribe(() => isResuming() && health.value.status && void keepSession());
   session.subscribe(keepStream);
+  accessEnded.subscribe(() => token.value && changed.set(null));
   document.addEventListener("visibilitychange", keepStream);
   followInput();
   void tick();

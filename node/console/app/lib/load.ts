@@ -1,14 +1,17 @@
-//! Hooks that load what a view shows and keep it current, and that run what a user asks for.
+//! Hooks that load what a view shows, and keep it current.
 
-import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { accessEnded } from "./access-end.ts";
 import { token } from "./api.ts";
-import { hasReason } from "./errors.ts";
+import { Abandoned } from "./intention.ts";
+import { afterFailure, dataOf, type Knowledge } from "./knowledge.ts";
 import { changed, streaming } from "./live.ts";
 import { Pace } from "./pace.ts";
 import { type Rights, rightsOn } from "./rights.ts";
 
-export type Loaded<T> = { data?: T; error?: unknown; reload: () => void };
-type Refresh = {
+/** `reload` keeps the last answer until the next is there. `askAgain` drops it, for a user who asks. */
+export type Loaded<T> = Knowledge<T> & { reload: () => void; askAgain: () => void };
+export type Refresh = {
   /** Load again when a secret whose path begins so changes. */
   watch?: string;
   /** Load again at this interval. */
@@ -17,36 +20,46 @@ type Refresh = {
   isPaced?: boolean;
   /** Never load again: for reads of values, which are audited, and for costly questions. */
   once?: boolean;
+  /** The data has secret values, and is dropped when any access ends. */
+  hasValues?: boolean;
 };
 
 const POLL_MS = 10_000;
 const GATHER_MS = 150;
 
-/** Loads anew when `key` changes. During an outage the last data stays. `load` can show a first part by `partial`. */
+const LOADING = { state: "loading" } as const;
+const HIDDEN = new Error("The values were hidden, because some of your access has ended.");
+
+/** Asks the question that `key` stands for. An answer is returned only under its own key. `load` can show a first part by `partial`. */
 export function useLoad<T>(key: unknown, load: (partial: (data: T) => void) => Promise<T>, refresh: Refresh = {}): Loaded<T> {
-  const id = JSON.stringify(key);
-  const [state, setState] = useState<{ id?: string; data?: T; error?: unknown }>({});
+  const [round, setRound] = useState(0);
+  const question = useMemo(() => Symbol(), [JSON.stringify(key), round]);
+  const [answer, setAnswer] = useState<{ question: symbol; knowledge: Knowledge<T> }>();
   const latest = useRef({ load, reload: () => {} });
   latest.current.load = load;
-  const { watch, everyMs, isPaced, once } = refresh;
+  const { watch, everyMs, isPaced, once, hasValues } = refresh;
   useLayoutEffect(() => {
     let [isCurrent, isRunning, isDue, isFirst, timer] = [true, false, false, true, 0];
     const pace = new Pace();
+    const learn = (next: (before: Knowledge<T>) => Knowledge<T>) => {
+      if (isCurrent) setAnswer((old) => ({ question, knowledge: next(old?.question === question ? old.knowledge : LOADING) }));
+    };
     const run = async () => {
       [isRunning, isDue, timer] = [true, false, 0];
       const began = Date.now();
+      const know = (data: T) => learn(() => ({ state: "known", data, at: began }));
       pace.begin();
       try {
-        const data = await latest.current.load((part) => isCurrent && isFirst && setState({ id, data: part }));
-        if (isCurrent) setState({ id, data });
+        know(await latest.current.load((part) => isFirst && know(part)));
       } catch (error) {
         pace.reset();
-        const isOutage = hasReason(error, "unanswered", "rate_limited", "failed", "unavailable") || !token.value;
-        if (isCurrent) setState((old) => (isOutage && old.id === id ? { ...old, error } : { id, error }));
+        // The load began during an action that the user has abandoned, and was ended with it.
+        if (error instanceof Abandoned) isDue = true;
+        else learn((before) => afterFailure(before, error));
       }
       [isRunning, isFirst] = [false, false];
       // A costly load of something that changes all the time keeps the node busy for half of the time at most.
-      if (isDue && isCurrent) timer = window.setTimeout(run, Math.max(GATHER_MS, Date.now() - began));
+      if (isDue && isCurrent) timer = window.setTimeout(run, Math.min(POLL_MS, Math.max(GATHER_MS, Date.now() - began)));
     };
     const reload = () => {
       isDue = true;
@@ -56,46 +69,30 @@ export function useLoad<T>(key: unknown, load: (partial: (data: T) => void) => P
     void run();
     const concerns = (path: string | null) => path === null || (watch !== undefined && (path === "" || path.startsWith(watch)));
     const unsubscribe = changed.subscribe((path) => !once && concerns(path) && reload());
+    const stopHiding = accessEnded.subscribe(() => hasValues && learn(() => ({ state: "failed", error: HIDDEN })));
     const isPolled = () => everyMs !== undefined || (watch !== undefined && !streaming.value);
     const isWorthIt = () => !document.hidden && token.value && (!isPaced || pace.isDue());
     const interval = setInterval(() => isPolled() && isWorthIt() && reload(), everyMs ?? POLL_MS);
     return () => {
       isCurrent = false;
       unsubscribe();
+      stopHiding();
       clearTimeout(timer);
       clearInterval(interval);
     };
-  }, [id, watch, everyMs, isPaced, once]);
-  return { ...(state.id === id && state), reload: () => latest.current.reload() };
+  }, [question, watch, everyMs, isPaced, once, hasValues]);
+  const knowledge = answer?.question === question ? answer.knowledge : LOADING;
+  return { ...knowledge, reload: () => latest.current.reload(), askAgain: () => setRound((last) => last + 1) };
 }
 
 /** For lists that no event tells about. */
 export const POLLED: Refresh = { everyMs: POLL_MS, isPaced: true };
+/** For reads of secret values. */
+export const VALUES: Refresh = { once: true, hasValues: true };
 
 /** Nothing is allowed until the answer is there. */
 export function useRights(...paths: string[]): Rights {
-  return useLoad(paths, () => rightsOn(paths)).data ?? (() => false);
-}
-
-export type Action = { busy: boolean; error: unknown; run: (work: () => unknown) => Promise<void> };
-
-/** Runs one piece of work at a time, and keeps its error. */
-export function useAction(): Action {
-  const [state, setState] = useState<{ busy: boolean; error: unknown }>({ busy: false, error: null });
-  const isRunning = useRef(false);
-  const run = async (work: () => unknown) => {
-    if (isRunning.current) return;
-    isRunning.current = true;
-    setState({ busy: true, error: null });
-    try {
-      await work();
-      setState({ busy: false, error: null });
-    } catch (error) {
-      setState({ busy: false, error });
-    }
-    isRunning.current = false;
-  };
-  return { ...state, run };
+  return dataOf(useLoad(paths, () => rightsOn(paths))) ?? (() => false);
 }
 
 /** `value`, once it has stayed the same for a while. */

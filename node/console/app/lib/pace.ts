@@ -1,5 +1,6 @@
 //! Decides whether a poll is worth its requests. Each is audited, so a forgotten tab would push the history out of the audit log.
 
+import { isRevealing } from "./access-end.ts";
 import type { LeaderStatus } from "./api-types.ts";
 import { send } from "./api.ts";
 
@@ -19,7 +20,7 @@ export async function checkIndex(isUp: boolean): Promise<void> {
     return;
   }
   try {
-    const response = await send("GET", "sys/leader", { token: "", signal: AbortSignal.timeout(INDEX_TIMEOUT_MS) });
+    const response = await send("GET", "sys/leader", { token: "", isBackground: true, signal: AbortSignal.timeout(INDEX_TIMEOUT_MS) });
     const status: LeaderStatus = await response.json();
     appliedIndex = status.raft_applied_index;
   } catch {
@@ -52,6 +53,9 @@ export class Pace {
     const ageMs = Date.now() - this.loadedAt;
     if (ageMs >= PAUSE_MAX_MS) return true;
     if (appliedIndex !== null && appliedIndex === this.index) return false;
+
+    // A value on the screen must go soon after its access is revoked, however long nobody has used the tab.
+    if (isRevealing()) return true;
 
     const idleMs = Date.now() - usedAt;
     return idleMs < IDLE_MS || ageMs >= idleMs / 2;

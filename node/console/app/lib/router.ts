@@ -1,7 +1,7 @@
 //! The address of the current view. Everything that selects a view is in it, so that links last.
 
-import { useLayoutEffect } from "preact/hooks";
 import { encodePath, type Query, queryText } from "./api.ts";
+import { drafts, mayLeave } from "./drafts.ts";
 import { Store } from "./store.ts";
 
 export type Route = { path: string; query: URLSearchParams; href: string };
@@ -22,17 +22,6 @@ function current(): Route {
 export const route = new Store(current());
 export const link = (path: string, query?: Query): string => `/ui/${encodePath(path)}${queryText(query)}`;
 
-let unsaved = false;
-export const mayLeave = (): boolean => !unsaved || confirm("Discard what you have typed?");
-
-/** While `isUnsaved`, leaving the view asks first. */
-export function useUnsaved(isUnsaved: boolean): void {
-  useLayoutEffect(() => {
-    unsaved = isUnsaved;
-    return () => void (unsaved = false);
-  }, [isUnsaved]);
-}
-
 /** Goes to a view without asking. */
 export function go(href: string, replace = false): void {
   history[replace ? "replaceState" : "pushState"](null, "", href);
@@ -40,11 +29,14 @@ export function go(href: string, replace = false): void {
   route.set(current());
 }
 
-export function followLinks(): void {
-  addEventListener("beforeunload", (event) => unsaved && event.preventDefault());
+/** `onHistoryStep` is called when the user has gone back or forward. */
+export function followLinks(onHistoryStep: () => void): void {
+  addEventListener("beforeunload", (event) => drafts.value.some((draft) => draft.question()) && event.preventDefault());
   addEventListener("popstate", () => {
-    if (current().href === route.value.href || mayLeave()) route.set(current());
-    else history.pushState(null, "", route.value.href);
+    if (current().href === route.value.href) return route.set(current());
+    if (!mayLeave()) return history.pushState(null, "", route.value.href);
+    onHistoryStep();
+    route.set(current());
   });
   addEventListener("click", (event) => {
     const href = event.target instanceof Element ? event.target.closest("a")?.getAttribute("href") : null;

@@ -1,7 +1,9 @@
 //! Who is logged in, and what they may do.
 
+import { endAccess } from "./access-end.ts";
 import type { ProjectList, ProjectSummary, PublicMount, ReadSysInternalUiMountsResponse, ResultantAcl, TokenLookup } from "./api-types.ts";
 import { call, read, token, trouble, write } from "./api.ts";
+import { drafts, hasDrafts } from "./drafts.ts";
 import { hasReason, unless } from "./errors.ts";
 import type { Data, With } from "./derived.ts";
 import { type Rights, rightsOn } from "./rights.ts";
@@ -9,7 +11,10 @@ import { Store } from "./store.ts";
 import { announceLogout, currentLogin, forgetLogin, joinTabs, keepLogin } from "./tabs.ts";
 
 export type Mount = PublicMount & { path: string };
-export type Self = With<Partial<TokenLookup>, "display_name" | "entity_id" | "policies" | "ttl">;
+export type Self = With<Partial<TokenLookup>, "display_name" | "entity_id" | "policies" | "ttl"> & {
+  /** Numbers the logins with a token that may not look itself up, since nothing tells whose it is. */
+  unknownToken?: number;
+};
 /** A rule of the caller's policies. A path that ends in `*` stands for all that begin so. */
 export type Rule = { path: string; capabilities: string[] };
 export type Project = ProjectSummary & {
@@ -34,7 +39,16 @@ const UNKNOWN: Self = { display_name: "token", entity_id: "", policies: [], ttl:
 export const session = new Store<Session | null>(null);
 /** The session's token has ended. Its views stay, behind the login, so that nothing typed is lost. */
 export const expired = new Store(false);
+let logins = 0;
 let renewAt = Infinity;
+/** The newest session, while it waits for the drafts to go: with fewer rights, it could take away the view that they are in. */
+let waiting: Session | null = null;
+
+/** Returns what tells the session's person from others. A token without an entity has only its name and its policies. */
+export function personOf(of: Session | null): string {
+  if (!of) return "";
+  return of.self.entity_id || [of.self.display_name, ...of.self.policies, of.self.unknownToken].join();
+}
 
 /** For the views, which exist only in a session. */
 export function me(): Session {
@@ -65,11 +79,18 @@ function rulesOf(acl: ResultantAcl | null): Rule[] {
 
 /** A valid token may lack the right to look itself up. */
 function unlessOnlyDenied(error: unknown): Self {
-  if (hasReason(error, "denied") && !hasReason(error, "invalid_token")) return UNKNOWN;
+  if (hasReason(error, "denied") && !hasReason(error, "invalid_token")) return { ...UNKNOWN, unknownToken: logins };
   throw error;
 }
 
-export async function refreshSession(): Promise<void> {
+/** Whether `before` has a right that `after` lacks. */
+function losesRights(before: Session, after: Session): boolean {
+  const kept = new Map(after.rules.map(({ path, capabilities }) => [path, capabilities]));
+  return before.rules.some(({ path, capabilities }) => capabilities.some((one) => !kept.get(path)?.includes(one)));
+}
+
+/** `sparesDrafts`: the user has not caused the change, so the views keep their session while they have drafts. */
+export async function refreshSession({ sparesDrafts = false } = {}): Promise<void> {
   const sent = token.value;
   const [self, mounts, acl, may, projects] = await Promise.all([
     read<Self>("auth/token/lookup-self").catch(unlessOnlyDenied),
@@ -81,7 +102,12 @@ export async function refreshSession(): Promise<void> {
   ]);
   if (sent !== token.value) return;
   if (renewAt === Infinity && self.renewable) renewAt = Date.now() + self.ttl * 500;
-  session.set({ self, ...mounts, ...projects, rules: rulesOf(acl), may });
+
+  const before = waiting ?? session.value;
+  const next = { self, ...mounts, ...projects, rules: rulesOf(acl), may };
+  waiting = sparesDrafts && hasDrafts() && personOf(before) === personOf(next) ? next : null;
+  if (!waiting) session.set(next);
+  if (before && losesRights(before, next)) endAccess();
   expired.set(false);
 }
 
@@ -89,7 +115,8 @@ export async function refreshSession(): Promise<void> {
 export async function logIn(value: string, isOwn: boolean): Promise<void> {
   token.set(value);
   renewAt = Infinity;
-  await refreshSession().catch((error: unknown) => {
+  logins++;
+  await refreshSession({ sparesDrafts: true }).catch((error: unknown) => {
     token.set("");
     throw error;
   });
@@ -105,8 +132,17 @@ function clearSession(): void {
   forgetLogin();
   sessionStorage.clear();
   token.set("");
+  waiting = null;
   session.set(null);
   expired.set(false);
+}
+
+/** Puts the login in front of the views, which keep their drafts for the same person. */
+function coverSession(): void {
+  forgetLogin();
+  token.set("");
+  endAccess();
+  expired.set(session.value !== null);
 }
 
 export async function logOut(): Promise<void> {
@@ -118,18 +154,20 @@ export async function logOut(): Promise<void> {
 
 /** `mayAskTabs`: without a login of its own, this tab uses that of another. */
 export function resumeSession(mayAskTabs: boolean): void {
-  joinTabs(mayAskTabs, (value) => token.set(value), clearSession);
-  trouble.subscribe((kind) => {
-    if (kind !== "token") return;
-    forgetLogin();
-    token.set("");
-    expired.set(session.value !== null);
+  const followLogout = () => (hasDrafts() ? coverSession() : clearSession());
+  joinTabs(mayAskTabs, (value) => token.set(value), followLogout);
+  trouble.subscribe((kind) => kind === "token" && coverSession());
+  drafts.subscribe(() => {
+    if (!waiting || hasDrafts()) return;
+    const next = waiting;
+    waiting = null;
+    session.set(next);
   });
   // Only while somebody works: the token of a forgotten tab expires.
   const renew = async () => {
     if (!token.value || Date.now() < renewAt) return;
     renewAt = Date.now() + 60_000;
-    const renewed = await call("POST", "auth/token/renew-self", { body: {} }).catch(() => null);
+    const renewed = await call("POST", "auth/token/renew-self", { body: {}, isBackground: true }).catch(() => null);
     if (renewed) renewAt = Date.now() + renewed.auth.lease_duration * 500;
   };
   for (const type of ["pointerdown", "keydown"]) addEventListener(type, renew);

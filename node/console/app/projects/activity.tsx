@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import type { ActivityEntry, ProjectActivity } from "../lib/api-types.ts";
 import { read } from "../lib/api.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import type { Project } from "../lib/projects.ts";
 import { TONES } from "../secrets/changes.tsx";
@@ -91,7 +92,7 @@ export function Activity({ project }: { project: Project }) {
   const after = starts.at(-1);
   const query = { ...(environment !== ALL && { environment }), ...(after && { after }) };
   const loaded = useLoad([project.name, query], () => read<ProjectActivity>(projectPath(project.name, "activity"), query), POLLED);
-  const next = loaded.data?.next;
+  const next = dataOf(loaded)?.next;
   const choose = (chosen: string) => {
     setEnvironment(chosen);
     setStarts([]);

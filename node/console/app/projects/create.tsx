@@ -1,7 +1,8 @@
 //! New projects, and projects made of folders that exist. Both take several at once.
 
 import { useState } from "preact/hooks";
-import { counted, messageOf } from "../lib/format.ts";
+import { messageOf } from "../lib/advice.ts";
+import { counted } from "../lib/format.ts";
 import { listFolder, placeOf, stores } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { useLoad } from "../lib/load.ts";

@@ -2,29 +2,21 @@
 
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
+import { useDraft } from "../lib/drafts.ts";
 import { changes, type Fields } from "../lib/fields.ts";
 import { plain } from "../lib/json.ts";
 import { readNewest } from "../lib/kv.ts";
 import type { Project } from "../lib/projects.ts";
-import { mayLeave, useUnsaved } from "../lib/router.ts";
 import { draftOf, fieldsOf } from "../secrets/draft.ts";
 import { DraftInput } from "../secrets/editor.tsx";
 import { Button, Card, Choice, complain, Notice, PRIVATE } from "../ui/basics.tsx";
-import { closeDialog, Dialog, dialog, show } from "../ui/dialog.tsx";
+import { closeDialog, show } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
 import { type Held, overrides, parentName, type Spot } from "./keys.ts";
 import { Named, PickEnvironments } from "./parts.tsx";
 import { type Batch, Review } from "./review.tsx";
 
-/** Escape asks before it discards what was typed. */
-function showEditor(title: string, content: VNode): void {
-  const close = (event?: Event) => (mayLeave() ? closeDialog() : event?.preventDefault());
-  dialog.set(
-    <Dialog key={title} title={title} kind="wide" onClose={close}>
-      {content}
-    </Dialog>,
-  );
-}
+const showEditor = (title: string, content: VNode) => show(title, content, "wide");
 
 export function SecretName({ value, onChange }: { value: string; onChange: (value: string) => void }) {
   return (
@@ -45,7 +37,7 @@ function AddKeys({ project, first }: { project: Project; first: string }) {
   const [secret, setSecret] = useState(first);
   const [environments, choose] = useState(project.environments.slice(0, 1).map(({ name }) => name));
   const [batches, setBatches] = useState<Batch[] | null>(null);
-  useUnsaved(draft.rows.some((row) => row.text !== ""));
+  useDraft(draft.rows.some((row) => row.text !== ""));
   const submit = () => {
     const fields = fieldsOf(draft);
     if (fields.size === 0 || environments.length === 0) throw new Error("Give at least one key, and choose at least one environment.");
@@ -90,7 +82,7 @@ function EditKey({ spot, start }: { spot: Spot; start: Fields }) {
   const [draft, setDraft] = useState(first);
   const [batch, setBatch] = useState<Batch | null>(null);
   const [isOvertaken, setOvertaken] = useState(false);
-  useUnsaved(draft !== first);
+  useDraft(draft !== first);
   const submit = async () => {
     const fields = fieldsOf(draft);
     if (exists && !held.mayRead && [...fields.values()].includes("")) throw new Error("Type the new value: it replaces the current one.");
@@ -157,7 +149,7 @@ function EditAll({ project, secret, held, start }: { project: Project; secret: s
   const [draft, setDraft] = useState(first);
   const [batch, setBatch] = useState<Batch | null>(null);
   const [overtaken, setOvertaken] = useState<string[]>([]);
-  useUnsaved(draft !== first);
+  useDraft(draft !== first);
 
   const switchTo = (form: "Keys" | ".env") => {
     try {

@@ -5,6 +5,7 @@ import { addSchedule, scheduleNames } from "../cluster/backups.tsx";
 import type { ReadSysAuditResponse } from "../lib/api-types.ts";
 import { read } from "../lib/api.ts";
 import type { Data } from "../lib/derived.ts";
+import { dataOf, failureOf } from "../lib/knowledge.ts";
 import { useLoad } from "../lib/load.ts";
 import type { Project } from "../lib/projects.ts";
 import { ifAllowed } from "../lib/rights.ts";
@@ -94,7 +95,9 @@ function stepsOf(projects: Project[], { devices, schedules, invited }: Awaited<R
 
 export function FirstSteps({ projects }: { projects: Project[] }) {
   const [isHidden, setHidden] = useState(localStorage.getItem(HIDDEN) !== null);
-  const { data, error } = useLoad(isHidden, async () => (isHidden ? null : look()));
+  const answer = useLoad(isHidden, async () => (isHidden ? null : look()));
+  const data = dataOf(answer);
+  const error = failureOf(answer);
   if (!data) return <Failure error={error} />;
   const steps = stepsOf(projects, data).filter(({ isDone }) => isDone !== null);
   const open = steps.filter(({ isDone }) => !isDone);

@@ -3,6 +3,7 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { ProjectEnvironment } from "../lib/api-types.ts";
 import { counted } from "../lib/format.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { placeOf } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
@@ -161,7 +162,7 @@ export function Grid({ project, preview }: { project: Details; preview?: Project
   };
   // Polled too, since no event tells that access has begun or ended.
   const loaded = useLoad([project.name, environments], load, { ...POLLED, watch: `${project.mount}${project.name}/` });
-  const { names = [], secrets = [], warnings } = loaded.data?.keys ?? {};
+  const { names = [], secrets = [], warnings } = dataOf(loaded)?.keys ?? {};
   const more = () => {
     limit.current += SECRETS_STEP;
     loaded.reload();

@@ -1,11 +1,11 @@
 //! Importing files into the environments of a project.
 
 import { useState } from "preact/hooks";
+import { messageOf } from "../lib/advice.ts";
 import { disputeWarning } from "../lib/env-dialects.ts";
 import { type Conversion, convertVariables, withReferences } from "../lib/env-references.ts";
 import { type Fields, fromFiles, hasReference, isEnvFile, textOf } from "../lib/fields.ts";
 import { environmentsOfFiles, isTemplate, misfitOf } from "../lib/file-names.ts";
-import { messageOf } from "../lib/format.ts";
 import { useLoad, useSettled } from "../lib/load.ts";
 import type { Project } from "../lib/projects.ts";
 import { Await, Check, Notice } from "../ui/basics.tsx";

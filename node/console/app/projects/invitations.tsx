@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import type { InvitationSummary, ReadSysInvitationsResponse, WriteSysInvitationsResponse } from "../lib/api-types.ts";
 import { type Answer, read, remove } from "../lib/api.ts";
 import type { Data } from "../lib/derived.ts";
+import { dataOf, failureOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { ifAllowed } from "../lib/rights.ts";
 import { go } from "../lib/router.ts";
@@ -106,7 +107,7 @@ function Places({ of: { projects, teams = [], reset } }: { of: InvitationSummary
 
 export function Invitations({ project }: { project?: string }) {
   const loaded = useLoad([project], async () => (await invitations(project))?.filter(({ state }) => state !== "accepted") ?? [], POLLED);
-  if (!loaded.error && !loaded.data?.length) return null;
+  if (!failureOf(loaded) && !dataOf(loaded)?.length) return null;
   return (
     <Card title="Invitations">
       <Await of={loaded}>

@@ -1,9 +1,10 @@
 //! Which keys each environment of a project has. No value is fetched for that, and a key is called missing only if an answer proves it.
 
+import { messageOf } from "../lib/advice.ts";
 import type { ProjectEnvironment, ResolvedSecret, SecretDifference, SecretUsage } from "../lib/api-types.ts";
 import { ask, cutOff } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
-import { items, messageOf } from "../lib/format.ts";
+import { items } from "../lib/format.ts";
 import { parentOf, type Place, placeOf } from "../lib/kv.ts";
 import { streaming } from "../lib/live.ts";
 import { environmentOf, environmentPath, manages, type Project } from "../lib/projects.ts";

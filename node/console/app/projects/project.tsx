@@ -1,6 +1,7 @@
 //! The page of a project, and its tabs.
 
 import { cutOff } from "../lib/api.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { manages, projectLink } from "../lib/projects.ts";
 import { rightsOn } from "../lib/rights.ts";
@@ -39,12 +40,12 @@ async function loadIfAllowed(name: string) {
 
 export function ProjectPage({ name, below }: { name: string; below: string }) {
   const loaded = useLoad(name, () => loadIfAllowed(name), POLLED);
-  const known = loaded.data ?? me().projects.find((one) => one.name === name);
+  const known = dataOf(loaded) ?? me().projects.find((one) => one.name === name);
   const tabs = TABS.filter(({ View }) => View !== Settings || !known || manages(known));
   const tab = tabs.find(({ slug }) => slug === below);
   const renamed = me().projects.find((one) => one.former_names.includes(name));
   if (renamed) return <Redirect to={projectLink(renamed.name, below)} />;
-  if (!tab || loaded.data === null) return <NotFound />;
+  if (!tab || dataOf(loaded) === null) return <NotFound />;
   const actions = known && manages(known) && !cutOff.value && (
     <>
       <Button icon="people" onClick={() => invite(name)}>

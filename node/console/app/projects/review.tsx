@@ -3,12 +3,14 @@
 //! The write names the versions of the diff, so nothing is saved that was not shown. Each environment is one transaction.
 
 import { useRef, useState } from "preact/hooks";
+import { messageOf } from "../lib/advice.ts";
 import type { ChangeResult } from "../lib/api-types.ts";
 import type { Answer } from "../lib/api.ts";
 import { type Fields, hasReference } from "../lib/fields.ts";
-import { counted, messageOf } from "../lib/format.ts";
+import { counted } from "../lib/format.ts";
 import { parse, stringify } from "../lib/json.ts";
 import { shownName } from "../lib/key-name.ts";
+import { dataOf, failureOf } from "../lib/knowledge.ts";
 import { placeOf, readWithInherited } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { useLoad } from "../lib/load.ts";
@@ -58,7 +60,9 @@ function SecretDiff({ batch, row, isShown, picking }: { batch: Batch; row: Chang
   const replaced = row.action !== "rename" && row.changed.length + row.removed.length > 0 ? row.base_version : null;
   const load = async () =>
     isShown ? Promise.all([fieldsAt(row.path, replaced), fieldsAt(row.from ?? row.path, row.from_version ?? row.version)]) : null;
-  const { data: sides, error } = useLoad([row, isShown], load, { once: true });
+  const answer = useLoad([row, isShown], load, { once: true });
+  const sides = dataOf(answer);
+  const error = failureOf(answer);
   const replaces = !!replaced && row.changed.length > 0;
   const referrers = useLoad(row, async () => replaces && referrerWarning(placeOf(row.path), "edit"), { once: true });
   const after = sides?.[1] ? asPromoted(sides[1], row) : new Map(Object.entries(changeOf(batch, row)?.set ?? {}));
@@ -66,13 +70,13 @@ function SecretDiff({ batch, row, isShown, picking }: { batch: Batch; row: Chang
   const empty = keysOf(row).filter((name) => after.get(name) === "");
   return (
     <>
-      <Failure error={error ?? referrers.error} />
+      <Failure error={error ?? failureOf(referrers)} />
       <Entries row={row} before={sides?.[0]} after={after} isShown={!!sides} pick={batch.changes ? undefined : pick} />
       {row.unguarded_targets.length > 0 && (
         <Notice tone="warn">The secret will refer to {row.unguarded_targets.join(", ")}, whose changes need no approval.</Notice>
       )}
       {empty.length > 0 && <Notice tone="warn">The new value is empty: {empty.map(shownName).join(", ")}</Notice>}
-      {referrers.data}
+      {dataOf(referrers)}
       {!row.compared && row.changed.length > 0 && (
         <small>You may not read the current values, so every key that you set counts as changed.</small>
       )}
@@ -119,9 +123,11 @@ async function dryRun(project: Project, batch: Batch): Promise<Preview> {
 function useEffects(project: Project, open: Preview[], picking: Picking) {
   const whole = open.find(({ batch }) => !batch.changes);
   const picked = whole && { ...whole.batch, changes: pinned(whole, picking) };
-  const { data, error } = useLoad(picked ?? null, async () => (picked?.changes.length ? [await dryRun(project, picked)] : []), {
+  const answer = useLoad(picked ?? null, async () => (picked?.changes.length ? [await dryRun(project, picked)] : []), {
     once: true,
   });
+  const data = dataOf(answer);
+  const error = failureOf(answer);
   // The last answer stays until the next arrives, so that the keys do not move under the pointer.
   const last = useRef<Preview[]>([]);
   if (data || error) last.current = data ?? [];
@@ -179,7 +185,7 @@ export function Review({ project, batches, back }: Props) {
     dryRun(project, expands ? { ...batch, changes: batch.changes?.map((change) => ({ ...change, references: true })) } : batch);
   const load = () => Promise.all(batches.filter(({ environment }) => !sent.has(environment)).map(preview));
   const loaded = useLoad([batches, expands], load, { once: true });
-  const open = loaded.data?.filter(({ batch, changes }) => changes.length > 0 && !sent.has(batch.environment)) ?? [];
+  const open = dataOf(loaded)?.filter(({ batch, changes }) => changes.length > 0 && !sent.has(batch.environment)) ?? [];
   const effects = useEffects(project, open, picking);
   const { lockouts, warnings } = effects;
   const isForced = lockouts.length > 0 && lockouts.every((text) => accepted.includes(text));

@@ -1,8 +1,9 @@
 //! Giving a person or a team a role in projects, changing it and taking it away.
 
 import { useState } from "preact/hooks";
+import { messageOf } from "../lib/advice.ts";
 import { type Answer, remove } from "../lib/api.ts";
-import { counted, messageOf } from "../lib/format.ts";
+import { counted } from "../lib/format.ts";
 import { changed } from "../lib/live.ts";
 import { manages } from "../lib/projects.ts";
 import { me } from "../lib/session.ts";

@@ -1,8 +1,8 @@
 //! The services of a project: listing, adding and removing them.
 
 import { useState } from "preact/hooks";
+import { messageOf } from "../lib/advice.ts";
 import { type Answer, call, remove } from "../lib/api.ts";
-import { messageOf } from "../lib/format.ts";
 import { useRights } from "../lib/load.ts";
 import { permanentEnvironments, type Project } from "../lib/projects.ts";
 import { Author } from "../ui/author.tsx";

@@ -2,6 +2,7 @@
 
 import { cutOff } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { manages, type Project } from "../lib/projects.ts";
 import { me } from "../lib/session.ts";
@@ -19,7 +20,7 @@ const COUNT_MS = 30_000;
 export function useWaiting(): number {
   const isApprover = me().projects.some(manages);
   const load = async () => (isApprover ? (await listRequests(undefined, "pending")).requests : []);
-  return useLoad(isApprover, load, { ...POLLED, everyMs: COUNT_MS }).data?.filter((one) => one.can_approve).length ?? 0;
+  return dataOf(useLoad(isApprover, load, { ...POLLED, everyMs: COUNT_MS }))?.filter((one) => one.can_approve).length ?? 0;
 }
 
 function subjectOf({ kind, ttl, secrets, share }: Request): string {

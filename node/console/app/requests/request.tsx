@@ -1,12 +1,15 @@
 //! The page of one request: what is asked, the decision, and what has come of it.
 
 import { useState } from "preact/hooks";
+import { useAction } from "../lib/action.ts";
+import { messageOf } from "../lib/advice.ts";
 import { call, read } from "../lib/api.ts";
 import { isHarm } from "../lib/errors.ts";
-import { counted, messageOf } from "../lib/format.ts";
+import { counted } from "../lib/format.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { secretLink } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
-import { useAction, useLoad } from "../lib/load.ts";
+import { useLoad } from "../lib/load.ts";
 import { projectLink } from "../lib/projects.ts";
 import { link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
@@ -91,7 +94,7 @@ function Standing({ of }: Of) {
 
 function Decision({ of }: Of) {
   const [comment, setComment] = useState("");
-  const action = useAction();
+  const action = useAction("Decide");
   const decide = (verb: string, force?: true) => () =>
     action.run(async () => {
       // Also after a failure: somebody else may have been faster, or only the answer was lost.
@@ -215,7 +218,7 @@ function Details({ of }: Of) {
 
 export function RequestPage({ id }: { id: string }) {
   const loaded = useLoad(id, () => read<Request>(requestPath(id)), { everyMs: REFRESH_MS });
-  const found = loaded.data;
+  const found = dataOf(loaded);
   const beside = found && (
     <>
       <StateBadge of={found} />

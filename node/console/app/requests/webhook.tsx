@@ -3,6 +3,7 @@
 import type { AlertWebhookResponse, WebhookKey } from "../lib/api-types.ts";
 import { read, remove, write } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { Await, Button, Card, Copyable } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
@@ -48,7 +49,7 @@ export function Webhook() {
   const may = useRights(PATH);
   const mayRead = may(PATH, "sudo") && may(PATH, "read");
   const loaded = useLoad(mayRead, async () => (mayRead ? read<AlertWebhookResponse>(PATH).catch(unless(null, "missing")) : null));
-  const { data } = loaded;
+  const data = dataOf(loaded);
   if (!mayRead) return null;
   const actions = data !== undefined && may(PATH, "update") && (
     <>

@@ -1,10 +1,11 @@
 //! What can be done with a secret or a folder as a whole: move, copy, delete, label and share.
 
 import type { SecretMetadata, SecretReferences, TrashList } from "../lib/api-types.ts";
-import { call, forced, isForcing, read, remove, write, writeAll } from "../lib/api.ts";
+import { call, read, remove, write, writeAll } from "../lib/api.ts";
 import { ApiError, hasReason, unless } from "../lib/errors.ts";
 import { assign, merge } from "../lib/fields.ts";
 import { counted, duration } from "../lib/format.ts";
+import { currentIntention } from "../lib/intention.ts";
 import { listFolder, nameOf, parentOf, type Place, placeOf, readSecret, secretLink } from "../lib/kv.ts";
 import { go } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
@@ -59,10 +60,11 @@ async function secretsIn(place: Place): Promise<Place[]> {
  * deletions are forced, because a secret may refer to another that goes first.
  */
 async function isHarmless({ path }: Place): Promise<boolean> {
-  if (!path.endsWith("/") || isForcing()) return false;
+  if (!path.endsWith("/")) return false;
   const query = { recursive: true, folder_only: true, deletion: true, limit: 1 };
   const found = await read<SecretReferences>(`sys/secrets/references/${withoutSlash(path)}`, query).catch(unless(null, "denied"));
-  if (found?.harms?.length) throw new ApiError("invalid", path, found.harms.join("\n"), "locks_out_services");
+  if (found?.harms?.length && !currentIntention()?.accepts(found.harms))
+    throw new ApiError("invalid", path, found.harms.join("\n"), "locks_out_services");
   return Array.isArray(found?.harms);
 }
 
@@ -76,16 +78,16 @@ export async function discard(place: Place): Promise<void> {
       : seconds > 0
         ? `The trash keeps them for ${duration(seconds)}.`
         : "The trash is off: this is final.";
-  const removeAll = async () => {
+  const run = async () => {
+    const isJudged = await isHarmless(place);
     for (const [done, secret] of secrets.entries()) {
-      await remove(secret.api("metadata")).catch((error: Error) => {
+      await call("DELETE", secret.api("metadata"), { isJudged }).catch((error: Error) => {
         throw done === 0 ? error : new Error(`Stopped at ${secret.path}, after ${counted(done, "secret")}: ${error.message}`);
       });
     }
     go(secretLink(parentOf(place.path)));
     return `Deleted ${counted(secrets.length, "secret")}`;
   };
-  const run = async () => ((await isHarmless(place)) ? forced(removeAll) : removeAll());
   const text = `This deletes ${what}, with all versions. ${undo}`;
   confirmChange(
     place,

@@ -1,12 +1,13 @@
 //! The difference between two sets of fields. Values are hidden until they are asked for.
 
-import { useState } from "preact/hooks";
+import { useRevealed } from "../lib/access-end.ts";
 import { type Change, notesOn } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { type Json, plain, stringify } from "../lib/json.ts";
 import { shownName, visibleText } from "../lib/key-name.ts";
 import { Badge, Check, type Children, Masked, tell, Warnings } from "../ui/basics.tsx";
 import { Outcome, show } from "../ui/dialog.tsx";
+import { LineDiff } from "../ui/line-diff.tsx";
 
 /** Tells what was done. Warnings stay until they are closed. */
 export function report(done: string, warnings: string[]): void {
@@ -43,6 +44,7 @@ export function ChangeEntry({ kind, change, isShown, expands, pick, children }: 
   const notes = notesOn(change, expands);
   // The number 1 and the text "1" would look the same.
   const isRetyped = before !== undefined && after !== undefined && plain(before) === plain(after);
+  const isLong = before !== undefined && after !== undefined && !isRetyped && `${plain(before)}${plain(after)}`.includes("\n");
   const shown = (value: Json | undefined) =>
     value === undefined ? (
       <em class="muted">cannot be read</em>
@@ -63,15 +65,16 @@ export function ChangeEntry({ kind, change, isShown, expands, pick, children }: 
       </div>
       {notes.length > 0 && <small>{notes.join(" ")}</small>}
       {children}
-      {isShown && kind !== "added" && <del>{shown(before)}</del>}
-      {isShown && kind !== "removed" && <ins>{shown(after)}</ins>}
+      {isShown && isLong && <LineDiff before={plain(before)} after={plain(after)} />}
+      {isShown && !isLong && kind !== "added" && <del>{shown(before)}</del>}
+      {isShown && !isLong && kind !== "removed" && <ins>{shown(after)}</ins>}
     </li>
   );
 }
 
 /** `expands`: the new version has references. `isBlind`: of the old fields only the names are known. */
 export function Changes({ changes, expands = false, isBlind }: { changes: Change[]; expands?: boolean | undefined; isBlind?: boolean }) {
-  const [isShown, setShown] = useState(false);
+  const [isShown, setShown] = useRevealed(false);
   if (changes.length === 0) return <p class="muted">No field differs.</p>;
   return (
     <div class="changes">

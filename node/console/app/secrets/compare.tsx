@@ -3,6 +3,7 @@
 import { useLayoutEffect, useState } from "preact/hooks";
 import type { Fields } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { findPlace, listIfPossible, namedByRules, parentOf, placeOf, readWithInherited, secretLink, stores } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { useLoad, useRights } from "../lib/load.ts";
@@ -59,7 +60,7 @@ function AddFolder({ folders }: { folders: string[] }) {
         onInput={(event) => setText(event.currentTarget.value)}
       />
       <datalist id="folders">
-        {suggested.data
+        {dataOf(suggested)
           ?.filter((path) => !folders.includes(path))
           .map((path) => (
             <option key={path}>{path}</option>
@@ -225,7 +226,7 @@ export function Compare({ query }: { query: URLSearchParams }) {
       <div class="chips">
         {folders.map((folder) => (
           <span key={folder} class="chip">
-            <a href={secretLink(shownPath(folder, loaded.data?.rows))}>{shownPath(folder, loaded.data?.rows)}</a>
+            <a href={secretLink(shownPath(folder, dataOf(loaded)?.rows))}>{shownPath(folder, dataOf(loaded)?.rows)}</a>
             <Button
               kind="quiet"
               icon="close"
@@ -236,7 +237,7 @@ export function Compare({ query }: { query: URLSearchParams }) {
         ))}
         {folders.length < FOLDERS_MAX && <AddFolder key={folders.join()} folders={folders} />}
       </div>
-      <Warnings texts={loaded.data?.warnings} />
+      <Warnings texts={dataOf(loaded)?.warnings} />
       <Card>
         <Await of={loaded}>{(found) => (found ? <Matrix folders={folders} rows={found.rows} /> : start)}</Await>
       </Card>

@@ -1,8 +1,10 @@
 //! Editing a secret, or writing a new one: as fields, JSON or `.env`.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useAction } from "../lib/action.ts";
 import type { SecretMetadata } from "../lib/api-types.ts";
 import { read } from "../lib/api.ts";
+import { useDraft } from "../lib/drafts.ts";
 import { unless } from "../lib/errors.ts";
 import { changes, type Fields, fromPasted, hasReference, isClientEncrypted, randomPassword } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
@@ -20,9 +22,9 @@ import {
   type Snapshot,
   type Written,
 } from "../lib/kv.ts";
-import { useAction, useLoad } from "../lib/load.ts";
+import { useLoad } from "../lib/load.ts";
 import { ifAllowed, rightsOn } from "../lib/rights.ts";
-import { go, useUnsaved } from "../lib/router.ts";
+import { go } from "../lib/router.ts";
 import { proposalTarget } from "../requests/ask.ts";
 import { Await, Button, Card, Check, Choice, complain, Failure, Notice, PRIVATE, tell } from "../ui/basics.tsx";
 import { report } from "./changes.tsx";
@@ -231,8 +233,8 @@ export function Editor({ place, start, isBlind = false, proposes = false, adds, 
   const [expands, setExpands] = useState(!!start.references);
   const [isTouched, setTouched] = useState(given.fields !== null);
   const [edit, setEdit] = useState<Edit | null>(null);
-  const action = useAction();
-  useUnsaved(isTouched);
+  const action = useAction("Review");
+  useDraft(isTouched);
   const change = (next: Draft) => {
     setDraft(next);
     setTouched(true);

@@ -2,6 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { cutOff } from "../lib/api.ts";
+import { dataOf, failureOf } from "../lib/knowledge.ts";
 import type { Place } from "../lib/kv.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { environmentOf, manages, type Project, projectLink } from "../lib/projects.ts";
@@ -19,7 +20,9 @@ export function isOnRequest(path: string): boolean {
 
 /** The caller's access for a time, their request for it, or the button to ask. */
 export function Access({ project, environment }: { project: Project; environment: string }) {
-  const { data, error } = useLoad(project.name, () => listRequests(project.name), POLLED);
+  const answer = useLoad(project.name, () => listRequests(project.name), POLLED);
+  const data = dataOf(answer);
+  const error = failureOf(answer);
   const [active, pending] = ["active", "pending"].map((state) =>
     data?.requests.find((one) => one.is_mine && one.kind === "access" && one.environment === environment && one.state === state),
   );

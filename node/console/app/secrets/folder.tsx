@@ -3,6 +3,7 @@
 import { useMemo, useState } from "preact/hooks";
 import type { Fields } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { listIfPossible, namedByRules, nameOf, parentOf, type Place, secretLink, stores } from "../lib/kv.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
@@ -145,7 +146,7 @@ export function Folder({ place }: { place: Place }) {
     Object.assign(handed, { fields, name: fileName.replace(/^\.?env\.|\.[^.]*$/g, "") });
     go(add);
   };
-  const isFilled = !!names.data?.length;
+  const isFilled = !!dataOf(names)?.length;
   const mayTake = isFilled && place.name !== "" && may(data, "read");
   const mayDelete = isFilled && place.name !== "" && !proposalTarget(place) && may(metadata, "delete");
   const actions = (

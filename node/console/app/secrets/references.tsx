@@ -5,6 +5,7 @@ import type { SecretReferences } from "../lib/api-types.ts";
 import { read } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
 import { counted } from "../lib/format.ts";
+import { dataOf, failureOf } from "../lib/knowledge.ts";
 import { type Place, placeOf, secretLink } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
 import { ifAllowed } from "../lib/rights.ts";
@@ -53,7 +54,9 @@ function referrersIn({ referrers, total, hidden }: SecretReferences, isLinked: b
 }
 
 export function References({ place }: { place: Place }) {
-  const { data: links, error } = useLoad(place.path, () => linksOf(place), { watch: place.path });
+  const answer = useLoad(place.path, () => linksOf(place), { watch: place.path });
+  const links = dataOf(answer);
+  const error = failureOf(answer);
   if (!links) return <Failure error={error} />;
   const [referrers, targets] = [referrersIn(links, true), links.refers_to.length > 0 && <Paths isLinked paths={links.refers_to} />];
   if (!referrers && !targets) return null;

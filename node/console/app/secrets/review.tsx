@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import type { SecretMetadata } from "../lib/api-types.ts";
 import { hasReason, unless } from "../lib/errors.ts";
 import { assign, changes, type Fields, hasReference, isClientEncrypted, merge } from "../lib/fields.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import {
   changeOfForm,
   encryptedRefusal,
@@ -207,7 +208,7 @@ export function Review({ edit: first, versions, onSaved, onClose }: Props) {
         )}
         <TurnedReferences edit={{ ...edit, mine }} />
         <Changes changes={edited} expands={references ?? edit.base.references} isBlind={edit.isBlind} />
-        {referrers.data}
+        {dataOf(referrers)}
       </Form>
     </Dialog>
   );

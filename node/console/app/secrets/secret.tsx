@@ -7,6 +7,7 @@ import type { SecretMetadata, SecretUsage } from "../lib/api-types.ts";
 import { ask, read } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
 import { shellWord } from "../lib/format.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { isListed, nameOf, parentOf, type Place, secretLink } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
@@ -243,7 +244,7 @@ function Actions({ place, known: { may, metadata }, asked }: { place: Place; kno
 export function Secret({ place, query }: { place: Place; query: URLSearchParams }) {
   const isEditing = query.get("tab") === "edit";
   const loaded = useLoad([place.path, isEditing], () => learn(place), { watch: place.path, ...(isOnRequest(place.path) && POLLED) });
-  const known = loaded.data;
+  const known = dataOf(loaded);
   const newest = known && newestOf(known);
   const asked = Number(query.get("version")) || undefined;
   const views = Object.entries(

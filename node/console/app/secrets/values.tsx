@@ -7,6 +7,7 @@ import { hasReason, unless } from "../lib/errors.ts";
 import { envWarnings, type Fields, toEnv, toJson } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { type Json, plain } from "../lib/json.ts";
+import { dataOf, failureOf } from "../lib/knowledge.ts";
 import { type Place, readNames, readRaw, readSecret } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
 import { link } from "../lib/router.ts";
@@ -112,8 +113,8 @@ export function Values({ place, version, state, mayRead, mayName, missing }: Pro
     const value = shown.has(name) ? undefined : await valueOf(name);
     setShown((old) => new Map(value === undefined ? [...old].filter(([one]) => one !== name) : [...old, [name, value]]));
   };
-  if (missing && (isAbsent || hasReason(listed.error, "missing"))) return missing;
-  const names = listed.data ?? seen;
+  if (missing && (isAbsent || hasReason(failureOf(listed), "missing"))) return missing;
+  const names = dataOf(listed) ?? seen;
   const actions = mayRead && (
     <>
       <Button icon={shown.size > 0 ? "hide" : "show"} onClick={async () => setShown(shown.size > 0 ? new Map() : await fetched())}>

@@ -8,11 +8,12 @@ import { Initialise, NewKeys, newKeys, Unseal } from "../entry/seal.tsx";
 import { Shared } from "../entry/shared.tsx";
 import { token } from "../lib/api.ts";
 import { health, isNew, sessionError } from "../lib/live.ts";
+import { notices } from "../lib/notices.ts";
 import { route } from "../lib/router.ts";
-import { expired, isResuming, session } from "../lib/session.ts";
+import { expired, isResuming, personOf, session } from "../lib/session.ts";
 import { useStore } from "../lib/store.ts";
 import { Failure, Loading, Notice, toast } from "../ui/basics.tsx";
-import { covered } from "../ui/dialog.tsx";
+import { closeAllDialogs, covered } from "../ui/dialog.tsx";
 import { Outage } from "./outage.tsx";
 import { Shell } from "./shell.tsx";
 
@@ -40,9 +41,22 @@ function useFront() {
   return !current && isResuming() ? <Frame title="Connecting">{error ? <Failure error={error} /> : <Loading />}</Frame> : <Login />;
 }
 
+/** Drops what lives outside of the views, as soon as the session is another person's or nobody's. */
+export function separatePeople(): void {
+  let last = "";
+  session.subscribe((next) => {
+    if (last !== "" && last !== personOf(next)) {
+      closeAllDialogs();
+      notices.set([]);
+      toast.set(null);
+    }
+    last = personOf(next);
+  });
+}
+
 export function App() {
   const front = useFront();
-  const self = session.value?.self;
+  const person = personOf(session.value);
   const isCovered = front !== null;
   useLayoutEffect(() => covered.set(isCovered), [isCovered]);
   return (
@@ -50,8 +64,8 @@ export function App() {
       <Outage />
       {front}
       {/* Another person who logs in gets nothing of what was on the screen. */}
-      {self && (
-        <div key={self.entity_id || [self.display_name, ...self.policies].join()} class="shell" hidden={isCovered}>
+      {person && (
+        <div key={person} class="shell" hidden={isCovered}>
           <Shell />
         </div>
       )}

@@ -4,13 +4,15 @@ import { useEffect, useState } from "preact/hooks";
 import { people } from "../access/directory.tsx";
 import type { SecretMatch } from "../lib/api-types.ts";
 import { ask, list } from "../lib/api.ts";
+import { mayLeave } from "../lib/drafts.ts";
+import { dataOf, failureOf } from "../lib/knowledge.ts";
 import { findPlace, secretLink, stores } from "../lib/kv.ts";
 import { useLoad, useSettled } from "../lib/load.ts";
 import { projectLink } from "../lib/projects.ts";
-import { go, link, mayLeave } from "../lib/router.ts";
+import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Failure, PRIVATE } from "../ui/basics.tsx";
-import { closeDialog, Dialog, dialog } from "../ui/dialog.tsx";
+import { closeDialog, show } from "../ui/dialog.tsx";
 import { Icon, type IconName } from "../ui/icon.tsx";
 import { parts } from "./places.ts";
 
@@ -67,10 +69,10 @@ function Search() {
   const text = typed.trim();
   const settled = useSettled(text, 120);
   const found = useLoad(settled, () => secrets(settled), { once: true });
-  const named = useLoad("names", names, { once: true }).data ?? [];
-  const isReady = text === settled && (found.data !== undefined || !!found.error);
+  const named = dataOf(useLoad("names", names, { once: true })) ?? [];
+  const isReady = text === settled && (dataOf(found) !== undefined || !!failureOf(found));
   const local = [...pages(), ...(text ? named : [])].filter(({ name }) => name.toLowerCase().includes(text.toLowerCase()));
-  const remote = (text === settled && found.data?.hits) || [];
+  const remote = (text === settled && dataOf(found)?.hits) || [];
   const direct: Hit[] =
     findPlace(text) && ![...local, ...remote].some(({ name }) => name === text)
       ? [{ name: text, href: secretLink(text), icon: "next", note: "open this path" }]
@@ -94,9 +96,9 @@ function Search() {
     setTyped(event.currentTarget.value);
     setAt(0);
   };
-  const more = (found.data?.total ?? 0) - remote.length;
+  const more = (dataOf(found)?.total ?? 0) - remote.length;
   return (
-    <Dialog title="Search" kind="palette">
+    <>
       <input
         {...PRIVATE}
         role="combobox"
@@ -126,7 +128,7 @@ function Search() {
           </a>
         ))}
       </div>
-      <Failure error={found.error} />
+      <Failure error={failureOf(found)} />
       <output class="muted">
         {!isReady
           ? "Searching…"
@@ -136,8 +138,8 @@ function Search() {
               ? `${more} more secrets match: type more.`
               : "↑ ↓ to choose, Enter to open"}
       </output>
-    </Dialog>
+    </>
   );
 }
 
-export const openSearch = (): void => dialog.set(<Search />);
+export const openSearch = (): void => show("Search", <Search />, "palette");

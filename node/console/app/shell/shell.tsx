@@ -2,15 +2,16 @@
 
 import { useEffect, useErrorBoundary, useState } from "preact/hooks";
 import { cutOff } from "../lib/api.ts";
+import { mayLeave } from "../lib/drafts.ts";
 import { secretLink, stores } from "../lib/kv.ts";
 import { health } from "../lib/live.ts";
 import { projectLink } from "../lib/projects.ts";
-import { link, mayLeave, route, type Route } from "../lib/router.ts";
+import { link, route, type Route } from "../lib/router.ts";
 import { logOut, mayLogOut, me, session } from "../lib/session.ts";
 import { useStore } from "../lib/store.ts";
 import { useWaiting } from "../requests/inbox.tsx";
-import { Badge, Button, Failure } from "../ui/basics.tsx";
-import { closeDialog, covered, dialog } from "../ui/dialog.tsx";
+import { Badge, Button, Failure, Notices } from "../ui/basics.tsx";
+import { covered, Dialogs } from "../ui/dialog.tsx";
 import { Icon } from "../ui/icon.tsx";
 import { Page } from "../ui/page.tsx";
 import { parts, secretsHome } from "./places.ts";
@@ -123,12 +124,7 @@ export function Shell() {
   useEffect(keepFocus, []);
   useEffect(() => {
     addEventListener("keydown", onShortcut);
-    addEventListener("popstate", closeDialog);
-    return () => {
-      removeEventListener("keydown", onShortcut);
-      removeEventListener("popstate", closeDialog);
-      closeDialog();
-    };
+    return () => removeEventListener("keydown", onShortcut);
   }, []);
   const isUp = answers && status?.serving;
   return (
@@ -165,9 +161,10 @@ export function Shell() {
         </div>
       </header>
       <main id="view" class="view">
+        <Notices />
         <Guarded key={current.path} current={current} />
       </main>
-      {useStore(dialog)}
+      <Dialogs />
     </>
   );
 }

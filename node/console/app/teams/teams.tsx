@@ -3,6 +3,7 @@
 import { ReachLink } from "../access/principals.tsx";
 import type { TeamDetails } from "../lib/api-types.ts";
 import { cutOff, remove } from "../lib/api.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { projectLink } from "../lib/projects.ts";
 import { go, link } from "../lib/router.ts";
@@ -45,7 +46,7 @@ function deleteTeam(name: string): void {
 
 export function Teams() {
   const loaded = useLoad("teams", loadTeams, POLLED);
-  const actions = loaded.data?.mayManage && (
+  const actions = dataOf(loaded)?.mayManage && (
     <Button kind="primary" icon="plus" onClick={newTeam}>
       New team
     </Button>
@@ -155,9 +156,9 @@ function TeamProjects({ team }: { team: TeamDetails }) {
 
 export function TeamPage({ name }: { name: string }) {
   const loaded = useLoad("teams", loadTeams, POLLED);
-  const team = loaded.data?.teams.find((one) => one.name === name);
-  if (loaded.data && !team) return <NotFound />;
-  const items = [loaded.data?.mayManage && { name: "Delete the team…", isDanger: true, run: () => deleteTeam(name) }];
+  const team = dataOf(loaded)?.teams.find((one) => one.name === name);
+  if (dataOf(loaded) && !team) return <NotFound />;
+  const items = [dataOf(loaded)?.mayManage && { name: "Delete the team…", isDanger: true, run: () => deleteTeam(name) }];
   return (
     <Page title={name} above={[{ name: "Teams", href: link("teams") }]} actions={<Menu label="More actions" items={items} />}>
       <Await of={loaded}>

@@ -1,10 +1,14 @@
 //! The small parts that all views are made of: buttons, badges, notices, and the states empty, loading and failed.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useId, useRef, useState } from "preact/hooks";
+import { useContext, useEffect, useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { messageOf } from "../lib/advice.ts";
+import { DraftScope, useDraft } from "../lib/drafts.ts";
 import { ApiError, hasReason } from "../lib/errors.ts";
-import { messageOf, relative } from "../lib/format.ts";
+import { relative } from "../lib/format.ts";
+import { Abandoned, Intention } from "../lib/intention.ts";
 import type { Loaded } from "../lib/load.ts";
+import { claim, dismiss, notices } from "../lib/notices.ts";
 import { link } from "../lib/router.ts";
 import { expired, session } from "../lib/session.ts";
 import { Store, useStore } from "../lib/store.ts";
@@ -25,7 +29,9 @@ function showToast(text: string, tone: Tone, forMs: number): void {
 }
 
 export const tell = (text: string): void => showToast(text, "good", 4000);
-export const complain = (error: unknown): void => showToast(messageOf(error), "bad", 10_000);
+export function complain(error: unknown): void {
+  if (!(error instanceof Abandoned)) showToast(messageOf(error), "bad", 10_000);
+}
 
 type ButtonProps = Children & {
   icon?: IconName;
@@ -42,6 +48,7 @@ type ButtonProps = Children & {
 
 export function Button({ icon, label, kind, submits, busy, disabled, href, onClick, children }: ButtonProps) {
   const [isRunning, setRunning] = useState(false);
+  const [intention] = useState(() => new Intention());
   const shared = { class: `button ${kind ?? ""} ${children ? "" : "square"}`, "aria-label": label, title: children ? undefined : label };
   const content = [icon && <Icon key="icon" name={icon} />, children];
   if (href)
@@ -53,9 +60,11 @@ export function Button({ icon, label, kind, submits, busy, disabled, href, onCli
   const click = async () => {
     if (isRunning || !onClick) return;
     try {
-      const result = onClick();
-      if (result instanceof Promise) setRunning(true);
-      await result;
+      await intention.run(() => {
+        const result = onClick();
+        if (result instanceof Promise) setRunning(true);
+        return result;
+      });
     } catch (error) {
       complain(error);
     }
@@ -108,7 +117,9 @@ export function Notice({ tone = "plain", children }: Children & { tone?: Tone })
   );
 }
 
+/** Shows warnings beside what they concern, and not among the page's lasting notices. */
 export function Warnings({ texts }: { texts: string[] | null | undefined }) {
+  useLayoutEffect(() => claim(texts ?? []), [texts?.join("\n")]);
   return (
     <>
       {texts?.map((text) => (
@@ -120,11 +131,27 @@ export function Warnings({ texts }: { texts: string[] | null | undefined }) {
   );
 }
 
+/** Shows the lasting notices that came after the one with the ID `after`. */
+export function Notices({ after = 0 }: { after?: number }) {
+  const shown = useStore(notices).filter(({ id }) => id > after);
+  if (shown.length === 0) return null;
+  return (
+    <div class="notices">
+      {shown.map((notice) => (
+        <Notice key={notice.id} tone="warn">
+          <span>{messageOf(notice.text)}</span>
+          <Button kind="quiet" icon="close" label="Dismiss" onClick={() => dismiss(notice)} />
+        </Notice>
+      ))}
+    </div>
+  );
+}
+
 export function Failure({ error }: { error: unknown }) {
   const hasExpired = useStore(expired);
   if (!error) return null;
   if (session.value && !hasExpired && hasReason(error, "invalid_token")) return <Notice>You are logged in again. Try once more.</Notice>;
-  if (!(error instanceof ApiError && hasReason(error, "not_allowed", "access_required", "reference_denied")))
+  if (!(error instanceof ApiError && hasReason(error, "not_allowed", "reference_denied")))
     return <Notice tone="bad">{messageOf(error)}</Notice>;
   return (
     <Notice tone="bad">
@@ -153,14 +180,39 @@ export const Loading = () => (
   </output>
 );
 
-export function Await<T>({ of, children }: { of: Loaded<T>; children: (data: T) => ComponentChildren }) {
-  if (of.data !== undefined) return <>{children(of.data)}</>;
-  if (!of.error) return <Loading />;
+type AwaitProps<T> = {
+  of: Loaded<T>;
+  /** For a cell or a few words: each state takes no more room than the data. */
+  inline?: boolean;
+  children: (data: T) => ComponentChildren;
+};
+
+/** Shows what is known about a question. The data keeps its place in the tree when it becomes outdated, so typed text stays. */
+export function Await<T>({ of, inline, children }: AwaitProps<T>) {
+  if (of.state === "loading") return inline ? <span class="muted">…</span> : <Loading />;
+  if (of.state === "failed" && inline)
+    return (
+      <span class="muted" title={messageOf(of.error)}>
+        could not be loaded
+      </span>
+    );
+  if (of.state === "failed")
+    return (
+      <div class="failed">
+        <Failure error={of.error} />
+        <Button onClick={of.askAgain}>Try again</Button>
+      </div>
+    );
   return (
-    <div class="failed">
-      <Failure error={of.error} />
-      <Button onClick={of.reload}>Try again</Button>
-    </div>
+    <>
+      {of.state === "outdated" && !inline && (
+        <Notice tone="warn">
+          Out of date: this is the state of {new Date(of.at).toLocaleTimeString()}. {messageOf(of.error)}
+        </Notice>
+      )}
+      {children(of.data)}
+      {of.state === "outdated" && inline && <span class="muted"> (out of date)</span>}
+    </>
   );
 }
 
@@ -186,9 +238,14 @@ export const Masked = () => (
   </span>
 );
 
-/** A text to take elsewhere. A `secret` one is hidden until it is asked for. */
-export function Copyable({ text, name, secret }: { text: string; name: string; secret?: boolean }) {
+/**
+ * A text to take elsewhere. A `secret` one is hidden until it is asked for. `once` makes it a draft, because it cannot be shown again.
+ * A secret in a dialog counts as such by default.
+ */
+export function Copyable({ text, name, secret, once }: { text: string; name: string; secret?: boolean; once?: boolean }) {
   const [isShown, setShown] = useState(!secret);
+  const isInDialog = useContext(DraftScope) !== null;
+  useDraft(once ?? (!!secret && isInDialog), "secret");
   return (
     <div class="copyable">
       {isShown ? <pre>{text}</pre> : <Masked />}
@@ -282,6 +339,7 @@ export type MenuItem = { name: string; run: () => unknown; isDanger?: boolean } 
 export function Menu({ label, items }: { label: string; items: MenuItem[] }) {
   const id = useId();
   const opener = useRef<HTMLButtonElement>(null);
+  const [intention] = useState(() => new Intention());
   const offered = items.filter((item) => !!item);
   if (offered.length === 0) return null;
   const place = (event: Event & { currentTarget: HTMLElement }) => {
@@ -301,7 +359,9 @@ export function Menu({ label, items }: { label: string; items: MenuItem[] }) {
   const choose = (run: () => unknown) => {
     // A dialog gives the focus back to where it was, and the item is hidden by then.
     opener.current?.focus();
-    Promise.resolve().then(run).catch(complain);
+    Promise.resolve()
+      .then(() => intention.run(run))
+      .catch(complain);
   };
   return (
     <>

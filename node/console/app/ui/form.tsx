@@ -1,12 +1,13 @@
 //! Forms, from a description of their inputs.
 
 import type { ComponentChildren } from "preact";
-import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { forced } from "../lib/api.ts";
-import { isHarm } from "../lib/errors.ts";
-import { items, messageOf } from "../lib/format.ts";
-import { useAction } from "../lib/load.ts";
+import { useContext, useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useAction } from "../lib/action.ts";
+import { DraftScope, isWork, mayDiscard, useDraft } from "../lib/drafts.ts";
+import { harmsOf, hasReason, isHarm } from "../lib/errors.ts";
+import { items } from "../lib/format.ts";
 import { Button, Check, type Children, Failure, PRIVATE } from "./basics.tsx";
+import { type Harm, Harms } from "./harms.tsx";
 
 export type Input = {
   label: string;
@@ -30,16 +31,29 @@ export type FormProps<Name extends string> = Children & {
   below?: ComponentChildren;
   /** The label of the checkbox that accepts the harms of a refused change, or `false` if the user may not accept them. */
   override?: string | false;
+  /** The harms that a dry run has found. The user must accept them before the form is sent. */
+  harms?: Harm[];
+  /** The form cannot be sent yet. */
+  disabled?: boolean;
+  /** Whether typed text is a draft. By default it is in a dialog. */
+  isDraft?: boolean;
   submit: (values: Record<Name, string>) => unknown;
 };
-type Layout = { isRow?: boolean; focuses?: boolean; clears?: boolean; beside?: ComponentChildren };
+type Layout = {
+  isRow?: boolean;
+  focuses?: boolean;
+  clears?: boolean;
+  beside?: ComponentChildren;
+  /** The fields return to their inputs' values whenever those change. */
+  follows?: boolean;
+  onEdit?: () => void;
+};
 
 export const optionsOf = (values: string[]): [string, string][] => values.map((value) => [value, value]);
 
 const SUGGESTED_MAX = 12;
 const OVERRIDE = "Force: do it although it does this harm";
-/** The sentence of a refusal that tells other clients how to go ahead. */
-const FORCE_ADVICE = /To do it anyway, add -force.*/;
+const TYPED = "textarea, input:not([type=checkbox], [type=radio], [type=search])";
 
 function Picker({ all, ...attributes }: { all: string[]; defaultValue: string }) {
   const [text, setText] = useState(attributes.defaultValue);
@@ -96,50 +110,92 @@ function Control({ name, input }: { name: string; input: Input }) {
   );
 }
 
-/** A failure is shown in the form, which keeps what was typed. After a refusal for harms, a checkbox accepts them. */
+/** A failure is shown in the form, which keeps what was typed. Harms are listed, and a checkbox accepts exactly those. */
 export function Form<Name extends string>(props: FormProps<Name> & Layout) {
-  const { inputs, verb, isDanger, submit, isRow, focuses, clears, beside, below, override = OVERRIDE, children } = props;
-  const action = useAction();
-  const [refusedInput, setRefusedInput] = useState<string | null>(null);
-  const [isForced, setForced] = useState(false);
+  const { inputs, verb, isDanger, submit, isRow, focuses, clears, beside, below, override = OVERRIDE, disabled, onEdit, children } = props;
+  const scope = useContext(DraftScope);
+  const action = useAction(verb);
   const form = useRef<HTMLFormElement>(null);
   useLayoutEffect(() => {
     if (focuses) form.current?.querySelector<HTMLElement>("input:not([hidden]), select, textarea")?.focus();
   }, [focuses]);
+  const given = Object.entries<Input>(inputs ?? {});
+  useLayoutEffect(() => {
+    if (!props.follows) return;
+    for (const [name, { value, options }] of given) {
+      const control = form.current?.elements.namedItem(name);
+      if (control && "value" in control) control.value = value || (options?.[0]?.[0] ?? "");
+    }
+  }, [JSON.stringify(given.map(([, { value }]) => value))]);
+
+  const [isTyped, setTyped] = useState(false);
+  const isDraft = props.isDraft ?? scope !== null;
+  useDraft(isDraft && isTyped);
+
+  // A refusal is newer than the dry run. Its harms hold until the user changes the form, or another dry run comes.
+  const foreseen = props.harms ?? [];
+  const [refused, setRefused] = useState<string[]>([]);
+  useLayoutEffect(() => setRefused([]), [JSON.stringify(foreseen)]);
+  const harms = [...foreseen, ...refused.filter((text) => !foreseen.some((harm) => harm.text.includes(text))).map((text) => ({ text }))];
+  const [accepted, setAccepted] = useState<string[]>([]);
+  const isAccepted = harms.every(({ text }) => accepted.includes(text));
+
+  const onInput = ({ target }: Event) => {
+    if (!(target instanceof Element) || target.closest(".harms")) return;
+    if (target.matches(TYPED)) setTyped(true);
+    // The tick holds only for the input whose refusal was shown.
+    if (refused.length > 0) setAccepted([]);
+    onEdit?.();
+  };
   const onSubmit = (event: Event & { currentTarget: HTMLFormElement }) => {
     event.preventDefault();
     const values = Object.fromEntries(new FormData(event.currentTarget)) as Record<Name, string>;
-    const input = JSON.stringify(values);
-    void action.run(async () => {
+    const work = async () => {
+      if (foreseen.length > 0 && !isAccepted) throw new Error("Nothing was changed. Resolve the harm first, or accept it.");
       try {
-        // The tick holds only for the input whose refusal was shown.
-        await (isForced && input === refusedInput ? forced(() => submit(values)) : submit(values));
+        await submit(values);
       } catch (error) {
-        if (!override || !isHarm(error)) throw error;
-        setRefusedInput(input);
-        setForced(false);
-        throw new Error(messageOf(error).replace(FORCE_ADVICE, "To do it anyway, tick “Force”."), { cause: error });
+        if (!hasReason(error, "unknown")) setRefused(harmsOf(error));
+        throw error;
       }
-      setRefusedInput(null);
+      setRefused([]);
+      setTyped(false);
       if (clears) form.current?.reset();
-    });
+    };
+    void action.run(work, isAccepted ? harms.map(({ text }) => text) : []);
+  };
+  // Every button beside the form's own leaves it, which cannot call back a request that is already sent.
+  const confirmLeaving = (event: MouseEvent) => {
+    const isLeaving = event.target instanceof Element && event.target.closest("button[type=button], a");
+    if (!isLeaving || !action.busy || mayDiscard((draft) => draft.scope === scope && isWork(draft))) return;
+    event.stopPropagation();
+    event.preventDefault();
   };
   return (
-    <form ref={form} class={isRow ? "form row" : "form"} onSubmit={onSubmit}>
+    <form
+      ref={form}
+      class={isRow ? "form row" : "form"}
+      onSubmit={onSubmit}
+      onInput={onInput}
+      // Text that is typed during the request would not be saved, and would go with the form.
+      onBeforeInput={(event) => isDraft && action.busy && event.preventDefault()}
+    >
       {children}
-      {Object.entries<Input>(inputs ?? {}).map(([name, input]) => (
+      {given.map(([name, input]) => (
         <Control key={name} name={name} input={input} />
       ))}
-      <Failure error={action.error} />
-      {refusedInput !== null && (
-        <Check checked={isForced} onChange={setForced}>
-          {override}
-        </Check>
-      )}
+      <Failure error={isHarm(action.error) ? null : action.error} />
+      <Harms of={harms}>
+        {override && (
+          <Check checked={isAccepted} onChange={(isOn) => setAccepted(isOn ? harms.map(({ text }) => text) : [])}>
+            {override}
+          </Check>
+        )}
+      </Harms>
       {below}
-      <div class="actions">
+      <div class="actions" onClickCapture={confirmLeaving}>
         {beside}
-        <Button submits kind={isDanger ? "danger" : "primary"} busy={action.busy}>
+        <Button submits kind={isDanger ? "danger" : "primary"} busy={action.busy} disabled={disabled}>
           {verb}
         </Button>
       </div>
