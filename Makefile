@@ -31,7 +31,7 @@ DEBIAN ?= bookworm trixie
 # Some tests need the faults, which do nothing until they are turned on: so one build serves all tests. Only `make test-all` adds jemalloc.
 TEST_FEATURES := --no-default-features --features conclave-node/planted-bugs,conclave-node/fail-points
 
-.PHONY: help setup build-tools release-tools image-tools try client build optimised package image dist dist-client release-client cross demo docs picture quick verify test test-external test-all test-setup test-fresh fix bench bench-record fuzz chaos chaos-mutants chaos-crashes soak sim model results upgrade record audit
+.PHONY: help setup build-tools release-tools image-tools try client build optimised package image dist dist-client release-client cross demo docs picture quick verify test test-external test-slow test-all test-setup test-fresh fix bench bench-record fuzz chaos chaos-mutants chaos-crashes soak sim model results upgrade record audit
 # Targets share the setup and the build folder. Cargo uses all processors by itself.
 .NOTPARALLEL:
 
@@ -112,14 +112,17 @@ quick: build-tools ## the unit tests of the crates P, or of those that have chan
 verify: ## format, lints and house rules; changes nothing
 	@deploy/build/test $@ "$(VENV)" $(TEST_FEATURES)
 
-test: ## the tests that need no outside server, browser or root
+test: ## the quick tests that need no outside server, browser or root
 	@deploy/build/announce test "$(TARGET_DIR)"
 	@deploy/build/test $@ "$(VENV)" $(TEST_FEATURES)
 
 test-external: ## the tests that do; those that cannot run here are counted, and fail with CI=true
 	@deploy/build/test $@ "$(VENV)" $(TEST_FEATURES)
 
-test-all: ## verify, both of these, and what is slow: the package, Kubernetes, more databases, rustdoc
+test-slow: ## the drills and the longer scripts, which need the same as test-external
+	@deploy/build/test $@ "$(VENV)" $(TEST_FEATURES)
+
+test-all: ## verify, all of these, and the rest: the package, Kubernetes, more databases, rustdoc
 	@deploy/build/test $@ "$(VENV)" $(TEST_FEATURES) --features conclave-node/full
 
 test-setup: ## the setup of demo and test, and the console's bundling, in a bare Debian 12; needs root or sudo

@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test-setup, verify, docs, test, test-external]
+        target: [test-setup, verify, docs, test, test-external, test-slow]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # A skipped test fails in CI, and some need Debian's packages, or networks and disks of their own.

@@ -14,6 +14,7 @@ const CHECKS: &[&str] = &[
     "quick",
     "test",
     "test-external",
+    "test-slow",
     "test-all",
     "verify",
     "fix",

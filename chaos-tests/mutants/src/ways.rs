@@ -52,7 +52,7 @@ const CREDENTIALS: Way =
 const OBJECTS: Way = test("compat", "external::every_type_of_object_is_protected_and_comes_back");
 
 const HOLDERS: Way =
-    test("compat", "random_holders_keep_their_denials_and_limits_and_end_with_their_accounts");
+    test("compat", "slow::random_holders_keep_their_denials_and_limits_and_end_with_their_accounts");
 
 const fn test(program: &'static str, name: &'static str) -> Way {
     Way::Test { program, name }
@@ -126,7 +126,7 @@ pub fn ways(bug: Bug) -> Vec<Way> {
             vec![Way::Drill("promotion")]
         }
         Bug::DataNotCompared | Bug::LostWritesDeleted => vec![Way::Drill("restores")],
-        Bug::LostKeysUnnoticed => vec![test("compat", "no_accepted_change_harms_a_service")],
+        Bug::LostKeysUnnoticed => vec![test("compat", "slow::no_accepted_change_harms_a_service")],
         Bug::DenialShed | Bug::CeilingIgnored | Bug::AccountOutlived => vec![HOLDERS],
         Bug::MemoryLeaked => vec![Way::Soak],
         Bug::ObjectsUnprotected => vec![OBJECTS],
@@ -262,10 +262,13 @@ fn snapshots(bug: Bug) -> Vec<Way> {
 fn owners(bug: Bug) -> Vec<Way> {
     match bug {
         Bug::FoundedWithoutPorts | Bug::OwnEntryIgnored => {
-            vec![test("compat", "nodes_take_their_addresses_from_the_list_and_wait_for_the_cluster_ports")]
+            vec![test(
+                "compat",
+                "slow::nodes_take_their_addresses_from_the_list_and_wait_for_the_cluster_ports",
+            )]
         }
         Bug::JoinsBackupsCluster => {
-            vec![test("compat", "every_way_of_joining_works_after_a_restore_elsewhere")]
+            vec![test("compat", "slow::every_way_of_joining_works_after_a_restore_elsewhere")]
         }
         Bug::UnknownFieldsTaken => vec![test("compat", "a_misspelled_first_request_can_be_corrected")],
         Bug::TargetRightsIgnored => vec![test("compat", "references_follow_their_targets")],
@@ -273,7 +276,9 @@ fn owners(bug: Bug) -> Vec<Way> {
         Bug::RootWithoutData | Bug::RootRecoveryReplayed => {
             vec![test("compat", "a_nodes_data_and_seal_give_a_root_token_and_less_does_not")]
         }
-        Bug::SealTokenEndUntold => vec![test("compat", "the_end_of_a_transit_seals_token_is_warned_of")],
+        Bug::SealTokenEndUntold => {
+            vec![test("compat", "slow::the_end_of_a_transit_seals_token_is_warned_of")]
+        }
         _ => Vec::new(),
     }
 }
