@@ -1,7 +1,22 @@
 //! Markup in every text, numbers that JavaScript would round, two people in one secret, and a user with few rights.
 
 import assert from "node:assert/strict";
-import { button, CANARY, field, fill, follow, inspect, type Journey, press, save, see, submit, turnTo, visit } from "./browser.ts";
+import {
+  button,
+  CANARY,
+  field,
+  fill,
+  follow,
+  inspect,
+  type Journey,
+  press,
+  save,
+  see,
+  submit,
+  turnTo,
+  visit,
+  visitAsOther,
+} from "./browser.ts";
 import { api, cluster, put, request, stored } from "./cluster.ts";
 import { keeper, logIn } from "./seed.ts";
 
@@ -23,9 +38,10 @@ async function markup(): Promise<void> {
   await page.reload();
   await press(page, "More actions");
   await press(page, "Copy to…");
-  await submit(page, "Copy", { "New path": `nowhere/${MARKUP}` });
+  await fill(page, { "New path": `nowhere/${MARKUP}` });
   await page.getByRole("alert").waitFor();
   await staysText(MARKUP);
+  await submit(page, "Cancel");
   await turnTo(page, "/ui/access/policies/odd");
   assert((await field(page, "Text of the policy").inputValue()).includes(`</textarea>${MARKUP}`));
   await page.route("**/v1/sys/trash?*", (route) => route.fulfill({ status: 500, json: { errors: [MARKUP] } }));
@@ -62,14 +78,14 @@ async function twoEditors(): Promise<void> {
   await put("shop/both", { first: "0", second: "0", contested: "0" });
   const [one, other] = [
     await visit("/ui/secrets/secret/shop/both?tab=edit", await logIn("ann")),
-    await visit("/ui/secrets/secret/shop/both?tab=edit", await keeper()),
+    await visitAsOther("/ui/secrets/secret/shop/both?tab=edit", await keeper()),
   ];
   await fill(one, { "Value of first": "one", "Value of contested": "one" });
   await fill(other, { "Value of second": "other", "Value of contested": "other" });
   await save(one);
-  await see(other, "Somebody has saved version 2 meanwhile");
+  await see(other, "ann has saved version 2 meanwhile");
   await save(other);
-  await see(other, "You have both changed contested");
+  await see(other, "ann has also changed contested");
   await inspect(other, "conflict");
   await submit(other, "Save");
   assert.deepEqual(await stored("shop/both"), { first: "one", second: "0", contested: "one" });

@@ -57,8 +57,6 @@ async function vanishing(): Promise<void> {
   await api("DELETE", "secret/metadata/edge/anew");
   await put("edge/anew", { anew: "0", kept: "theirs" });
   await save(page);
-  await see(page, "on top of theirs");
-  await submit(page, "Save");
   await eventually(async () => assert.deepEqual(await stored("edge/anew"), { anew: "mine", kept: "theirs" }));
   await page.getByRole("dialog").waitFor({ state: "hidden" });
   await turnTo(page, "/ui/secrets/secret/edge/anew?version=1");

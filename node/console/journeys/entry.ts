@@ -55,6 +55,9 @@ async function password(): Promise<void> {
   await fill(page, { Password: PASSWORD });
   await press(page, "Log in");
   await field(page, "Code").waitFor();
+  await fill(page, { Code: "abcdef" });
+  await press(page, "Verify");
+  await see(page, /^The code is wrong\. Check your device's clock/);
   await inspect(page, "second-factor");
   await fill(page, { Code: passcode(new URL(url).searchParams.get("secret") ?? "") });
   await press(page, "Verify");

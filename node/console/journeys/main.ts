@@ -4,31 +4,37 @@ import { ACTIVITY } from "./activity.ts";
 import { BAD_INPUT } from "./bad-input.ts";
 import { endJourney, type Journey, startBrowser, stopBrowser } from "./browser.ts";
 import { startCluster } from "./cluster.ts";
+import { COLLEAGUES, SAME_KEY } from "./colleagues.ts";
+import { DRAFTS } from "./drafts.ts";
 import { EDGES } from "./edges.ts";
 import { ENTRY } from "./entry.ts";
 import { GRID } from "./grid.ts";
 import { HISTORY } from "./history.ts";
+import { KEYBOARD } from "./keyboard.ts";
 import { KEYS } from "./keys.ts";
+import { KNOWING } from "./knowing.ts";
 import { LEAD } from "./lead.ts";
+import { LOST_ANSWERS } from "./lost-answers.ts";
 import { MEASUREMENTS } from "./measure.ts";
 import { OPERATING } from "./operating.ts";
 import { options } from "./options.ts";
+import { OUTAGES } from "./outages.ts";
 import { PEOPLE } from "./people.ts";
 import { PICTURE } from "./picture.ts";
 import { PROJECTS } from "./projects.ts";
 import { REFERENCES } from "./references.ts";
 import { REQUESTS } from "./requests.ts";
+import { REVIEWS } from "./reviews.ts";
 import { RIGHTS } from "./rights.ts";
 import { SECOND_WEEK } from "./second-week.ts";
 import { SECRETS } from "./secrets.ts";
 import { seed } from "./seed.ts";
-import { TEXTS } from "./texts.ts";
 import { VALUES } from "./values.ts";
 
+const WHEN_THINGS_GO_WRONG = [...DRAFTS, ...KNOWING, ...REVIEWS, ...KEYBOARD, ...OUTAGES];
 const all: Journey[] = options.measure
   ? MEASUREMENTS
   : [
-      ...TEXTS,
       ...ENTRY,
       ...SECRETS,
       ...BAD_INPUT,
@@ -41,14 +47,20 @@ const all: Journey[] = options.measure
       ...REQUESTS,
       ...PROJECTS,
       ...KEYS,
+      ...SAME_KEY,
+      ...COLLEAGUES,
       ...GRID,
       ...PICTURE,
       ...ACTIVITY,
       ...SECOND_WEEK,
       ...LEAD,
+      ...LOST_ANSWERS,
+      ...WHEN_THINGS_GO_WRONG,
       ...OPERATING,
     ];
-const leftOut = options.daily ? [...EDGES, ...VALUES, ...RIGHTS, ...SECOND_WEEK, ...LEAD, ...OPERATING] : [];
+const leftOut = options.daily
+  ? [...WHEN_THINGS_GO_WRONG, ...COLLEAGUES, ...EDGES, ...VALUES, ...RIGHTS, ...SECOND_WEEK, ...LEAD, ...OPERATING]
+  : [];
 const journeys = all.filter((one) => !leftOut.includes(one) && new RegExp(options.only).test(one[0]));
 if (journeys.length === 0) throw new Error(`No journey has ${options.only} in its name.`);
 

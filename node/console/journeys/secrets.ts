@@ -136,12 +136,19 @@ async function sharing(): Promise<void> {
   await submit(page, "Create link");
   const link = await page.getByRole("dialog").locator("pre").innerText();
   await inspect(page, "share");
+  const late = await visit(link);
+  await late.reload();
+  await see(late, "a reload does not use it up");
+  await late.goto(link);
+  await button(late, "Open it").waitFor();
   const receiver = await visit(link);
   await press(receiver, "Open it");
   await press(receiver, "Show smtp_password");
   await see(receiver, `mail-${CANARY}`);
   assert(!(await receiver.content()).includes("smtp_user"));
   await inspect(receiver, "shared");
+  await press(late, "Open it");
+  await see(late, "somebody else may have");
   await see(await visit(link), "This link was used already");
 }
 

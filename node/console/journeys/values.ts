@@ -119,7 +119,7 @@ async function forms(): Promise<void> {
   assert.equal(await bytes(), "/wA=");
   await editor.getByLabel("Force: do it although it does this harm").check();
   await submit(editor, "Save");
-  await submit(editor, "Done");
+  await closed(editor);
   await cloud("DELETE", "/secrets/blob?api-version=7.4");
   await page.bringToFront();
   await page.reload();

@@ -35,6 +35,8 @@ export async function startProxy(node, port) {
     if (path === "/" && headers.accept?.includes("text/html")) return void response.writeHead(307, { location: "/ui/" }).end();
     if (path.startsWith("/ui/")) return serve(path, response);
     const onward = forward({ hostname, port: nodePort, path, method, headers }, (answer) => {
+      // The browser may have given up meanwhile.
+      if (response.destroyed) return void answer.destroy();
       response.writeHead(answer.statusCode ?? 502, answer.headers).flushHeaders();
       pipeline(answer, response, () => {});
     });

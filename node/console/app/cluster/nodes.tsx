@@ -1,9 +1,10 @@
 //! The nodes as a live picture: who leads, who follows how closely, and who is sealed or gone.
 
+import { messageOf } from "../lib/advice.ts";
 import type { AutopilotState, ClusterMember, ClusterMembers, HoldResponse, NewJoinToken, Zone } from "../lib/api-types.ts";
-import { cutOff, read, write } from "../lib/api.ts";
+import { call, cutOff, read, write } from "../lib/api.ts";
 import { counted, shellWord } from "../lib/format.ts";
-import { dataOf, failureOf } from "../lib/knowledge.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { health } from "../lib/live.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { me } from "../lib/session.ts";
@@ -17,21 +18,42 @@ import { Traffic } from "./traffic.tsx";
 /** `title` is its role, but tells a learner that will vote from a non-voter and a spare. */
 type Node = ClusterMember & { title: string; version: string; state: string; tone: Tone };
 
-async function load(): Promise<{ nodes: Node[]; zones: Zone[]; tolerance: number | undefined }> {
+/** `isConfirmed`: a majority has confirmed the answer. Otherwise it says only whom the answering node reaches. */
+type Overview = { nodes: Node[]; zones: Zone[]; tolerance: number | undefined; isConfirmed: boolean };
+
+/** Only the leader knows the autopilot's state, and the list of members must not wait for an election. */
+const AUTOPILOT_TIMEOUT_MS = 2500;
+
+async function load(): Promise<Overview> {
   const mayAsk = !cutOff.value && me().may("sys/storage/raft/autopilot/state", "read");
-  const [{ members, zones }, progress] = await Promise.all([
-    read<ClusterMembers>("sys/cluster/members"),
-    mayAsk ? read<AutopilotState>("sys/storage/raft/autopilot/state").catch(() => null) : null,
+  const signal = AbortSignal.timeout(AUTOPILOT_TIMEOUT_MS);
+  const [answer, autopilot] = await Promise.all([
+    call<ClusterMembers>("GET", "sys/cluster/members"),
+    mayAsk ? call<AutopilotState>("GET", "sys/storage/raft/autopilot/state", { signal }).catch(() => null) : null,
   ]);
-  const nodes = members.map((member): Node => {
-    const server = progress?.servers[member.id];
-    const [state, tone] = stateOf(member);
+  const isConfirmed = !answer.isStale;
+  const nodes = answer.data.members.map((member): Node => {
+    const [state, tone] = isConfirmed ? stateOf(member) : stateWithoutMajority(member);
     const { role, suffrage } = member;
     const title = role === "learner" && suffrage !== "voter" ? suffrage : role;
-    return Object.assign({ title, version: server?.version ?? "", state, tone }, member);
+    return Object.assign({ title, version: autopilot?.data.servers[member.id]?.version ?? "", state, tone }, member);
   });
   nodes.sort((one, other) => one.id.localeCompare(other.id, "en", { numeric: true }));
-  return { nodes, zones, tolerance: progress?.failure_tolerance };
+  return { nodes, zones: answer.data.zones, tolerance: isConfirmed ? autopilot?.data.failure_tolerance : undefined, isConfirmed };
+}
+
+/** A node that is cut off cannot tell a dead peer from one that serves beyond a broken link. */
+function stateWithoutMajority({ id, status }: ClusterMember): [string, Tone] {
+  if (id === health.value.node) return ["cut off", "bad"];
+  return status === "alive" ? ["unknown", "plain"] : ["not reached", "bad"];
+}
+
+const withoutLeadership = (node: Node): Node => (node.role === "leader" ? { ...node, role: "voter", title: "voter" } : node);
+
+/** What remains true of an overview that could not be loaded again: the members, and nothing about their health. */
+function withoutHealth({ nodes, zones }: Overview): Overview {
+  const unknown = { state: "unknown", tone: "plain", lag_entries: null, dead_since: null } as const;
+  return { nodes: nodes.map((node) => ({ ...node, ...unknown, reasons: [] })), zones, tolerance: undefined, isConfirmed: false };
 }
 
 function stateOf({ status, sealed, serving, warnings }: ClusterMember): [string, Tone] {
@@ -62,7 +84,11 @@ function addNode(): void {
           <p>
             Start <code>conclave server</code> on the new machine, and run this there. The token expires <Time at={made.expire_time} />.
           </p>
-          <Copyable name="command" text={`conclave join --addr ${shellWord(made.api_addr ?? location.origin)} --token ${made.token}`} />
+          <Copyable
+            once
+            name="command"
+            text={`conclave join --addr ${shellWord(made.api_addr ?? location.origin)} --token ${made.token}`}
+          />
         </>
       );
     },
@@ -73,7 +99,10 @@ const useNodes = () => useLoad("nodes", load, { everyMs: 2000 });
 
 /** What the cluster is left with. It stays current, since a node may die while the dialog is open. The server decides. */
 function Remaining({ id, initial }: { id: string; initial: Node[] }) {
-  const nodes = dataOf(useNodes())?.nodes ?? initial;
+  const loaded = useNodes();
+  if (loaded.state !== "loading" && (loaded.state !== "known" || !loaded.data.isConfirmed))
+    return <Notice tone="warn">What the cluster would be left with is not known, because its state cannot be confirmed.</Notice>;
+  const nodes = dataOf(loaded)?.nodes ?? initial;
   const voters = nodes.filter((node) => node.id !== id && node.role !== "learner");
   const down = voters.filter((node) => node.tone === "bad").map((node) => node.id);
   const working = voters.length - down.length;
@@ -129,103 +158,111 @@ function Actions({ node: { id, role }, nodes }: { node: Node; nodes: Node[] }) {
 }
 
 function Hold() {
-  const data = dataOf(useLoad("hold", () => read<HoldResponse>("sys/hold"), POLLED));
-  return data?.held ? (
+  const loaded = useLoad("hold", () => read<HoldResponse>("sys/hold"), POLLED);
+  if (loaded.state === "failed") return <Notice>Whether this cluster is held is not known. {messageOf(loaded.error)}</Notice>;
+  return dataOf(loaded)?.held ? (
     <Notice tone="warn">
       This cluster is held: revocations, rotations and backups wait until somebody runs <code>conclave operator activate</code>.
     </Notice>
   ) : null;
 }
 
+function Members({ of, isCurrent }: { of: Overview; isCurrent: boolean }) {
+  const { nodes: listed, zones, tolerance, isConfirmed } = isCurrent ? of : withoutHealth(of);
+  const nodes = isConfirmed ? listed : listed.map(withoutLeadership);
+  const { status, node: here } = health.value;
+  const all = counted(nodes.length, "node");
+  const unconfirmed = isCurrent ? `${here} reaches no majority of the ${all}` : `The state of the ${all} is unknown`;
+  return (
+    <>
+      <Warnings texts={nodes.flatMap(({ id, warnings }) => warnings.map(({ message }) => `The node ${id} has a ${message}.`))} />
+      <Card
+        title={isConfirmed ? `${nodes.filter((node) => node.tone === "good").length} of ${all} serving` : unconfirmed}
+        actions={
+          isConfirmed &&
+          me().may("sys/cluster/join-token", "sudo") && (
+            <Button icon="plus" onClick={addNode}>
+              Add a node
+            </Button>
+          )
+        }
+      >
+        <div class="overview">
+          <Picture nodes={nodes} />
+          <Facts
+            of={[
+              ["Leader", isConfirmed ? (nodes.find((node) => node.role === "leader")?.id ?? "none") : "unknown"],
+              tolerance !== undefined && [
+                "Survives the loss of",
+                tolerance > 0 ? (
+                  counted(tolerance, "node")
+                ) : (
+                  <Badge key="none" tone="warn">
+                    no node
+                  </Badge>
+                ),
+              ],
+              isConfirmed && zones.length > 0 && ["Zones", <ZoneLoss key="zones" zones={zones} />],
+              status && [
+                "Seal",
+                `${status.type === "shamir" ? "Key" : `${status.type}; recovery`} shares: ${status.t} of ${status.n} needed`,
+              ],
+              !!status?.cluster_name && ["Cluster", status.cluster_name],
+            ]}
+          />
+        </div>
+        <Table
+          rows={nodes}
+          keyOf={(node) => node.id}
+          columns={[
+            [
+              "Node",
+              (node) => (
+                <>
+                  <strong>{node.id}</strong> {node.id === here && <Badge>serves this page</Badge>}
+                  <small class="address">{node.api_addr}</small>
+                </>
+              ),
+            ],
+            zones.length > 0 && ["Zone", (node) => node.zone || "–"],
+            [
+              "Role",
+              (node) => (
+                <>
+                  {node.title} {node.pending && <Badge tone="warn">{node.pending} pending</Badge>}
+                </>
+              ),
+            ],
+            [
+              "State",
+              (node) => (
+                <>
+                  <Badge tone={node.tone}>{node.state}</Badge>
+                  <small>{node.dead_since ? <Time at={node.dead_since} /> : node.reasons.map(({ message }) => message).join("; ")}</small>
+                </>
+              ),
+            ],
+            ["Lag", lagOf],
+            ["Release", (node) => node.version || "–"],
+            [ACTIONS, (node) => <Actions node={node} nodes={nodes} />],
+          ]}
+        />
+      </Card>
+    </>
+  );
+}
+
 export function Nodes() {
   const loaded = useNodes();
-  const { status, node: here } = useStore(health);
+  const { answers, node: here } = useStore(health);
+  const isCutOff = useStore(cutOff);
   const { may } = me();
+  // The check of the node's health may notice an outage before the next load does.
+  const isCurrent = (overview: Overview) => loaded.state === "known" && answers && !(isCutOff && overview.isConfirmed);
   return (
     <>
       {may("sys/hold", "read") && <Hold />}
-      <Await of={loaded}>
-        {({ nodes, zones, tolerance }) => (
-          <>
-            {!!failureOf(loaded) && <Notice tone="warn">This is the last known state of the cluster.</Notice>}
-            <Warnings texts={nodes.flatMap(({ id, warnings }) => warnings.map(({ message }) => `The node ${id} has a ${message}.`))} />
-            <Card
-              title={`${nodes.filter((node) => node.tone === "good").length} of ${counted(nodes.length, "node")} serving`}
-              actions={
-                !cutOff.value &&
-                may("sys/cluster/join-token", "sudo") && (
-                  <Button icon="plus" onClick={addNode}>
-                    Add a node
-                  </Button>
-                )
-              }
-            >
-              <div class="overview">
-                <Picture nodes={nodes} />
-                <Facts
-                  of={[
-                    ["Leader", nodes.find((node) => node.role === "leader")?.id ?? "none"],
-                    tolerance !== undefined && [
-                      "Survives the loss of",
-                      tolerance > 0 ? (
-                        counted(tolerance, "node")
-                      ) : (
-                        <Badge key="none" tone="warn">
-                          no node
-                        </Badge>
-                      ),
-                    ],
-                    zones.length > 0 && ["Zones", <ZoneLoss key="zones" zones={zones} />],
-                    status && [
-                      "Seal",
-                      `${status.type === "shamir" ? "Key" : `${status.type}; recovery`} shares: ${status.t} of ${status.n} needed`,
-                    ],
-                    !!status?.cluster_name && ["Cluster", status.cluster_name],
-                  ]}
-                />
-              </div>
-              <Table
-                rows={nodes}
-                keyOf={(node) => node.id}
-                columns={[
-                  [
-                    "Node",
-                    (node) => (
-                      <>
-                        <strong>{node.id}</strong> {node.id === here && <Badge>serves this page</Badge>}
-                        <small class="address">{node.api_addr}</small>
-                      </>
-                    ),
-                  ],
-                  zones.length > 0 && ["Zone", (node) => node.zone || "–"],
-                  [
-                    "Role",
-                    (node) => (
-                      <>
-                        {node.title} {node.pending && <Badge tone="warn">{node.pending} pending</Badge>}
-                      </>
-                    ),
-                  ],
-                  [
-                    "State",
-                    (node) => (
-                      <>
-                        <Badge tone={node.tone}>{node.state}</Badge>
-                        <small>
-                          {node.dead_since ? <Time at={node.dead_since} /> : node.reasons.map(({ message }) => message).join("; ")}
-                        </small>
-                      </>
-                    ),
-                  ],
-                  ["Lag", lagOf],
-                  ["Release", (node) => node.version || "–"],
-                  [ACTIONS, (node) => <Actions node={node} nodes={nodes} />],
-                ]}
-              />
-            </Card>
-          </>
-        )}
-      </Await>
+      <Await of={loaded}>{(overview) => <Members of={overview} isCurrent={isCurrent(overview)} />}</Await>
       {may("sys/metrics", "read") && (
         <>
           <h2>Now at {here}</h2>

@@ -16,7 +16,7 @@ const post = <T,>(path: string, body: object) => call<T>("POST", path, { body, t
 
 async function firstLogin(path: string, password: string, passcode: string): Promise<void> {
   const needed = (await post(path, { password })).auth.mfa_requirement;
-  const codes = Object.values(needed?.mfa_constraints ?? {}).map(({ any }) => [any[0]?.id, [passcode.replace(/\s/g, "")]]);
+  const codes = Object.values(needed?.mfa_constraints ?? {}).map(({ any }) => [any[0]?.id, [passcode]]);
   const { auth } = await post("sys/mfa/validate", { mfa_request_id: needed?.mfa_request_id, mfa_payload: Object.fromEntries(codes) });
   await logIn(auth.client_token, true);
 }
@@ -32,8 +32,8 @@ function Join({ code, invited: { name, role, projects, teams = [], invited_by, t
     const { data } = await post<AcceptedInvitation>("sys/invitation/accept", { code, password, passcode, totp_secret: totp.secret });
     remember("Password", data.login_path.replace(/^auth\/|\/login\/[^/]+$/g, ""));
     // The sender may be logged in in this tab.
-    await logOut().catch(() => null);
-    await firstLogin(data.login_path, password, passcode).then(
+    logOut();
+    await firstLogin(data.login_path, password, data.first_passcode).then(
       () => tell(`Welcome, ${name}`),
       () => complain(`Your account is ready, but the first login failed. Log in as ${name}.`),
     );
@@ -63,7 +63,7 @@ export function Invitation() {
   const answer = useLoad(code, lookUp, { once: true });
   const data = dataOf(answer);
   const error = failureOf(answer);
-  const { reload } = answer;
+  const { askAgain } = answer;
   return (
     <Frame title={data?.reset ? "Reset your login" : data ? "Your invitation" : "Your link"}>
       {data && <Join key={code} code={code} invited={data} />}
@@ -72,7 +72,7 @@ export function Invitation() {
       {(data === null || !!error) && (
         <div class="actions">
           <Button href={link("")}>Go to the login</Button>
-          {!!error && <Button onClick={reload}>Try again</Button>}
+          {!!error && <Button onClick={askAgain}>Try again</Button>}
         </div>
       )}
     </Frame>

@@ -2,11 +2,13 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { useAction } from "../lib/action.ts";
+import { messageOf, rewordPasscodeRefusal } from "../lib/advice.ts";
 import type { Auth, MfaRequirement } from "../lib/api-types.ts";
 import { call, cutOff } from "../lib/api.ts";
 import { hasReason } from "../lib/errors.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { useLoad } from "../lib/load.ts";
+import { revocationRefusal, unrevoked } from "../lib/revocation.ts";
 import { route } from "../lib/router.ts";
 import { expired, logIn, type Mount, visibleMounts } from "../lib/session.ts";
 import { useStore } from "../lib/store.ts";
@@ -40,7 +42,8 @@ function SecondFactor({ needed, accept, cancel }: { needed: MfaRequirement; acce
   const inputOf = (name = ""): Input => ({ label: methods.size > 1 ? `Code ${name}` : "Code", autocomplete: "one-time-code" });
   const submit = async (codes: Record<string, string>) => {
     const payload = Object.fromEntries(Object.entries(codes).map(([id, code]) => [id, [code.replace(/\s/g, "")]]));
-    await accept(await post("sys/mfa/validate", { mfa_request_id: needed.mfa_request_id, mfa_payload: payload }));
+    const body = { mfa_request_id: needed.mfa_request_id, mfa_payload: payload };
+    await accept(await post("sys/mfa/validate", body).catch(rewordPasscodeRefusal));
   };
   const inputs = Object.fromEntries([...methods].map(([id, name]) => [id, inputOf(name)]));
   return (
@@ -122,6 +125,21 @@ function FirstFactor({ method, listed, accept }: { method: Method; listed: Mount
   return <Form focuses inputs={inputs} verb="Log in" submit={submit} />;
 }
 
+/** Says so if the last logout has not ended its token. */
+function Unrevoked() {
+  const count = useStore(unrevoked);
+  const refusal = useStore(revocationRefusal);
+  if (refusal)
+    return <Notice tone="bad">You are logged out here, but your token stays valid until it expires. {messageOf(refusal)}</Notice>;
+  if (count === 0) return null;
+  return (
+    <Notice tone="warn">
+      You are logged out here, but your token is still valid, because the cluster has not confirmed its revocation. Leave this tab open: it
+      revokes the token as soon as it can.
+    </Notice>
+  );
+}
+
 export function Login() {
   const [chosen, setChosen] = useState(METHODS.find((one) => one === localStorage.getItem("method")));
   const [needed, setNeeded] = useState<MfaRequirement | null>(null);
@@ -144,6 +162,7 @@ export function Login() {
             : "What you have typed is kept only if you log in as the same user, or with a token that has the same name and policies."}
         </Notice>
       )}
+      <Unrevoked />
       {isCutOff && <Notice>Until the cluster has a quorum again, only a token can log in.</Notice>}
       <Failure error={callback.error} />
       {needed ? (

@@ -1,23 +1,29 @@
 //! One form for any endpoint of the API, with the same request as a command line.
 
 import { useState } from "preact/hooks";
+import { useRevealed } from "../lib/access-end.ts";
 import { useAction } from "../lib/action.ts";
 import { messageOf } from "../lib/advice.ts";
 import { send } from "../lib/api.ts";
+import { useDraft } from "../lib/drafts.ts";
 import { parse, stringify } from "../lib/json.ts";
 import { useLoad } from "../lib/load.ts";
 import { link } from "../lib/router.ts";
 import { refreshSession } from "../lib/session.ts";
 import { download } from "../lib/transfer.ts";
-import { draftOf, fieldsOf } from "../secrets/draft.ts";
-import { DraftInput } from "../secrets/editor.tsx";
-import { Await, Button, Card, Check, Choice, Copyable, Empty, Failure, Filter, Notice, PRIVATE } from "../ui/basics.tsx";
+import { DraftInput } from "../secrets/draft-input.tsx";
+import { draftOf, typedFields } from "../secrets/draft.ts";
+import { Await, Card, Check, Choice, Copyable, Empty, Failure, Filter, Notice, PRIVATE } from "../ui/basics.tsx";
 import { confirmThen } from "../ui/dialog.tsx";
+import { Form } from "../ui/form.tsx";
 import { Page } from "../ui/page.tsx";
 import { asCommand, asCurl, type Endpoint, hasBody, loadEndpoints, queryOf, type Request } from "./endpoints.ts";
 import { Help, KnownFields } from "./known.tsx";
 
-type Result = { status: number; text: string };
+/** `question` is the request that has got this answer. */
+type Result = { question: string; status: number; text: string };
+
+const questionOf = ({ method, path, fields }: Request) => stringify([method, path, [...fields]]);
 
 /** The endpoints at which a write stops the service, or ends or replaces something, by a word of their path. */
 const DRASTIC =
@@ -36,10 +42,34 @@ async function perform(request: Request): Promise<Result> {
   const [status, type] = [response.status, response.headers.get("Content-Type") ?? ""];
   if (!/json|text/.test(type)) {
     download(path.replace(/.*\//, ""), await response.blob());
-    return { status, text: "" };
+    return { question: questionOf(request), status, text: "" };
   }
   const text = await response.text();
-  return { status, text: text && type.includes("json") ? stringify(parse(text), 2) : text };
+  return { question: questionOf(request), status, text: text && type.includes("json") ? stringify(parse(text), 2) : text };
+}
+
+type PartsProps = { endpoint: Endpoint; parts: Record<string, string>; setParts: (parts: Record<string, string>) => void };
+
+function PathParts({ endpoint, parts, setParts }: PartsProps) {
+  return endpoint.parts.map(({ name, schema }) => (
+    <div key={name}>
+      <label class="named">
+        <span>{name}</span>
+        <input
+          {...PRIVATE}
+          list={name}
+          value={parts[name] ?? ""}
+          onInput={(event) => setParts({ ...parts, [name]: event.currentTarget.value })}
+        />
+      </label>
+      {schema.description && <Help schema={schema} />}
+      <datalist id={name}>
+        {(name === "mount" ? endpoint.mounts : schema.enum)?.map((value) => (
+          <option key={value}>{value}</option>
+        ))}
+      </datalist>
+    </div>
+  ));
 }
 
 function RequestForm({ endpoint }: { endpoint: Endpoint }) {
@@ -47,36 +77,40 @@ function RequestForm({ endpoint }: { endpoint: Endpoint }) {
   const [parts, setParts] = useState<Record<string, string>>({ mount: endpoint.mounts[0] ?? "" });
   const [draft, setDraft] = useState(() => draftOf(new Map(), "Fields"));
   const [program, setProgram] = useState<"conclave" | "curl">("conclave");
-  const [result, setResult] = useState<Result | null>(null);
-  const action = useAction("Send");
+  const [last, setResult] = useRevealed<Result | null>(null);
+  const [sent, setSent] = useState(draft);
+  useDraft(draft !== sent && (draft.text !== "" || draft.rows.some(({ text }) => text !== "")));
+  const switching = useAction("Edit as");
   const names = endpoint.parts.map(({ name }) => name);
   const inputs = (endpoint.inputs.get(method) ?? []).filter(({ mounts }) => mounts?.includes(parts.mount ?? "") ?? true);
   const hasSecret = inputs.some(({ schema }) => schema.format === "password");
   const request = (): Request => ({
     method,
     path: endpoint.path.replace(/\{(\w+)\}/g, (_, name: string) => parts[name] ?? ""),
-    fields: fieldsOf(draft),
+    fields: typedFields(draft),
   });
   let command;
+  let result: Result | null = null;
   try {
+    if (last?.question === questionOf(request())) result = last;
     command = <Copyable name="command" text={(program === "curl" ? asCurl : asCommand)(request())} />;
   } catch (error) {
     command = <p class="muted">{messageOf(error)}</p>;
   }
-  const run = () =>
-    action.run(async () => {
-      setResult(null);
-      const asked = request();
-      const lacking = names.find((name) => !parts[name] && !(method === "LIST" && name === "path"));
-      if (lacking) throw new Error(`Fill in the ${lacking}.`);
-      if (method === "DELETE")
-        confirmThen(`Delete ${asked.path}`, "You may not be able to undo this.", "Delete", () => perform(asked).then(setResult));
-      else if (hasBody(method) && DRASTIC.test(endpoint.path))
-        confirmThen(`Send ${asked.path}`, `${endpoint.methods.get(method)} This takes effect at once.`, "Send", () =>
-          perform(asked).then(setResult),
-        );
-      else setResult(await perform(asked));
-    });
+  const submit = async () => {
+    setResult(null);
+    const asked = request();
+    const lacking = names.find((name) => !parts[name] && !(method === "LIST" && name === "path"));
+    if (lacking) throw new Error(`Fill in the ${lacking}.`);
+    const work = async () => {
+      setResult(await perform(asked));
+      setSent(draft);
+    };
+    if (method === "DELETE") confirmThen(`Delete ${asked.path}`, "You may not be able to undo this.", "Delete", work);
+    else if (hasBody(method) && DRASTIC.test(endpoint.path))
+      confirmThen(`Send ${asked.path}`, `${endpoint.methods.get(method)} This takes effect at once.`, "Send", work);
+    else await work();
+  };
   return (
     <div class="stack">
       <Card
@@ -91,44 +125,23 @@ function RequestForm({ endpoint }: { endpoint: Endpoint }) {
               the editor in <a href={link("secrets")}>Secrets</a>.
             </Notice>
           )}
-          {endpoint.parts.map(({ name, schema }) => (
-            <div key={name}>
-              <label class="named">
-                <span>{name}</span>
-                <input
-                  {...PRIVATE}
-                  list={name}
-                  value={parts[name] ?? ""}
-                  onInput={(event) => setParts({ ...parts, [name]: event.currentTarget.value })}
-                />
-              </label>
-              {schema.description && <Help schema={schema} />}
-              <datalist id={name}>
-                {(name === "mount" ? endpoint.mounts : schema.enum)?.map((value) => (
-                  <option key={value}>{value}</option>
-                ))}
-              </datalist>
-            </div>
-          ))}
+          <PathParts endpoint={endpoint} parts={parts} setParts={setParts} />
         </div>
         <div class="toolbar">
           <h3>{hasBody(method) ? "Fields" : "Parameters"}</h3>
           <Choice
             label="Edit as"
             options={["Fields", "JSON"]}
-            value={draft.mode}
-            onChange={(mode) => action.run(() => setDraft(draftOf(fieldsOf(draft), mode)))}
+            value={draft.mode === "JSON" ? "JSON" : "Fields"}
+            onChange={(mode) => switching.run(() => setDraft(draftOf(typedFields(draft), mode)))}
           />
         </div>
         <DraftInput key={hasSecret} isOpen={!hasSecret} draft={draft} change={setDraft} />
         <KnownFields inputs={inputs} draft={draft} change={setDraft} />
       </Card>
-      <Failure error={action.error} />
-      <div class="actions">
-        <Button kind="primary" busy={action.busy} onClick={run}>
-          Send
-        </Button>
-      </div>
+      <Failure error={switching.error} />
+      {/* An error belongs to its request, as an answer does. */}
+      <Form key={stringify([method, parts, draft.text, draft.rows])} verb="Send" submit={submit} />
       {result && (
         <Notice tone="good">
           The response has the status {result.status}

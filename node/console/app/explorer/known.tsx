@@ -1,7 +1,7 @@
 //! The fields that an endpoint knows, each with its help and a button that adds it to the request.
 
 import type { Json } from "../lib/json.ts";
-import { type Draft, draftOf, fieldsOf } from "../secrets/draft.ts";
+import { type Draft, draftOf, typedFields } from "../secrets/draft.ts";
 import { Button } from "../ui/basics.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import type { Input } from "./endpoints.ts";
@@ -17,8 +17,9 @@ export function Help({ schema }: Pick<Input, "schema">) {
 export function KnownFields({ inputs, draft, change }: { inputs: Input[]; draft: Draft; change: (draft: Draft) => void }) {
   if (inputs.length === 0) return null;
   const add = ({ name, schema }: Input) => {
-    const fields = fieldsOf(draft);
-    if (!fields.has(name)) change(draftOf(fields.set(name, schema.enum?.[0] ?? STARTS[schema.type ?? ""] ?? ""), draft.mode));
+    const fields = typedFields(draft);
+    if (!fields.has(name))
+      change(draftOf(fields.set(name, schema.enum?.[0] ?? STARTS[schema.type ?? ""] ?? ""), draft.mode === "JSON" ? "JSON" : "Fields"));
   };
   return (
     <div class="known-fields">

@@ -8,10 +8,10 @@ import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { refreshSession } from "../lib/session.ts";
 import { Author } from "../ui/author.tsx";
-import { Await, Badge, Button, Card, Empty, Notice, Time, Warnings } from "../ui/basics.tsx";
-import { DialogForm, Outcome, show } from "../ui/dialog.tsx";
+import { Await, Badge, Button, Card, Empty, Notice, Time } from "../ui/basics.tsx";
 import { Form } from "../ui/form.tsx";
 import { Page } from "../ui/page.tsx";
+import { planOf, review } from "../ui/reviewed.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { Differences } from "./differences.tsx";
 
@@ -25,28 +25,27 @@ export function HistoryButton({ path, name }: { path: string; name: string }) {
   ) : null;
 }
 
-async function askToRollBack(path: string, version: number): Promise<void> {
+function askToRollBack(path: string, version: number): void {
   const route = `sys/history/rollback/${path}`;
-  const { data, warnings } = await call<HistoryRollback>("POST", route, { body: { version, dry_run: true } });
-  const submit = async () => {
-    const done = await call("POST", route, { body: { version, cas: data.replaces } });
-    void refreshSession().catch(() => null);
-    const news = done.warnings?.filter((warning) => !warnings?.includes(warning)) ?? [];
-    return news.length > 0 ? <Warnings texts={news} /> : `Rolled back to version ${version}`;
+  const dryRun = async () => {
+    const answer = await call<HistoryRollback>("POST", route, { body: { version, dry_run: true } });
+    return { ...planOf([answer]), ...answer.data, obstacle: answer.data.changes.length === 0 && "There is nothing to roll back." };
   };
-  const preview = (
-    <>
-      <Differences changes={data.changes} />
-      <Warnings texts={warnings} />
-    </>
+  review(
+    `Roll back to version ${version}`,
+    {
+      dryRun,
+      verb: "Roll back",
+      above: <p>This is saved as a new version. Passwords and secret IDs stay as they are now.</p>,
+      children: ({ changes }) => <Differences changes={changes} />,
+      submit: async ({ replaces }) => {
+        await call("POST", route, { body: { version, cas: replaces } });
+        void refreshSession().catch(() => null);
+        return `Rolled back to version ${version}`;
+      },
+    },
+    "wide",
   );
-  const form = (
-    <DialogForm verb="Roll back" submit={submit}>
-      <p>This is saved as a new version. Passwords and secret IDs stay as they are now.</p>
-      {preview}
-    </DialogForm>
-  );
-  show(`Roll back to version ${version}`, data.changes.length > 0 ? form : <Outcome>{preview}</Outcome>, "wide");
 }
 
 /** What a version has changed. Of the oldest, all fields that are set. */

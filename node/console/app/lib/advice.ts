@@ -32,6 +32,20 @@ const BY_COMMAND: [RegExp, string][] = [
   [/\s-ttl\b/, "Choose a shorter lifetime."],
 ];
 
+/** The refusals of a passcode have Vault's wording, with the IDs of methods and entities, and share one code. */
+const PASSCODE_REFUSALS: [RegExp, string][] = [
+  [/maximum TOTP validation attempts/, "There were too many wrong codes. Wait a minute, and enter a new one."],
+  [/code already used/, "This code was used already. Wait for the next one."],
+  [/not present in entity/, "Your account has no authenticator app. Ask an administrator for a reset link."],
+  [/failed to satisfy enforcement/, "The code is wrong. Check your device's clock, and enter the code that the app shows now."],
+];
+
+/** For `catch` after a second factor was sent. */
+export function rewordPasscodeRefusal(error: unknown): never {
+  const text = error instanceof ApiError && PASSCODE_REFUSALS.find(([pattern]) => pattern.test(error.message))?.[1];
+  throw text ? new Error(text, { cause: error }) : error;
+}
+
 /** A sentence that begins so is advice as a whole, and has no cause before its colon. */
 const ONLY_ADVICE = /^(To|For|Use|Add|Ask|Run|Name|Remove|Delete|Write)\b/;
 const asSentence = (text: string) => (/[.?!]$/.test(text) ? text : `${text}.`);

@@ -11,7 +11,12 @@ import { notify } from "./notices.ts";
 import { Store } from "./store.ts";
 
 export type Query = Record<string, string | number | boolean | null | undefined>;
-export type Answer<T> = With<Envelope, "auth" | "wrap_info" | "lease_id" | "lease_duration"> & { status: number; data: T };
+export type Answer<T> = With<Envelope, "auth" | "wrap_info" | "lease_id" | "lease_duration"> & {
+  status: number;
+  data: T;
+  /** No majority has confirmed the state that the answer comes from. */
+  isStale: boolean;
+};
 type Options = {
   body?: unknown;
   query?: Query;
@@ -132,16 +137,34 @@ export async function call<T = unknown>(method: string, path: string, options: O
   const intention = currentIntention();
   const asker = token.value;
   const response = await send(method, path, options);
-  const answer = { ...(parse((await response.text()) || "{}") as unknown as Answer<T>), status: response.status };
+  const isStale = response.headers.has("X-Conclave-Stale-For");
+  const answer = { ...(parse((await response.text()) || "{}") as unknown as Answer<T>), status: response.status, isStale };
 
   // The banner of the outage says that answers are stale, and a review shows the warnings of its own dry run.
-  const isShownElsewhere = response.headers.has("X-Conclave-Stale-For") || (method !== "GET" && isQuestion(method, path, options));
+  const isShownElsewhere = isStale || (method !== "GET" && isQuestion(method, path, options));
   if (!options.isBackground && !isShownElsewhere && asker === token.value) {
     // A forced change repeats the accepted harms as warnings.
     const news = answer.warnings?.filter((text) => !intention?.accepts(text.split("\n"))) ?? [];
     notify(news, method === "GET" ? path : null);
   }
   return answer;
+}
+
+/** Returns the answers of all pages of a question, or of all batches of a write or of its dry run. */
+export async function callForAll<T extends { next?: string | null }>(
+  method: "GET" | "POST",
+  path: string,
+  fields: object,
+): Promise<Answer<T>[]> {
+  const answers: Answer<T>[] = [];
+  let after: string | undefined;
+  do {
+    const asked = { ...fields, after };
+    const answer = await call<T>(method, path, method === "GET" ? { query: asked } : { body: asked });
+    answers.push(answer);
+    after = answer.data.next ?? undefined;
+  } while (after);
+  return answers;
 }
 
 export const read = async <T>(path: string, query: Query = {}): Promise<T> => (await call<T>("GET", path, { query })).data;
@@ -160,15 +183,3 @@ export async function ask<T>(path: string, name: string, query: Query = {}): Pro
   return { rows, total: data.total, warnings: [...(warnings ?? []), ...cut] };
 }
 export type Rows<T> = { rows: T[]; total: number; warnings: string[] };
-
-/** Repeats a write that works in batches, and returns the sum of the answers' field `counted`. */
-export async function writeAll(path: string, body: object, counted: string): Promise<number> {
-  let sum = 0;
-  let after: string | null = null;
-  do {
-    const batch: Record<string, number> & { next?: string | null } = await write(path, after ? { ...body, after } : body);
-    sum += batch[counted] ?? 0;
-    after = batch.next ?? null;
-  } while (after);
-  return sum;
-}

@@ -38,7 +38,8 @@ export function useDraft(isHeld: boolean, kind: keyof typeof QUESTIONS = "typed"
 }
 
 export const isWork = (draft: Draft): boolean => draft.abandon !== undefined;
-export const hasDrafts = (): boolean => drafts.value.some((draft) => !isWork(draft));
+export const hasDrafts = (isMeant: (scope: Scope) => boolean = () => true): boolean =>
+  drafts.value.some((draft) => !isWork(draft) && isMeant(draft.scope));
 
 /** Asks the author about the drafts that `isMeant` selects, and returns whether they may go. */
 export function mayDiscard(isMeant: (draft: Draft) => boolean): boolean {

@@ -14,9 +14,9 @@ export const dataOf = <T>(of: Knowledge<T>): T | undefined => (of.state === "kno
 
 export const failureOf = (of: Knowledge<unknown>): unknown => (of.state === "failed" || of.state === "outdated" ? of.error : undefined);
 
-/** An outage leaves the last data, marked as outdated. Any other error, such as a denial, drops the data. */
-export function afterFailure<T>(before: Knowledge<T>, error: unknown): Knowledge<T> {
+/** An outage leaves the last data, marked as outdated. Any other error, such as a denial, drops the data, unless `isKept`. */
+export function afterFailure<T>(before: Knowledge<T>, error: unknown, isKept = false): Knowledge<T> {
   const isOutage = hasReason(error, "unanswered", "rate_limited", "failed", "unavailable", "invalid_token", "no_token");
-  if (isOutage && (before.state === "known" || before.state === "outdated")) return { ...before, state: "outdated", error };
+  if ((isOutage || isKept) && (before.state === "known" || before.state === "outdated")) return { ...before, state: "outdated", error };
   return { state: "failed", error };
 }

@@ -12,7 +12,8 @@ const EDITS_MAX = 2000;
 const linesOf = (kind: "same" | "added" | "removed", texts: string[]): Line[] => texts.map((text) => ({ kind, text }));
 
 export function compareLines(before: string, after: string): Line[] {
-  const [old, now] = [before.split("\n"), after.split("\n")];
+  const old = before === "" ? [] : before.split("\n");
+  const now = after === "" ? [] : after.split("\n");
   const parts = diffArrays(old, now, { maxEditLength: EDITS_MAX });
   if (!parts) return [...linesOf("removed", old), ...linesOf("added", now)];
 

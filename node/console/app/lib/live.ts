@@ -6,7 +6,7 @@ import { confirmedAt, cutOff, send, token, trouble } from "./api.ts";
 import { hasReason } from "./errors.ts";
 import { Abandoned } from "./intention.ts";
 import { checkIndex, followInput, Pace } from "./pace.ts";
-import { isResuming, refreshSession, session } from "./session.ts";
+import { isResuming, personOf, refreshSession, session } from "./session.ts";
 import { Store } from "./store.ts";
 
 /** `status` is the last one that the node gave. */
@@ -24,6 +24,8 @@ export const streaming = new Store(false);
 export const sessionError = new Store<unknown>(null);
 
 let stream: AbortController | null = null;
+/** Who was last refused a stream, with which rights. */
+let refusedTo = "";
 let sessionDue = 0;
 const sessionPace = new Pace();
 
@@ -66,9 +68,12 @@ function announce(line: string): void {
   else changed.set(mount + (data.event_type.startsWith("kv-v2/") ? below.replace(/^[^/]*\//, "") : below));
 }
 
+const askerOfStream = () => JSON.stringify([personOf(session.value), session.value?.rules]);
+
 /** By `fetch`, since `EventSource` cannot send a token. */
 async function follow(): Promise<void> {
   stream = new AbortController();
+  const asker = askerOfStream();
   try {
     const { body } = await send("GET", "sys/events/subscribe/kv*", { isBackground: true, signal: stream.signal });
     const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
@@ -81,8 +86,9 @@ async function follow(): Promise<void> {
       rest = lines.pop() ?? "";
       lines.forEach(announce);
     }
-  } catch {
-    // The next tick begins another stream, and the views poll until then.
+  } catch (error) {
+    // The views poll meanwhile. The next tick begins another stream, unless this one was refused: refusals are audited, and raise alerts.
+    if (hasReason(error, "denied")) refusedTo = asker;
   }
   stream.abort();
   stream = null;
@@ -93,7 +99,7 @@ async function follow(): Promise<void> {
 function keepStream(): void {
   const isWanted = !document.hidden && token.value && isUp(health.value) && session.value?.may("sys/events/subscribe/*", "read");
   if (!isWanted) stream?.abort();
-  else if (!stream) void follow();
+  else if (!stream && refusedTo !== askerOfStream()) void follow();
 }
 
 async function keepSession(): Promise<void> {
@@ -122,7 +128,10 @@ async function tick(): Promise<void> {
 
 export function stayLive(): void {
   trouble.subscribe((kind) => kind === "node" && void checkHealth());
-  token.subscribe(() => stream?.abort());
+  token.subscribe(() => {
+    refusedTo = "";
+    stream?.abort();
+  });
   // Another tab's token may arrive between two ticks.
   token.subscribe(() => isResuming() && health.value.status && void keepSession());
   session.subscribe(keepStream);

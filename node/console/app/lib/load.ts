@@ -3,6 +3,7 @@
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { accessEnded } from "./access-end.ts";
 import { token } from "./api.ts";
+import { hasDrafts } from "./drafts.ts";
 import { Abandoned } from "./intention.ts";
 import { afterFailure, dataOf, type Knowledge } from "./knowledge.ts";
 import { changed, streaming } from "./live.ts";
@@ -26,8 +27,11 @@ export type Refresh = {
 
 const POLL_MS = 10_000;
 const GATHER_MS = 150;
+/** Data is outdated when its next load has taken as long as the interval between loads, but not before this. */
+const OVERDUE_MS_MIN = 4000;
 
 const LOADING = { state: "loading" } as const;
+const OVERDUE = new Error("The node is slow to answer.");
 const HIDDEN = new Error("The values were hidden, because some of your access has ended.");
 
 /** Asks the question that `key` stands for. An answer is returned only under its own key. `load` can show a first part by `partial`. */
@@ -48,6 +52,8 @@ export function useLoad<T>(key: unknown, load: (partial: (data: T) => void) => P
       [isRunning, isDue, timer] = [true, false, 0];
       const began = Date.now();
       const know = (data: T) => learn(() => ({ state: "known", data, at: began }));
+      const markOverdue = () => learn((before) => (before.state === "known" && !isFirst ? afterFailure(before, OVERDUE, true) : before));
+      const overdue = setTimeout(markOverdue, Math.max(everyMs ?? POLL_MS, OVERDUE_MS_MIN));
       pace.begin();
       try {
         know(await latest.current.load((part) => isFirst && know(part)));
@@ -55,8 +61,10 @@ export function useLoad<T>(key: unknown, load: (partial: (data: T) => void) => P
         pace.reset();
         // The load began during an action that the user has abandoned, and was ended with it.
         if (error instanceof Abandoned) isDue = true;
-        else learn((before) => afterFailure(before, error));
+        // A draft on the page may be in what shows this data, and would go with it.
+        else learn((before) => afterFailure(before, error, !hasValues && hasDrafts((scope) => scope === null)));
       }
+      clearTimeout(overdue);
       [isRunning, isFirst] = [false, false];
       // A costly load of something that changes all the time keeps the node busy for half of the time at most.
       if (isDue && isCurrent) timer = window.setTimeout(run, Math.min(POLL_MS, Math.max(GATHER_MS, Date.now() - began)));

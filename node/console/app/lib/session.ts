@@ -2,10 +2,11 @@
 
 import { endAccess } from "./access-end.ts";
 import type { ProjectList, ProjectSummary, PublicMount, ReadSysInternalUiMountsResponse, ResultantAcl, TokenLookup } from "./api-types.ts";
-import { call, read, token, trouble, write } from "./api.ts";
+import { call, read, token, trouble } from "./api.ts";
 import { drafts, hasDrafts } from "./drafts.ts";
 import { hasReason, unless } from "./errors.ts";
 import type { Data, With } from "./derived.ts";
+import { revoke } from "./revocation.ts";
 import { type Rights, rightsOn } from "./rights.ts";
 import { Store } from "./store.ts";
 import { announceLogout, currentLogin, forgetLogin, joinTabs, keepLogin } from "./tabs.ts";
@@ -29,7 +30,7 @@ type Mounts = Data<ReadSysInternalUiMountsResponse>;
 /** The paths by which the navigation and the pages decide what to offer. */
 const OFFERED = `sys/trash sys/mounts/* sys/auth/* sys/wrapping/wrap sys/secrets/search sys/secrets/report sys/secrets/diff/*
   sys/events/subscribe/* identity/entity/id/ identity/group/id/ identity/offboard/* auth/token/search auth/token/create auth/token/roles/
-  auth/token/revoke-accessor sys/policies/acl/ sys/policies/acl/* sys/policies/explain sys/access/of/* sys/leases/lookup/ sys/leases/revoke
+  auth/token/revoke-accessor sys/policies/acl/ sys/policies/acl/* sys/policies/explain sys/access/of/* sys/leases/search sys/leases/revoke
   sys/leases/renew sys/failing sys/cluster/members sys/cluster/join-token sys/storage/raft/autopilot/state sys/storage/raft/remove-peer
   sys/step-down sys/metrics sys/hold sys/doctor sys/storage/raft/snapshot sys/storage/raft/snapshot-auto/config/
   sys/storage/raft/snapshot-auto/config/* sys/alerts sys/alerts/silences/* sys/audit-query sys/internal/specs/openapi
@@ -145,11 +146,12 @@ function coverSession(): void {
   expired.set(session.value !== null);
 }
 
-export async function logOut(): Promise<void> {
-  const revoked = currentLogin()?.isOwn ? write("auth/token/revoke-self") : null;
+/** Empties the screen at once, and has the login's token revoked. */
+export function logOut(): void {
+  const login = currentLogin();
+  if (login?.isOwn) void revoke(login.token);
   announceLogout();
   clearSession();
-  await revoked;
 }
 
 /** `mayAskTabs`: without a login of its own, this tab uses that of another. */

@@ -1,8 +1,9 @@
 //! What can be done with a secret or a folder as a whole: move, copy, delete, label and share.
 
-import type { SecretMetadata, SecretReferences, TrashList } from "../lib/api-types.ts";
-import { call, read, remove, write, writeAll } from "../lib/api.ts";
-import { ApiError, hasReason, unless } from "../lib/errors.ts";
+import { messageOf } from "../lib/advice.ts";
+import type { SecretMetadata, TrashList } from "../lib/api-types.ts";
+import { call, callForAll, read, remove, write } from "../lib/api.ts";
+import { ApiError, hasReason, isHarm } from "../lib/errors.ts";
 import { assign, merge } from "../lib/fields.ts";
 import { counted, duration } from "../lib/format.ts";
 import { currentIntention } from "../lib/intention.ts";
@@ -10,9 +11,11 @@ import { listFolder, nameOf, parentOf, type Place, placeOf, readSecret, secretLi
 import { go } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Copyable, Notice } from "../ui/basics.tsx";
-import { DialogForm, prompt, show } from "../ui/dialog.tsx";
+import { prompt, show } from "../ui/dialog.tsx";
+import { type Plan, planOf } from "../ui/reviewed.tsx";
 import { confirmChange } from "./environment.tsx";
-import { referrerWarning } from "./references.tsx";
+import { PathReview } from "./path-review.tsx";
+import { harmsOfDeleting, planDeletion, referrerWarning } from "./references.tsx";
 
 const withoutSlash = (path: string) => path.replace(/\/$/, "");
 
@@ -23,29 +26,43 @@ export function destination(from: string, typed: string): string {
   return to.endsWith("/") ? to + nameOf(from) : to;
 }
 
-export function transferTo(verb: "move" | "copy", from: string, to: string): Promise<number> {
+/** Returns how many secrets were moved or copied, or would be, and the harms of a dry run. */
+export async function transferTo(verb: "move" | "copy", from: string, to: string, isDryRun = false) {
   const isFolder = from.endsWith("/");
-  const path = `sys/secrets/${verb}/${withoutSlash(from)}`;
-  const body = { to: withoutSlash(to), recursive: isFolder, folder_only: isFolder };
-  return writeAll(path, body, "written");
+  const body = { to: withoutSlash(to), recursive: isFolder, folder_only: isFolder, dry_run: isDryRun };
+  const batches = await callForAll<{ written: number; next: string | null }>("POST", `sys/secrets/${verb}/${withoutSlash(from)}`, body);
+  return { ...planOf(batches), count: batches.reduce((sum, { data }) => sum + data.written, 0) };
 }
 
 export async function transfer(verb: "move" | "copy", place: Place): Promise<void> {
   const { path } = place;
   const [word, done] = verb === "move" ? ["Move", "Moved"] : ["Copy", "Copied"];
-  const inputs = { to: { label: "New path", value: path, hint: "Versions, authors and labels are kept. Nothing is overwritten." } };
-  const submit = async (typed: { to: string }) => {
-    const to = destination(path, typed.to);
-    const count = await transferTo(verb, path, to);
+  const referrers = verb === "move" && (await referrerWarning(place, "move"));
+  const dryRun = async (typed: string): Promise<Plan & { to: string; count: number }> => {
+    const to = destination(path, typed);
+    return to === path ? { to, count: 0, obstacle: "Type the new path." } : { to, ...(await transferTo(verb, path, to, true)) };
+  };
+  const submit = async ({ to }: { to: string }) => {
+    const { count } = await transferTo(verb, path, to);
     go(secretLink(to));
     return `${done} ${counted(count, "secret")}`;
   };
-  const form = (
-    <DialogForm inputs={inputs} verb={word} submit={submit}>
-      {verb === "move" && (await referrerWarning(place, "move"))}
-    </DialogForm>
+  const hint = "Versions, authors and labels are kept. Nothing is overwritten.";
+  show(
+    `${word} ${path}`,
+    <PathReview label="New path" first={path} hint={hint} verb={word} dryRun={dryRun} submit={submit}>
+      {({ to, count }) => (
+        <>
+          {count > 0 && (
+            <p>
+              {counted(count, "secret")} will be {done.toLowerCase()} to <code>{to}</code>.
+            </p>
+          )}
+          {referrers}
+        </>
+      )}
+    </PathReview>,
   );
-  show(`${word} ${path}`, form);
 }
 
 async function secretsIn(place: Place): Promise<Place[]> {
@@ -56,62 +73,62 @@ async function secretsIn(place: Place): Promise<Place[]> {
 }
 
 /**
- * Has the server judge the deletion of a whole folder, so that it is not refused halfway. If it is harmless, the single
- * deletions are forced, because a secret may refer to another that goes first.
+ * Has the server judge the deletion of a whole folder, so that it is not refused halfway. Returns whether the single deletions
+ * may be forced, which they need because a secret may refer to another that goes first.
  */
-async function isHarmless({ path }: Place): Promise<boolean> {
-  if (!path.endsWith("/")) return false;
-  const query = { recursive: true, folder_only: true, deletion: true, limit: 1 };
-  const found = await read<SecretReferences>(`sys/secrets/references/${withoutSlash(path)}`, query).catch(unless(null, "denied"));
-  if (found?.harms?.length && !currentIntention()?.accepts(found.harms))
-    throw new ApiError("invalid", path, found.harms.join("\n"), "locks_out_services");
-  return Array.isArray(found?.harms);
+async function judgeFolder(place: Place): Promise<boolean> {
+  const harms = place.path.endsWith("/") ? await harmsOfDeleting(place) : null;
+  if (harms?.length && !currentIntention()?.accepts(harms)) throw new ApiError("invalid", place.path, harms.join("\n"), "force_required");
+  return harms !== null;
 }
 
-export async function discard(place: Place): Promise<void> {
-  const trash = me().may("sys/trash", "read") ? read<TrashList>("sys/trash", { limit: 1 }) : null;
-  const [secrets, seconds = null] = await Promise.all([secretsIn(place), trash?.then(({ retention }) => retention)]);
-  const what = place.path.endsWith("/") ? `${counted(secrets.length, "secret")} in this folder` : "the secret";
-  const undo =
-    seconds === null
-      ? "If the cluster has a trash, an operator can restore from there."
-      : seconds > 0
-        ? `The trash keeps them for ${duration(seconds)}.`
-        : "The trash is off: this is final.";
-  const run = async () => {
-    const isJudged = await isHarmless(place);
+async function wayBack(): Promise<string> {
+  if (!me().may("sys/trash", "read")) return "If the cluster has a trash, an operator can restore from there.";
+  const { retention } = await read<TrashList>("sys/trash", { limit: 1 });
+  return retention > 0 ? `The trash keeps them for ${duration(retention)}.` : "The trash is off: this is final.";
+}
+
+export function discard(place: Place): void {
+  const dryRun = async () => {
+    const [secrets, undo, plan] = await Promise.all([secretsIn(place), wayBack(), planDeletion(place)]);
+    const what = place.path.endsWith("/") ? `${counted(secrets.length, "secret")} in this folder` : "the secret";
+    const shown = (
+      <>
+        <p>
+          This deletes {what}, with all versions. {undo}
+        </p>
+        {plan.shown}
+      </>
+    );
+    return { ...plan, shown, secrets };
+  };
+  const run = async ({ secrets }: { secrets: Place[] }) => {
+    const isJudged = await judgeFolder(place);
     for (const [done, secret] of secrets.entries()) {
-      await call("DELETE", secret.api("metadata"), { isJudged }).catch((error: Error) => {
-        throw done === 0 ? error : new Error(`Stopped at ${secret.path}, after ${counted(done, "secret")}: ${error.message}`);
+      await call("DELETE", secret.api("metadata"), { isJudged }).catch((error: unknown) => {
+        if (done === 0 || isHarm(error)) throw error;
+        throw new Error(`Stopped at ${secret.path}, after ${counted(done, "secret")}. ${messageOf(error)}`, { cause: error });
       });
     }
     go(secretLink(parentOf(place.path)));
     return `Deleted ${counted(secrets.length, "secret")}`;
   };
-  const text = `This deletes ${what}, with all versions. ${undo}`;
-  confirmChange(
-    place,
-    { title: `Delete ${place.path}`, verb: "Delete", isDanger: true, run },
-    text,
-    await referrerWarning(place, "delete"),
-  );
+  confirmChange(place, { title: `Delete ${place.path}`, verb: "Delete", isDanger: true, dryRun, run });
 }
 
-export async function discardNewest(place: Place, newest: number | undefined): Promise<void> {
-  const text = "This deletes the newest version. Nobody can read it until it is undeleted. Older versions and the name stay.";
+/** A caller who may not delete proposes it. */
+export function discardNewest(place: Place, newest: number | undefined, mayRun: boolean): void {
   const run = async () => {
     await remove(place.api("data"));
     go(secretLink(parentOf(place.path)));
     return "Deleted the newest version";
   };
-  const change = {
-    title: `Delete ${place.path}`,
-    verb: "Delete",
-    isDanger: true,
-    run,
-    proposed: { action: "delete", base_version: newest },
-  } as const;
-  confirmChange(place, change, text, await referrerWarning(place, "delete"));
+  const proposed = { action: "delete", base_version: newest } as const;
+  confirmChange(
+    place,
+    { title: `Delete ${place.path}`, verb: "Delete", isDanger: true, dryRun: () => planDeletion(place), run, proposed, mayRun },
+    "This deletes the newest version. Nobody can read it until it is undeleted. Older versions and the name stay.",
+  );
 }
 
 /** A line that was not changed stays the label of `old` that it was, even with a `=` in its name or a space at its end. */
@@ -193,7 +210,7 @@ export function share(place: Place, version: number | undefined, names: string[]
       const answer = await call("POST", "sys/wrapping/wrap", { body: Object.fromEntries(chosen), headers: { "X-Vault-Wrap-TTL": ttl } });
       return (
         <>
-          <Copyable name="link" text={`${location.origin}/ui/shared#${answer.wrap_info.token}`} />
+          <Copyable once name="link" text={`${location.origin}/ui/shared#${answer.wrap_info.token}`} />
           <Notice>Anybody who has the link can open it. If it does not work for the receiver, replace the secret.</Notice>
         </>
       );

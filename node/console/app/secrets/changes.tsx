@@ -5,20 +5,8 @@ import { type Change, notesOn } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { type Json, plain, stringify } from "../lib/json.ts";
 import { shownName, visibleText } from "../lib/key-name.ts";
-import { Badge, Check, type Children, Masked, tell, Warnings } from "../ui/basics.tsx";
-import { Outcome, show } from "../ui/dialog.tsx";
+import { Badge, Check, type Children, Masked } from "../ui/basics.tsx";
 import { LineDiff } from "../ui/line-diff.tsx";
-
-/** Tells what was done. Warnings stay until they are closed. */
-export function report(done: string, warnings: string[]): void {
-  if (warnings.length === 0) return tell(done);
-  show(
-    done,
-    <Outcome>
-      <Warnings texts={warnings} />
-    </Outcome>,
-  );
-}
 
 export const KeyName = ({ of }: { of: string }) => <code class="key-name">{shownName(of)}</code>;
 
@@ -34,7 +22,8 @@ type EntryProps = Children & {
   kind: keyof typeof TONES;
   change: Change;
   isShown: boolean;
-  expands: boolean;
+  /** Whether readers get this key expanded. `undefined`: its version has references, and no dry run has said which keys. */
+  expands: boolean | undefined;
   /** Lets the user leave this change out. */
   pick?: { checked: boolean; onChange: (isPicked: boolean) => void };
 };
@@ -42,6 +31,7 @@ type EntryProps = Children & {
 export function ChangeEntry({ kind, change, isShown, expands, pick, children }: EntryProps) {
   const { name, before, after } = change;
   const notes = notesOn(change, expands);
+  if (expands === undefined && after !== undefined && plain(after).includes("${")) notes.push("References in it are expanded for readers.");
   // The number 1 and the text "1" would look the same.
   const isRetyped = before !== undefined && after !== undefined && plain(before) === plain(after);
   const isLong = before !== undefined && after !== undefined && !isRetyped && `${plain(before)}${plain(after)}`.includes("\n");
@@ -91,7 +81,7 @@ export function Changes({ changes, expands = false, isBlind }: { changes: Change
             kind={change.before === undefined ? "added" : change.after === undefined ? "removed" : "changed"}
             change={isBlind ? { ...change, before: undefined } : change}
             isShown={isShown}
-            expands={expands}
+            expands={expands && undefined}
           />
         ))}
       </ul>

@@ -1,6 +1,7 @@
 //! Folders or secrets side by side, such as staging and production, with what is missing or differs.
 
 import { useLayoutEffect, useState } from "preact/hooks";
+import { useRevealed } from "../lib/access-end.ts";
 import type { Fields } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { dataOf } from "../lib/knowledge.ts";
@@ -10,8 +11,8 @@ import { useLoad, useRights } from "../lib/load.ts";
 import { environmentOf } from "../lib/projects.ts";
 import { go, link } from "../lib/router.ts";
 import { Await, Badge, Button, Card, Check, Empty, PRIVATE, type Tone, Warnings } from "../ui/basics.tsx";
-import { prompt } from "../ui/dialog.tsx";
 import { Page } from "../ui/page.tsx";
+import { review } from "../ui/reviewed.tsx";
 import { transferTo } from "./actions.tsx";
 import { KeyName, Value } from "./changes.tsx";
 import { type Compared, compareFolders, isReadable, pathIn, type Standing } from "./matrix.ts";
@@ -74,7 +75,7 @@ function AddFolder({ folders }: { folders: string[] }) {
 }
 
 function Rows({ row, folders, hidesSame }: { row: Compared; folders: string[]; hidesSame: boolean }) {
-  const [values, setValues] = useState<(Fields | null)[] | null>(null);
+  const [values, setValues] = useRevealed<(Fields | null)[] | null>(null);
   const paths = folders.map((folder) => pathIn(folder, row.name));
   const title = row.name || "the secret itself";
   const targets = paths.map((path) => placeOf(path).api("data"));
@@ -93,10 +94,15 @@ function Rows({ row, folders, hidesSame }: { row: Compared; folders: string[]; h
   // Values of production are not offered for a place that developers read.
   const fits = (to: string) => !environmentOf(to)?.environment.approve_changes && (isProduction(to) || !isProduction(source));
   const fill = (to: string) =>
-    prompt("Copy the missing secret", {
-      text: `${source} is copied to ${to}, with its values and versions.`,
+    review("Copy the missing secret", {
+      above: (
+        <p>
+          {source} is copied to {to}, with its values and versions.
+        </p>
+      ),
+      dryRun: () => transferTo("copy", source, to, true),
       verb: "Copy",
-      submit: async () => `Copied ${counted(await transferTo("copy", source, to), "secret")}`,
+      submit: async () => `Copied ${counted((await transferTo("copy", source, to)).count, "secret")}`,
     });
   return (
     <tbody>

@@ -1,7 +1,9 @@
 //! What is typed in the editor, in each of its three forms.
 
-import { type Fields, fromEnv, fromJson, toEnv, toJson } from "../lib/fields.ts";
-import { parse, plain } from "../lib/json.ts";
+import { messageOf } from "../lib/advice.ts";
+import { type Fields, fromJson, toJson } from "../lib/fields.ts";
+import { type Json, parseStrict, plain } from "../lib/json.ts";
+import { readEnv, writeEnv } from "../lib/key-files.ts";
 
 export const MODES = ["Fields", "JSON", ".env"] as const;
 export type Mode = (typeof MODES)[number];
@@ -13,15 +15,36 @@ export type Draft = { mode: Mode; rows: Row[]; text: string; typed: Fields };
 let rowsMade = 0;
 export const newRow = (name = "", text = "", isJson = false): Row => ({ id: rowsMade++, name, text, isJson });
 
-export function draftOf(fields: Fields, mode: Mode): Draft {
+export function draftOf(fields: Fields, mode: "Fields" | "JSON" = "Fields"): Draft {
   const rows = [...fields].map(([name, value]) => newRow(name, plain(value), typeof value !== "string"));
-  const text = mode === "JSON" ? toJson(fields) : mode === ".env" ? toEnv(fields) : "";
-  return { mode, rows: rows.length > 0 ? rows : [newRow()], text, typed: fields };
+  return { mode, rows: rows.length > 0 ? rows : [newRow()], text: mode === "JSON" ? toJson(fields) : "", typed: fields };
 }
 
-export function fieldsOf({ mode, rows, text, typed }: Draft): Fields {
-  if (mode === "JSON") return fromJson(text);
-  if (mode === ".env") return fromEnv(text, typed);
+/** Like `draftOf`, in any mode. The server writes `.env`. */
+export async function draftIn(fields: Fields, mode: Mode): Promise<Draft> {
+  return mode === ".env" ? { ...draftOf(fields), mode, text: (await writeEnv(fields)).text } : draftOf(fields, mode);
+}
+
+function jsonOf({ name, text }: Row): Json {
+  try {
+    return parseStrict(text);
+  } catch (error) {
+    // The browser's own message quotes the text.
+    const problem = error instanceof SyntaxError ? "Correct it, or change its type to Text." : messageOf(error);
+    throw new Error(`The value of ${name} is not valid JSON. ${problem}`, { cause: error });
+  }
+}
+
+/** Returns the fields of a draft in any mode. The server reads `.env`. */
+export async function fieldsOf(draft: Draft): Promise<Fields> {
+  return draft.mode === ".env" ? (await readEnv(draft.text, draft.typed)).fields : typedFields(draft);
+}
+
+export const draftAs = async (draft: Draft, mode: Mode): Promise<Draft> => draftIn(await fieldsOf(draft), mode);
+
+/** Returns the fields of a draft in the mode Fields or JSON. */
+export function typedFields({ mode, rows, text, typed }: Draft): Fields {
+  if (mode !== "Fields") return fromJson(text);
   const fields: Fields = new Map();
   for (const row of rows.filter((one) => one.name || one.text)) {
     if (!row.name && !typed.has("")) throw new Error("A field has a value, but no name.");
@@ -30,11 +53,7 @@ export function fieldsOf({ mode, rows, text, typed }: Draft): Fields {
     if (/^•+$/.test(row.text.trim()) && row.text !== typed.get(row.name)) {
       throw new Error(`The value of ${row.name} is only bullets. Show the values and copy it again, or edit as JSON if you mean them.`);
     }
-    try {
-      fields.set(row.name, row.isJson ? parse(row.text) : row.text);
-    } catch {
-      throw new Error(`The value of ${row.name} is not valid JSON. Correct it, or change its type to Text.`);
-    }
+    fields.set(row.name, row.isJson ? jsonOf(row) : row.text);
   }
   return fields;
 }

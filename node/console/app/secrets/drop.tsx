@@ -1,40 +1,33 @@
 //! Importing files, which are dropped anywhere on the page or chosen by a button.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { disputeWarning } from "../lib/env-dialects.ts";
-import { disputedKeys } from "../lib/env-references.ts";
-import { type Fields, fromFiles, isEnvFile, textOf } from "../lib/fields.ts";
-import { misfitOf, saysProduction } from "../lib/file-names.ts";
-import { environmentOf } from "../lib/projects.ts";
+import type { Fields } from "../lib/fields.ts";
+import { type ReadKeys, readFiles } from "../lib/key-files.ts";
+import { notify } from "../lib/notices.ts";
 import { Button, type Children, complain } from "../ui/basics.tsx";
 
 /** What a folder hands to the editor of a new secret. In memory, since values go into no address. */
-export const handed: { name: string; fields: Fields | null } = { name: "", fields: null };
+export const handed: { name: string; fields: Fields | null; references: boolean } = { name: "", fields: null, references: false };
 
-/** Names the keys of `.env` texts that some loader reads differently. */
-export function warnOfDialects(texts: string[]): void {
-  const names = texts.flatMap(disputedKeys);
-  if (names.length > 0) complain(new Error(disputeWarning(names)));
-}
+type ImportProps = {
+  /** The secret or folder that gets the fields. */
+  path: string;
+  /** Returns the fields that it has. */
+  present?: () => Promise<Fields>;
+  /** Whether its references are expanded. */
+  references?: boolean;
+  take: (keys: ReadKeys, fileNames: string[]) => unknown;
+};
 
-/** Refuses a file whose name says that it does not belong at `path`. Outside a project, the words of the path count. */
-function refuseMisfit(file: string, path: string): void {
-  const around = environmentOf(path);
-  const production = around?.environment.production ?? saysProduction(path);
-  if (production === null) return;
-  const misfit = misfitOf(file, around?.environment ?? { name: path, production }, around?.project.environments ?? []);
-  if (misfit) throw new Error(`${misfit}. If it belongs here, rename the file.`);
-}
-
-/** `path` is the secret or folder that gets the fields, and `present` returns the fields that it has. */
-type ImportProps = { path: string; present?: () => Fields; take: (fields: Fields, fileNames: string[]) => unknown };
-
-export function Import({ path, present, take }: ImportProps) {
+/** The server reads the files, by the rules of `conclave import`. */
+export function Import({ path, present, references = false, take }: ImportProps) {
   const read = async (files: File[]) => {
-    const names = files.map((file) => file.name);
-    for (const name of names) refuseMisfit(name, path);
-    await take(await fromFiles(files, present?.()), names);
-    warnOfDialects(await Promise.all(files.filter(isEnvFile).map(textOf)));
+    const keys = await readFiles(files, { path, present: (await present?.())?.keys() ?? [], references });
+    await take(
+      keys,
+      files.map((file) => file.name),
+    );
+    notify(keys.warnings);
   };
   return <ChooseFiles take={read}>Import</ChooseFiles>;
 }

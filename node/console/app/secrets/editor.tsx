@@ -1,14 +1,16 @@
 //! Editing a secret, or writing a new one: as fields, JSON or `.env`.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { accessEnded } from "../lib/access-end.ts";
 import { useAction } from "../lib/action.ts";
 import type { SecretMetadata } from "../lib/api-types.ts";
 import { read } from "../lib/api.ts";
-import { useDraft } from "../lib/drafts.ts";
+import { hasDrafts, useDraft } from "../lib/drafts.ts";
 import { unless } from "../lib/errors.ts";
-import { changes, type Fields, fromPasted, hasReference, isClientEncrypted, randomPassword } from "../lib/fields.ts";
+import { changes, type Fields, isClientEncrypted } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { plain } from "../lib/json.ts";
+import { type ReadKeys } from "../lib/key-files.ts";
 import { shownName } from "../lib/key-name.ts";
 import {
   encryptedRefusal,
@@ -20,138 +22,19 @@ import {
   readSecret,
   secretLink,
   type Snapshot,
-  type Written,
 } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
 import { ifAllowed, rightsOn } from "../lib/rights.ts";
 import { go } from "../lib/router.ts";
 import { proposalTarget } from "../requests/ask.ts";
-import { Await, Button, Card, Check, Choice, complain, Failure, Notice, PRIVATE, tell } from "../ui/basics.tsx";
-import { report } from "./changes.tsx";
-import { type Draft, draftOf, fieldsOf, type Mode, MODES, newRow, type Row } from "./draft.ts";
-import { handed, Import, warnOfDialects } from "./drop.tsx";
+import { Author } from "../ui/author.tsx";
+import { Await, Button, Card, Check, Choice, Failure, Notice, PRIVATE, tell } from "../ui/basics.tsx";
+import { DraftInput } from "./draft-input.tsx";
+import { type Draft, draftIn, draftOf, fieldsOf, type Mode, MODES } from "./draft.ts";
+import { handed, Import } from "./drop.tsx";
 import { askForReference } from "./references.tsx";
-import { type Edit, Review, taken } from "./review.tsx";
-
-type RowProps = { row: Row; number: number; isShown: boolean; change: (row: Row | null) => void; paste: (fields: Fields) => void };
-
-function FieldRow({ row, number, isShown, change, paste }: RowProps) {
-  const label = row.name || `field ${number}`;
-  // Names are never hidden, so NAME=value must not become one.
-  const pasteName = (event: ClipboardEvent) => {
-    try {
-      const text = event.clipboardData?.getData("text/plain") ?? "";
-      const fields = fromPasted(text);
-      if (!fields) return;
-      paste(fields);
-      if (!text.trimStart().startsWith("{")) warnOfDialects([text]);
-    } catch {
-      complain(new Error("This is neither a name, nor lines of NAME=value, nor a JSON object. Paste a value into its own box."));
-    }
-    event.preventDefault();
-  };
-  // The browser would copy the bullets that it shows.
-  const copyValue = (event: ClipboardEvent & { currentTarget: HTMLTextAreaElement }) => {
-    const { value, selectionStart, selectionEnd } = event.currentTarget;
-    if (isShown || selectionStart === selectionEnd) return;
-    event.preventDefault();
-    event.clipboardData?.setData("text/plain", value.slice(selectionStart, selectionEnd));
-    if (event.type === "cut") document.execCommand("delete");
-  };
-  return (
-    <div class="field-row">
-      <input
-        {...PRIVATE}
-        aria-label={`Name of field ${number}`}
-        placeholder="Name"
-        value={row.name}
-        onPaste={pasteName}
-        onInput={(event) => change({ ...row, name: event.currentTarget.value })}
-      />
-      <textarea
-        {...PRIVATE}
-        class={isShown ? "" : "concealed"}
-        rows={1}
-        aria-label={`Value of ${label}`}
-        placeholder="Value"
-        value={row.text}
-        onCopy={copyValue}
-        onCut={copyValue}
-        onDragStart={(event) => isShown || event.preventDefault()}
-        onInput={(event) => change({ ...row, text: event.currentTarget.value })}
-      />
-      <div class="actions">
-        <button
-          type="button"
-          class="type"
-          aria-label={`${row.isJson ? "JSON" : "Text"}: change the type of ${label}`}
-          title="Text, or a JSON value such as a number"
-          onClick={() => change({ ...row, isJson: !row.isJson })}
-        >
-          {row.isJson ? "JSON" : "Text"}
-        </button>
-        <Button
-          kind="quiet"
-          icon="generate"
-          label={`Generate a password for ${label}`}
-          onClick={() => change({ ...row, text: randomPassword(), isJson: false })}
-        />
-        <Button kind="quiet" icon="trash" label={`Remove ${label}`} onClick={() => change(null)} />
-      </div>
-    </div>
-  );
-}
-
-/** `isOpen`: the values are shown from the start. */
-export function DraftInput({ draft, change, isOpen = false }: { draft: Draft; change: (draft: Draft) => void; isOpen?: boolean }) {
-  const [isShown, setShown] = useState(isOpen);
-  const list = useRef<HTMLDivElement>(null);
-  const isAdded = useRef(false);
-  useLayoutEffect(() => {
-    if (isAdded.current) list.current?.querySelector<HTMLElement>(".field-row:last-of-type input")?.focus();
-    isAdded.current = false;
-  });
-  if (draft.mode !== "Fields") {
-    const onInput = (event: { currentTarget: HTMLTextAreaElement }) => change({ ...draft, text: event.currentTarget.value });
-    return (
-      <textarea
-        {...PRIVATE}
-        class="source"
-        aria-label={`Fields as ${draft.mode}`}
-        placeholder={draft.mode === "JSON" ? '{"name": "value"}' : "NAME=value"}
-        value={draft.text}
-        onInput={onInput}
-      />
-    );
-  }
-  const replace = (old: Row) => (row: Row | null) =>
-    change({ ...draft, rows: draft.rows.flatMap((one) => (one === old ? (row ?? []) : one)) });
-  const paste = (fields: Fields) => {
-    const others = draft.rows.filter((row) => (row.name || row.text) && !fields.has(row.name));
-    change({ ...draft, rows: [...others, ...draftOf(fields, "Fields").rows] });
-  };
-  const add = () => {
-    isAdded.current = true;
-    change({ ...draft, rows: [...draft.rows, newRow()] });
-  };
-  return (
-    <>
-      <div ref={list} class="field-rows">
-        {draft.rows.map((row, at) => (
-          <FieldRow key={row.id} row={row} number={at + 1} isShown={isShown} change={replace(row)} paste={paste} />
-        ))}
-      </div>
-      <div class="toolbar below">
-        <Button icon="plus" onClick={add}>
-          Add a field
-        </Button>
-        <Check checked={isShown} onChange={setShown}>
-          Show values
-        </Check>
-      </div>
-    </>
-  );
-}
+import { Review } from "./review.tsx";
+import { type Edit, taken } from "./saving.ts";
 
 type Props = {
   /** The secret, or the folder of a new one. */
@@ -197,7 +80,7 @@ function BlindNotice({ proposes }: { proposes: boolean }) {
 /** Offered as soon as the draft has something that looks like a reference. */
 function Expansion({ draft, checked: isOn, onChange }: { draft: Draft; checked: boolean; onChange: (isOn: boolean) => void }) {
   const isOffered = useRef(false);
-  isOffered.current ||= isOn || hasReference(draft.text) || draft.rows.some((row) => hasReference(row.text));
+  isOffered.current ||= isOn || [draft, ...draft.rows].some(({ text }) => text.includes("${"));
   if (!isOffered.current) return null;
   return (
     <div class="toolbar below">
@@ -216,38 +99,59 @@ async function unchangedReferences(place: Place, own: Fields, imported: Fields):
   const present = await readSecret(place).catch(unless(null, "broken_reference", "reference_denied", "reference_limit", "missing"));
   return [...imported].flatMap(([key, value]) => {
     const [written, expanded] = [own.get(key), present?.fields.get(key)];
-    const followsAnother = written === undefined || hasReference(written);
-    return followsAnother && expanded !== undefined && plain(expanded) === plain(value) ? key : [];
+    if (expanded === undefined) return [];
+    const followsAnother = written === undefined || plain(written) !== plain(expanded);
+    return followsAnother && plain(expanded) === plain(value) ? key : [];
   });
+}
+
+/** Holds a draft whose fields the server may have to read, while the user types on. */
+function useFieldsDraft(first: Fields) {
+  const [state, setState] = useState(() => ({ draft: draftOf(first), isTouched: false }));
+  const latest = useRef(state.draft);
+  const change = (draft: Draft, isTouched = true) => {
+    latest.current = draft;
+    setState({ draft, isTouched });
+  };
+  /** Returns what `work` makes of the fields. If the draft changes meanwhile, `work` runs again, so that nothing typed is left out. */
+  const withFields = async <T,>(work: (fields: Fields) => T): Promise<Awaited<T>> => {
+    for (;;) {
+      const draft = latest.current;
+      const result = await work(await fieldsOf(draft));
+      if (draft === latest.current) return result;
+    }
+  };
+  return { ...state, change, withFields };
 }
 
 export function Editor({ place, start, isBlind = false, proposes = false, adds, newest, versions }: Props) {
   const isNew = place.path.endsWith("/");
   const [given] = useState(() => ({ ...handed }));
-  useLayoutEffect(() => void Object.assign(handed, { name: "", fields: null }), []);
+  useLayoutEffect(() => void Object.assign(handed, { name: "", fields: null, references: false }), []);
   const [base, setBase] = useState(start);
   const [name, setName] = useState(given.name);
-  const [draft, setDraft] = useState(() =>
-    draftOf(given.fields ?? (adds ? new Map([[adds, ""], ...start.fields]) : start.fields), "Fields"),
+  const { draft, isTouched, change, withFields } = useFieldsDraft(
+    given.fields ?? (adds ? new Map([[adds, ""], ...start.fields]) : start.fields),
   );
-  const [expands, setExpands] = useState(!!start.references);
-  const [isTouched, setTouched] = useState(given.fields !== null);
+  const [expands, setExpands] = useState(!!start.references || given.references);
   const [edit, setEdit] = useState<Edit | null>(null);
   const action = useAction("Review");
-  useDraft(isTouched);
-  const change = (next: Draft) => {
-    setDraft(next);
-    setTouched(true);
+  useDraft(isTouched || given.fields !== null || name !== given.name);
+
+  const review = async () => {
+    const prepare = (mine: Fields) => {
+      if (mine.size === 0) throw new Error("A secret needs at least one field.");
+      const made = { place, base, mine, isBlind, references: expands === !!base.references ? undefined : expands };
+      return isNew ? asNew(made, name.trim()) : checked({ ...made, target: proposalTarget(place, !proposes) });
+    };
+    setEdit(await withFields(prepare));
   };
-  const review = () =>
-    action.run(async () => {
-      const made = { place, base, mine: fieldsOf(draft), isBlind, references: expands === !!base.references ? undefined : expands };
-      if (made.mine.size === 0) throw new Error("A secret needs at least one field.");
-      setEdit(isNew ? await asNew(made, name.trim()) : checked({ ...made, target: proposalTarget(place, !proposes) }));
-    });
-  const refer = (field: string, text: string) => {
-    if (fieldsOf(draft).get(field)) throw new Error(`${field} has a value here. Choose another name, or empty that field first.`);
-    change(draftOf(fieldsOf(draft).set(field, text), draft.mode));
+  const refer = async (field: string, text: string) => {
+    const add = (fields: Fields) => {
+      if (fields.get(field)) throw new Error(`${field} has a value here. Choose another name, or empty that field first.`);
+      return draftIn(fields.set(field, text), draft.mode);
+    };
+    change(await withFields(add));
     setExpands(true);
   };
   const closeReview = (rebased: Edit | null) => {
@@ -255,25 +159,30 @@ export function Editor({ place, start, isBlind = false, proposes = false, adds, 
     if (!rebased || isNew) return;
     setBase(rebased.base);
     setExpands(rebased.references ?? !!rebased.base.references);
-    setDraft(draftOf(rebased.mine, "Fields"));
+    change(draftOf(rebased.mine));
   };
-  const saved = ({ version, warnings }: Written) => {
+  const saved = (version: number | undefined) => {
     go(secretLink(edit?.place.path ?? place.path), true);
-    report(version ? `Saved as version ${version}` : "Saved", warnings);
+    tell(version ? `Saved as version ${version}` : "Saved");
   };
-  const take = async (fields: Fields, fileNames: string[]) => {
-    const own = fieldsOf(draft);
-    const kept = base.references && !isBlind ? await unchangedReferences(place, own, fields) : [];
-    change(draftOf(new Map([...own, ...[...fields].filter(([key]) => !kept.includes(key))]), draft.mode));
+  const take = async ({ fields, references }: ReadKeys, fileNames: string[]) => {
+    const kept = base.references && !isBlind ? await unchangedReferences(place, base.fields, fields) : [];
+    const taking = [...fields].filter(([key]) => !kept.includes(key));
+    change(await withFields((own) => draftIn(new Map([...own, ...taking]), draft.mode)));
+    if (references) setExpands(true);
     const note = kept.length > 0 ? `. Unchanged values keep their references: ${kept.map(shownName).join(", ")}` : "";
     tell(`Took ${counted(fields.size, "field")} from ${fileNames.join(", ")}${note}`);
   };
-  const switchTo = (mode: Mode) => action.run(() => setDraft(draftOf(fieldsOf(draft), mode)));
+  const switchTo = (mode: Mode) => action.run(async () => change(await withFields((fields) => draftIn(fields, mode)), isTouched));
+  const author = versions?.[newest ?? 0]?.created_by?.actor;
   return (
     <>
       {isBlind && <BlindNotice proposes={proposes} />}
       {(newest ?? 0) > (base.version ?? Infinity) && !edit && !isBlind && (
-        <Notice>Somebody has saved version {newest} meanwhile. Keep editing: both edits are merged when you save.</Notice>
+        <Notice>
+          {author ? <Author of={author} /> : "Somebody"} has saved version {newest} meanwhile. Keep editing: both edits are merged when you
+          save.
+        </Notice>
       )}
       {isNew && (
         <label class="named">
@@ -295,7 +204,7 @@ export function Editor({ place, start, isBlind = false, proposes = false, adds, 
                 Add a reference
               </Button>
             )}
-            <Import path={place.path} present={() => fieldsOf(draft)} take={take} />
+            <Import path={place.path} present={() => fieldsOf(draft)} references={expands} take={take} />
           </div>
         </div>
         <DraftInput draft={draft} change={change} />
@@ -304,7 +213,7 @@ export function Editor({ place, start, isBlind = false, proposes = false, adds, 
       <Failure error={action.error} />
       <div class="actions">
         <Button href={secretLink(place.path)}>Cancel</Button>
-        <Button kind="primary" onClick={review}>
+        <Button kind="primary" busy={action.busy} onClick={() => void action.run(review)}>
           {proposes ? "Review and propose" : "Review and save"}
         </Button>
       </div>
@@ -355,8 +264,11 @@ export function EditExisting({ place, asked, ...known }: Omit<Props, "start" | "
       )
     );
   };
+  const loaded = useLoad(place.path, load, { once: true });
+  // The values that the editor started from go with the access to them, unless they have become a draft.
+  useLayoutEffect(() => accessEnded.subscribe(() => hasDrafts() || loaded.askAgain()), []);
   return (
-    <Await of={useLoad(place.path, load, { once: true })}>
+    <Await of={loaded}>
       {(found) =>
         found === null ? (
           <Notice tone="warn">{encryptedRefusal(place)}</Notice>

@@ -1,16 +1,24 @@
 //! What a secret or a folder owes to its environment: the look of production, the way to ask for access, and approval of changes.
 
 import type { ComponentChildren } from "preact";
-import { cutOff } from "../lib/api.ts";
-import { dataOf, failureOf } from "../lib/knowledge.ts";
+import { useEffect } from "preact/hooks";
+import { accessEnded, expectAccessEnd } from "../lib/access-end.ts";
+import { messageOf } from "../lib/advice.ts";
+import type { ChangeResult } from "../lib/api-types.ts";
+import { call, cutOff } from "../lib/api.ts";
+import { unless } from "../lib/errors.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import type { Place } from "../lib/kv.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { environmentOf, manages, type Project, projectLink } from "../lib/projects.ts";
+import { useStore } from "../lib/store.ts";
 import { listRequests, requestLink } from "../requests/api.ts";
-import { askForAccess, proposalTarget, propose, type Proposed, reasonInputs } from "../requests/ask.ts";
-import { Button, Time, Warnings } from "../ui/basics.tsx";
-import { DialogForm, show } from "../ui/dialog.tsx";
+import { askForAccess, proposalTarget, propose, type Proposed, reasonInputs, type Target } from "../requests/ask.ts";
+import { Button, Time } from "../ui/basics.tsx";
 import { Icon } from "../ui/icon.tsx";
+import { type Plan, planOf, review } from "../ui/reviewed.tsx";
+
+const SOON_MS = 60_000;
 
 /** Whether the caller reads here only on request, so that their rights come and go. */
 export function isOnRequest(path: string): boolean {
@@ -20,20 +28,28 @@ export function isOnRequest(path: string): boolean {
 
 /** The caller's access for a time, their request for it, or the button to ask. */
 export function Access({ project, environment }: { project: Project; environment: string }) {
-  const answer = useLoad(project.name, () => listRequests(project.name), POLLED);
-  const data = dataOf(answer);
-  const error = failureOf(answer);
+  const loaded = useLoad(project.name, () => listRequests(project.name), POLLED);
   const [active, pending] = ["active", "pending"].map((state) =>
-    data?.requests.find((one) => one.is_mine && one.kind === "access" && one.environment === environment && one.state === state),
+    dataOf(loaded)?.requests.find((one) => one.is_mine && one.kind === "access" && one.environment === environment && one.state === state),
   );
-  if (active)
+  const end = active?.end_time;
+  useEffect(() => void (end && expectAccessEnd(Date.parse(end))), [end]);
+  useStore(accessEnded);
+
+  if (active && !(end && Date.parse(end) <= Date.now()))
     return (
       <a href={requestLink(active.id)}>
-        Your access ends <Time at={active.end_time} />
+        Your access ends {end && Date.parse(end) - Date.now() < SOON_MS ? "within a minute" : <Time at={end} />}
       </a>
     );
   if (pending) return <a href={requestLink(pending.id)}>Your request for access is waiting</a>;
-  return (data || error) && !cutOff.value ? <Button onClick={() => askForAccess(project, environment)}>Ask for access</Button> : null;
+  if (loaded.state === "loading" || cutOff.value) return null;
+  return (
+    <>
+      {loaded.state === "failed" && <small>Your requests could not be loaded.</small>}
+      <Button onClick={() => askForAccess(project, environment)}>Ask for access</Button>
+    </>
+  );
 }
 
 export function EnvironmentBand({ path, offersAccess = false }: { path: string; offersAccess?: boolean }) {
@@ -53,33 +69,58 @@ export function EnvironmentBand({ path, offersAccess = false }: { path: string; 
   );
 }
 
-/** `run` makes the change directly. Where it needs approval, `proposed` is asked for instead. */
-type Change = { title: string; verb: string; isDanger?: boolean; run: () => Promise<unknown>; proposed?: Omit<Proposed, "secret"> };
+/** Has the server try a proposal. Its harms are for the approver to accept, so the author sees them as what goes with the change. */
+export async function planProposal({ project, environment, secret }: Target, change: Omit<Proposed, "secret">): Promise<Plan> {
+  const body = { environment, changes: [{ ...change, secret }], dry_run: true };
+  const answer = await call<ChangeResult>("POST", `sys/projects/${project.name}/changes`, { body }).catch(unless(null, "cas_mismatch"));
+  // Sending the proposal merges what was saved meanwhile, or names the conflict.
+  if (!answer) return {};
+  const { harms, warnings } = planOf([answer]);
+  return {
+    also: harms.map(({ text }) => messageOf(text)),
+    warnings: warnings.filter((warning) => !harms.some(({ text }) => warning.endsWith(text))),
+  };
+}
 
-export function confirmChange(
-  place: Place,
-  { title, verb, isDanger = false, run, proposed }: Change,
-  ...content: ComponentChildren[]
-): void {
-  const target = proposed && proposalTarget(place);
-  const body = [
+type Change<P> = {
+  title: string;
+  verb: string;
+  isDanger?: boolean;
+  /** Finds out what the change does. `shown` is displayed below the dialog's text. */
+  dryRun?: () => Promise<P & Plan & { shown?: ComponentChildren }>;
+  /** Makes the change directly. */
+  run: (plan: P) => Promise<unknown>;
+  /** What is asked for instead, where the change needs approval or the caller may not make it. */
+  proposed?: Omit<Proposed, "secret">;
+  mayRun?: boolean;
+};
+
+export function confirmChange<P = unknown>(place: Place, change: Change<P>, ...content: ComponentChildren[]): void {
+  const { title, verb, isDanger = false, dryRun, run, proposed, mayRun } = change;
+  const target = proposed && proposalTarget(place, mayRun);
+  const above = [
     <EnvironmentBand key="band" path={place.path} />,
     ...content.map((part) => (typeof part === "string" ? <p key={part}>{part}</p> : part)),
   ];
-  const form = target ? (
-    <DialogForm
-      verb="Propose"
-      inputs={reasonInputs(target.project, proposed.action)}
-      submit={(grounds) =>
-        propose(target, [{ ...proposed, secret: target.secret }], grounds).then((texts) => texts.length > 0 && <Warnings texts={texts} />)
-      }
-    >
-      {body}
-    </DialogForm>
-  ) : (
-    <DialogForm verb={verb} isDanger={isDanger} submit={run}>
-      {body}
-    </DialogForm>
+  const tryOut = async () => {
+    const own = (await dryRun?.()) as P & Plan & { shown?: ComponentChildren };
+    return { ...(target ? await planProposal(target, proposed) : own), own };
+  };
+  review(
+    title,
+    {
+      above,
+      dryRun: tryOut,
+      children: ({ own }) => own?.shown,
+      verb: target ? "Propose" : verb,
+      isDanger: isDanger && !target,
+      inputs: target ? reasonInputs(target.project, proposed.action) : {},
+      submit: async ({ own }, grounds) => {
+        if (!target) return run(own);
+        await propose(target, [{ ...proposed, secret: target.secret }], grounds);
+        return grounds.when === "emergency" ? "Done, as an emergency" : "Proposed";
+      },
+    },
+    isDanger ? undefined : "wide",
   );
-  show(title, form, isDanger ? undefined : "wide");
 }

@@ -1,8 +1,8 @@
 //! The stores of secrets, and a folder in one of them.
 
 import { useMemo, useState } from "preact/hooks";
-import type { Fields } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
+import { type ReadKeys } from "../lib/key-files.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { listIfPossible, namedByRules, nameOf, parentOf, type Place, secretLink, stores } from "../lib/kv.ts";
 import { useLoad, useRights } from "../lib/load.ts";
@@ -142,8 +142,8 @@ export function Folder({ place }: { place: Place }) {
     !!proposalTarget(place, false) ||
     me().rules.some(({ path, capabilities }) => parentOf(path) === place.api("data") && capabilities.includes("create"));
   const add = link(`new/${place.path}`);
-  const take = (fields: Fields, [fileName = ""]: string[]) => {
-    Object.assign(handed, { fields, name: fileName.replace(/^\.?env\.|\.[^.]*$/g, "") });
+  const take = ({ fields, references }: ReadKeys, [fileName = ""]: string[]) => {
+    Object.assign(handed, { fields, references, name: fileName.replace(/^\.?env\.|\.[^.]*$/g, "") });
     go(add);
   };
   const isFilled = !!dataOf(names)?.length;

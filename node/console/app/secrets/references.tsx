@@ -5,12 +5,12 @@ import type { SecretReferences } from "../lib/api-types.ts";
 import { read } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
 import { counted } from "../lib/format.ts";
-import { dataOf, failureOf } from "../lib/knowledge.ts";
 import { type Place, placeOf, secretLink } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
 import { ifAllowed } from "../lib/rights.ts";
-import { Card, Facts, Failure, Notice } from "../ui/basics.tsx";
+import { Await, Card, Facts, Notice } from "../ui/basics.tsx";
 import { prompt } from "../ui/dialog.tsx";
+import { type Plan } from "../ui/reviewed.tsx";
 
 const PATHS_SHOWN = 8;
 
@@ -54,10 +54,11 @@ function referrersIn({ referrers, total, hidden }: SecretReferences, isLinked: b
 }
 
 export function References({ place }: { place: Place }) {
-  const answer = useLoad(place.path, () => linksOf(place), { watch: place.path });
-  const links = dataOf(answer);
-  const error = failureOf(answer);
-  if (!links) return <Failure error={error} />;
+  const loaded = useLoad(place.path, () => linksOf(place), { watch: place.path });
+  return loaded.state === "loading" ? null : <Await of={loaded}>{(links) => links && <Links of={links} />}</Await>;
+}
+
+function Links({ of: links }: { of: SecretReferences }) {
   const [referrers, targets] = [referrersIn(links, true), links.refers_to.length > 0 && <Paths isLinked paths={links.refers_to} />];
   if (!referrers && !targets) return null;
   return (
@@ -90,7 +91,21 @@ export async function referrerWarning(place: Place, change: keyof typeof CONSEQU
   );
 }
 
-export function askForReference(add: (name: string, text: string) => void): void {
+/** Returns the harms of deleting a secret or a whole folder, or `null` if the server cannot tell this caller. */
+export async function harmsOfDeleting({ path }: Place): Promise<string[] | null> {
+  const question = `sys/secrets/references/${path.replace(/\/$/, "")}`;
+  const isFolder = path.endsWith("/");
+  const query = { recursive: isFolder, folder_only: isFolder, deletion: true, limit: 1 };
+  return (await ifAllowed(question, "read", () => read<SecretReferences>(question, query).catch(unless(null, "missing"))))?.harms ?? null;
+}
+
+/** The dry run of a deletion. */
+export async function planDeletion(place: Place): Promise<Plan & { shown: VNode | null }> {
+  const [harms, shown] = await Promise.all([harmsOfDeleting(place), referrerWarning(place, "delete")]);
+  return { harms: harms?.map((text) => ({ text })), shown };
+}
+
+export function askForReference(add: (name: string, text: string) => Promise<void>): void {
   prompt("Refer to another secret", {
     text: "The value stays in one place, and this secret follows it. Readers of this secret need read access to the other secret, or a share of that field.",
     inputs: {

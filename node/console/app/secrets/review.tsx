@@ -1,131 +1,49 @@
-//! The last look before a write. If somebody else has written meanwhile, both edits are merged, and shown again.
+//! The last look before a write. If somebody else has changed the same field meanwhile, the author chooses.
 
 import { useState } from "preact/hooks";
+import { useRevealed } from "../lib/access-end.ts";
 import type { SecretMetadata } from "../lib/api-types.ts";
-import { hasReason, unless } from "../lib/errors.ts";
-import { assign, changes, type Fields, hasReference, isClientEncrypted, merge } from "../lib/fields.ts";
-import { dataOf } from "../lib/knowledge.ts";
-import {
-  changeOfForm,
-  encryptedRefusal,
-  isConflict,
-  patchSecret,
-  type Place,
-  readNewest,
-  type Snapshot,
-  writeSecret,
-  type Written,
-} from "../lib/kv.ts";
-import { useLoad } from "../lib/load.ts";
-import { rightsOn } from "../lib/rights.ts";
-import { type Grounds, propose, reasonInputs, type Target } from "../requests/ask.ts";
-import { Button, Check, Masked, Notice } from "../ui/basics.tsx";
+import { assign, changes } from "../lib/fields.ts";
+import { changeOfForm } from "../lib/kv.ts";
+import { type Grounds, reasonInputs } from "../requests/ask.ts";
+import { Author } from "../ui/author.tsx";
+import { Button, Check, Masked, Notice, tell } from "../ui/basics.tsx";
 import { Dialog } from "../ui/dialog.tsx";
-import { Form } from "../ui/form.tsx";
-import { Changes, KeyName, report, Value } from "./changes.tsx";
-import { EnvironmentBand } from "./environment.tsx";
+import { Reviewed } from "../ui/reviewed.tsx";
+import { Changes, KeyName, Value } from "./changes.tsx";
+import { EnvironmentBand, planProposal } from "./environment.tsx";
 import { referrerWarning } from "./references.tsx";
+import { type Conflict, type Edit, proposalOf, type Rebased, save, turned } from "./saving.ts";
 
-export type Edit = {
-  place: Place;
-  base: Snapshot;
-  mine: Fields;
-  /** The caller may not read the secret. `base` then has no fields or, for a proposal, their names with empty values. */
-  isBlind: boolean;
-  /** Whether to expand references, if the caller has changed that. */
-  references?: boolean | undefined;
-  /** The edit is proposed there, and not written. */
-  target?: Target | null;
-};
 type Props = {
   edit: Edit;
   versions: SecretMetadata["versions"] | undefined;
-  onSaved: (written: Written) => void;
+  onSaved: (version: number | undefined) => void;
   onClose: (rebased: Edit | null) => void;
 };
 type Side = "mine" | "theirs";
-
-export const taken = ({ path }: Place): Error => new Error(`${path} exists already. Choose another name, or edit that secret.`);
-
-/** The fields that the edit leaves alone, and whose text begins or ceases to be a reference by it. Somebody else may have written them. */
-function turned({ base, mine, references }: Edit): string[] {
-  if (references === undefined || references === !!base.references) return [];
-  const edited = new Set(changes(base.fields, mine).map(({ name }) => name));
-  return [...mine].flatMap(([name, value]) => (hasReference(value) && !edited.has(name) ? name : []));
-}
 
 function TurnedReferences({ edit }: { edit: Edit }) {
   if (edit.references === false) return <Notice tone="warn">References are no longer expanded: readers get them as text.</Notice>;
   const names = turned(edit);
   if (names.length === 0) return null;
   return (
-    <Notice tone="warn">You have not changed {names.join(", ")}, but the text there becomes a reference. Check where it leads.</Notice>
+    <Notice tone="warn">You have not changed {names.join(", ")}, but a reference there will be expanded. Check where it leads.</Notice>
   );
-}
-
-/** `null`: it was proposed. */
-async function send(edit: Edit, grounds: Grounds): Promise<Written | null> {
-  const { place, base, mine, references, target } = edit;
-  // A patch that turns references on or off keeps the meaning of the fields that it does not name.
-  const fields = new Map(base.fields);
-  for (const name of turned(edit)) fields.delete(name);
-  if (target) {
-    const edited = changes(fields, mine);
-    const set = Object.fromEntries(edited.flatMap(({ name, after }) => (after === undefined ? [] : [[name, after]])));
-    const remove = edited.filter(({ after }) => after === undefined).map(({ name }) => name);
-    const warnings = await propose(target, [{ secret: target.secret, set, remove, base_version: base.version, references }], grounds);
-    report(grounds.when === "emergency" ? "Saved, as an emergency" : "Proposed", warnings);
-    return null;
-  }
-  const [data, exists] = [place.api("data"), place.isVersioned && base.fields.size > 0];
-  const may = await rightsOn(exists ? [data] : []);
-  if (may(data, "patch") && !may(data, "update")) return patchSecret(place, { ...base, fields }, mine, references);
-  return writeSecret(place, mine, base.version, exists ? base.version : undefined, references ?? (base.references || undefined));
-}
-
-/** Returns what `send` does, or what another writer has made of the secret. */
-async function attempt(edit: Edit, grounds: Grounds): Promise<Written | null | { theirs: Snapshot }> {
-  const { place, base, mine, isBlind, references } = edit;
-  const look = async () => {
-    const theirs = isBlind ? null : await readNewest(place).catch(unless(null, "denied"));
-    if (theirs && isClientEncrypted(theirs.fields)) throw new Error(encryptedRefusal(place));
-    return theirs;
-  };
-  // If the secret is as it should be, an earlier attempt has arrived, and only its answer was lost.
-  const outcome = (theirs: Snapshot) =>
-    theirs.fields.size > 0 && changes(theirs.fields, mine).length === 0 && (references ?? theirs.references) === theirs.references
-      ? { version: theirs.version, warnings: [] }
-      : { theirs };
-  // KV version 1 has no check-and-set. That of version 2 misses a deleted version, and a secret made anew up to the same number.
-  const before = base.version === 0 ? null : await look();
-  if (before && (before.version !== base.version || changes(base.fields, before.fields).length > 0)) return outcome(before);
-  try {
-    return await send(edit, grounds);
-  } catch (error) {
-    if (hasReason(error, "cas_required")) {
-      const text = `A write here must name the version that it replaces. Ask for read on ${place.api("metadata")}, which shows no values.`;
-      throw new Error(text, { cause: error });
-    }
-    if (!isConflict(error)) throw error;
-    const theirs = await look();
-    if (theirs) return outcome(theirs);
-    if (base.version === 0) throw taken(place);
-    throw new Error("Somebody else has written this secret, and you may not read it. Nothing was saved.", { cause: error });
-  }
 }
 
 function Conflicts({
   edit,
-  names,
+  conflicts,
   chosen,
   choose,
 }: {
   edit: Edit;
-  names: string[];
+  conflicts: Conflict[];
   chosen: Map<string, Side>;
   choose: (name: string, side: Side) => void;
 }) {
-  const [isShown, setShown] = useState(false);
+  const [isShown, setShown] = useRevealed(false);
   const option = (name: string, side: Side, text: string) => {
     const value = (side === "mine" ? edit.mine : edit.base.fields).get(name);
     return (
@@ -138,10 +56,10 @@ function Conflicts({
   };
   return (
     <>
-      {names.map((name) => (
+      {conflicts.map(({ name, by }) => (
         <fieldset key={name} class="conflict">
           <legend>
-            You have both changed <KeyName of={name} />
+            {by ? <Author of={by} /> : "Somebody else"} has also changed <KeyName of={name} />
           </legend>
           {option(name, "mine", "Use mine")}
           {option(name, "theirs", "Keep theirs")}
@@ -155,61 +73,73 @@ function Conflicts({
 }
 
 export function Review({ edit: first, versions, onSaved, onClose }: Props) {
-  const [{ edit, conflicts }, setMerged] = useState({ edit: first, conflicts: [] as string[] });
+  const [{ edit, conflicts }, setRebased] = useState<Rebased>({ edit: first, conflicts: [] });
   const [chosen, setChosen] = useState(new Map<string, Side>());
   const mine = new Map(edit.mine);
   for (const [name, side] of chosen) if (side === "theirs") assign(mine, name, edit.base.fields.get(name));
-  const newForm = changeOfForm(versions?.[edit.base.version ?? 0], edit.base.fields, mine);
-  const { place, target, references } = edit;
-  const edited = changes(edit.base.fields, mine);
-  const effect = edited.some(({ after }) => after === undefined) ? "remove" : "edit";
-  const referrers = useLoad(effect, async () => edit.base.fields.size > 0 && referrerWarning(place, effect), { once: true });
-  const submit = async (grounds: Grounds) => {
-    const outcome = await attempt({ ...edit, mine }, grounds);
-    if (!outcome) return;
-    const isNews = (warning: string) => !newForm || !warning.includes("instead of");
-    if ("version" in outcome) return onSaved({ ...outcome, warnings: outcome.warnings.filter(isNews) });
-    // A merge with a secret that is gone would leave only the changed fields.
-    const result = outcome.theirs.fields.size > 0 ? merge(edit.base.fields, mine, outcome.theirs.fields) : { merged: mine, conflicts: [] };
-    setChosen(new Map());
-    // My references stay references, also if their version has none, or is gone.
-    const expands = references ?? ((edit.base.references && !outcome.theirs.references) || undefined);
-    setMerged({ edit: { ...edit, base: outcome.theirs, mine: result.merged, references: expands }, conflicts: result.conflicts });
+  const { place, target, references, base } = edit;
+  const newForm = changeOfForm(versions?.[base.version ?? 0], base.fields, mine);
+  const edited = changes(base.fields, mine);
+  const isGone = edit !== first && base.fields.size === 0;
+
+  // The key-value engine has no dry run. Its guard names the harms when it refuses the write.
+  const dryRun = async () => {
+    const effect = edited.some(({ after }) => after === undefined) ? "remove" : "edit";
+    const [plan, referrers] = await Promise.all([
+      target && edited.length > 0 ? planProposal(target, proposalOf({ ...edit, mine })) : null,
+      base.fields.size > 0 && referrerWarning(place, effect),
+    ]);
+    return { ...plan, referrers };
+  };
+  const submit = async (_: unknown, grounds: Grounds) => {
+    const outcome = await save({ ...edit, mine }, grounds, (rebased) => {
+      setChosen(new Map());
+      setRebased(rebased);
+    });
+    if (outcome.kind === "saved") onSaved(outcome.version);
+    if (outcome.kind === "proposed") tell(grounds.when === "emergency" ? "Saved, as an emergency" : "Proposed");
   };
   // With a conflict still open the editor keeps its old base, so that the next attempt asks again.
-  const close = () => onClose(edit !== first && conflicts.every((name) => chosen.has(name)) ? { ...edit, mine } : null);
-  const isGone = edit !== first && edit.base.fields.size === 0;
+  const close = () => onClose(edit !== first && conflicts.every(({ name }) => chosen.has(name)) ? { ...edit, mine } : null);
+
+  const above = (
+    <>
+      <EnvironmentBand path={place.path} />
+      {edit.isBlind && !target && base.version !== 0 && (
+        <Notice tone="warn">You may not read this path. If a secret is there, this replaces all its fields.</Notice>
+      )}
+      {isGone && (
+        <Notice tone="warn">
+          This secret was moved or deleted meanwhile, and nothing was saved. You can save your whole draft at this path.
+        </Notice>
+      )}
+      {edit !== first && !isGone && (
+        <Notice tone="warn">
+          {base.version ? `Version ${base.version}` : "This secret"} was saved meanwhile. Nothing is lost: your changes are now on top of
+          it.
+        </Notice>
+      )}
+      {newForm && <Notice tone="warn">This changes the form of the value: clients of AWS, Google and Azure will get {newForm}</Notice>}
+      {conflicts.length > 0 && (
+        <Conflicts edit={edit} conflicts={conflicts} chosen={chosen} choose={(name, side) => setChosen(new Map(chosen).set(name, side))} />
+      )}
+      <TurnedReferences edit={{ ...edit, mine }} />
+      <Changes changes={edited} expands={references ?? base.references} isBlind={edit.isBlind} />
+    </>
+  );
   return (
     <Dialog title={`${target ? "Propose a change of" : "Save"} ${place.path}`} kind="wide" onClose={close}>
-      <Form
+      <Reviewed
+        question={[base.version, edited.map(({ name }) => name)]}
+        dryRun={dryRun}
         inputs={target ? reasonInputs(target.project) : {}}
         verb={target ? "Propose" : isGone ? "Save all fields here" : "Save"}
         submit={submit}
+        above={above}
         beside={<Button onClick={close}>Keep editing</Button>}
       >
-        <EnvironmentBand path={place.path} />
-        {edit.isBlind && !target && edit.base.version !== 0 && (
-          <Notice tone="warn">You may not read this path. If a secret is there, this replaces all its fields.</Notice>
-        )}
-        {isGone && (
-          <Notice tone="warn">
-            This secret was moved or deleted meanwhile, and nothing was saved. You can save your whole draft at this path.
-          </Notice>
-        )}
-        {edit !== first && !isGone && (
-          <Notice tone="warn">
-            Somebody else has saved {edit.base.version ? `version ${edit.base.version}` : "this secret"} meanwhile. Nothing is lost: your
-            changes are now on top of theirs. Check them, and save again.
-          </Notice>
-        )}
-        {newForm && <Notice tone="warn">This changes the form of the value: clients of AWS, Google and Azure will get {newForm}</Notice>}
-        {conflicts.length > 0 && (
-          <Conflicts edit={edit} names={conflicts} chosen={chosen} choose={(name, side) => setChosen(new Map(chosen).set(name, side))} />
-        )}
-        <TurnedReferences edit={{ ...edit, mine }} />
-        <Changes changes={edited} expands={references ?? edit.base.references} isBlind={edit.isBlind} />
-        {dataOf(referrers)}
-      </Form>
+        {({ referrers }) => referrers}
+      </Reviewed>
     </Dialog>
   );
 }

@@ -40,7 +40,9 @@ async function learn(place: Place): Promise<Known> {
       ? read<SecretMetadata>(place.api("metadata")).catch(unless(null, "missing")).catch(unless(undefined, "denied"))
       : undefined,
     me().may("sys/secrets/report", "read")
-      ? ask<SecretUsage>("sys/secrets/report", "secrets", { path: place.path, limit: 1 }).catch(() => null)
+      ? ask<SecretUsage>("sys/secrets/report", "secrets", { path: place.path, limit: 1 }).catch(
+          unless(null, "denied", "invalid", "missing"),
+        )
       : null,
   ]);
   const report = reports?.rows.find((row) => row.path === place.path);
@@ -207,11 +209,13 @@ function Overview({ place, known, asked }: { place: Place; known: Known; asked: 
   );
 }
 
-function Actions({ place, known: { may, metadata }, asked }: { place: Place; known: Known; asked: number | undefined }) {
+function Actions({ place, known, asked }: { place: Place; known: Known; asked: number | undefined }) {
+  const { may, metadata } = known;
   const mayRead = may(place.api("data"), "read");
   const mayEdit = may(place.api("data"), "update") || (mayRead && place.isVersioned && may(place.api("data"), "patch"));
   const proposes = !metadata?.replica_of && !!proposalTarget(place, mayEdit);
   const mayDelete = !proposes && may(place.api("metadata"), "delete");
+  const mayDeleteNewest = may(place.api("data"), "delete");
   const mayCreate = me().rules.some(
     ({ path, capabilities }) => !path.startsWith("cubbyhole/") && capabilities.some((one) => ["create", "root"].includes(one)),
   );
@@ -230,10 +234,10 @@ function Actions({ place, known: { may, metadata }, asked }: { place: Place; kno
           mayRead && mayDelete && { name: "Move or rename…", run: () => transfer("move", place) },
           mayDelete && { name: "Delete…", isDanger: true, run: () => discard(place) },
           !mayDelete &&
-            may(place.api("data"), "delete") && {
+            (mayDeleteNewest || proposes) && {
               name: "Delete…",
               isDanger: true,
-              run: () => discardNewest(place, metadata?.current_version),
+              run: () => discardNewest(place, newestOf(known), mayDeleteNewest),
             },
         ]}
       />

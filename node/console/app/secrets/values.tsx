@@ -2,21 +2,26 @@
 
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
+import { useRevealed } from "../lib/access-end.ts";
 import type { VersionMetadata } from "../lib/api-types.ts";
 import { hasReason, unless } from "../lib/errors.ts";
-import { envWarnings, type Fields, toEnv, toJson } from "../lib/fields.ts";
+import { type Fields, toJson } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { type Json, plain } from "../lib/json.ts";
+import { writeEnv } from "../lib/key-files.ts";
 import { dataOf, failureOf } from "../lib/knowledge.ts";
 import { type Place, readNames, readRaw, readSecret } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
+import { notify } from "../lib/notices.ts";
 import { link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { copy, download } from "../lib/transfer.ts";
-import { Await, Button, Card, Check, complain, CopyButton, Empty, Menu } from "../ui/basics.tsx";
+import { Await, Button, Card, Check, complain, CopyButton, Empty, Menu, tell } from "../ui/basics.tsx";
 import { share } from "./actions.tsx";
-import { KeyName, report, Value } from "./changes.tsx";
+import { KeyName, Value } from "./changes.tsx";
 import { isOnRequest } from "./environment.tsx";
+
+const NONE: Fields = new Map();
 
 /** `missing` is shown if a read finds no secret. It is given only where nothing has told yet that there is one. */
 type Props = {
@@ -60,15 +65,17 @@ function Row({ name, value, mayRead, isBinary, toggle, fetch }: RowProps) {
 }
 
 function CopyAll({ fetch }: { fetch: () => Promise<Fields> }) {
-  const copyAs = (form: string, write: (fields: Fields) => string, warn?: typeof envWarnings) => ({
+  const copyAs = (form: string, write: (fields: Fields) => Promise<{ text: string; warnings: string[] }>) => ({
     name: `Copy as ${form}`,
     run: async () => {
-      const fields = fetch();
-      await copy(fields.then(write));
-      report(`Copied as ${form}`, warn?.(await fields) ?? []);
+      const written = fetch().then(write);
+      await copy(written.then(({ text }) => text));
+      tell(`Copied as ${form}`);
+      notify((await written).warnings);
     },
   });
-  return <Menu label="Copy all fields" items={[copyAs(".env", toEnv, envWarnings), copyAs("JSON", toJson)]} />;
+  const writeJson = async (fields: Fields) => ({ text: toJson(fields), warnings: [] });
+  return <Menu label="Copy all fields" items={[copyAs(".env", writeEnv), copyAs("JSON", writeJson)]} />;
 }
 
 function Why({ place }: { place: Place }) {
@@ -85,7 +92,7 @@ export function Values({ place, version, state, mayRead, mayName, missing }: Pro
   const loadNames = async () => (mayName ? readNames(place, version).catch(unless(null, "denied")) : null);
   const listed = useLoad([place.path, version], loadNames, version ? {} : { watch: place.path });
   const [seen, setSeen] = useState<string[] | null>(null);
-  const [shown, setShown] = useState<Fields>(new Map());
+  const [shown, setShown] = useRevealed<Fields>(NONE);
   const [isAbsent, setAbsent] = useState(false);
   const [hasReferences, setReferences] = useState(!!state?.references);
   const [isRaw, setRaw] = useState(false);
@@ -93,13 +100,13 @@ export function Values({ place, version, state, mayRead, mayName, missing }: Pro
     const { fields, references } = await (raw ? readRaw : readSecret)(place, version).catch((error: unknown) => {
       if (hasReason(error, "broken_reference", "reference_denied", "reference_limit")) setReferences(true);
       setAbsent(hasReason(error, "missing"));
-      setShown(new Map());
+      setShown(NONE);
       throw error;
     });
     setReferences(!!references);
     setSeen([...fields.keys()]);
     // What is on the screen must be what is copied.
-    setShown((old) => new Map([...fields].filter(([name]) => old.has(name))));
+    setShown((old) => (old.size === 0 ? NONE : new Map([...fields].filter(([name]) => old.has(name)))));
     return fields;
   };
   const valueOf = async (name: string) => {
@@ -117,7 +124,7 @@ export function Values({ place, version, state, mayRead, mayName, missing }: Pro
   const names = dataOf(listed) ?? seen;
   const actions = mayRead && (
     <>
-      <Button icon={shown.size > 0 ? "hide" : "show"} onClick={async () => setShown(shown.size > 0 ? new Map() : await fetched())}>
+      <Button icon={shown.size > 0 ? "hide" : "show"} onClick={async () => setShown(shown.size > 0 ? NONE : await fetched())}>
         {shown.size > 0 ? "Hide all" : "Show all"}
       </Button>
       {me().may("sys/wrapping/wrap", "update") && (

@@ -1,18 +1,21 @@
 //! The history of a secret: who has written what, the difference that each version has made, and the way back.
 
+import { useState } from "preact/hooks";
 import type { SecretMetadata, VersionMetadata } from "../lib/api-types.ts";
 import { write } from "../lib/api.ts";
 import { changes } from "../lib/fields.ts";
 import { isConflict, isDeleted, type Place, readNewest, readRaw, secretLink, writeSecret } from "../lib/kv.ts";
+import { useLoad, VALUES } from "../lib/load.ts";
 import type { Rights } from "../lib/rights.ts";
 import { proposalTarget } from "../requests/ask.ts";
 import { Author } from "../ui/author.tsx";
-import { Badge, Badges, Button, Card, Menu, Time } from "../ui/basics.tsx";
+import { Await, Badge, Badges, Button, Card, Menu, Time } from "../ui/basics.tsx";
 import { show, succeed } from "../ui/dialog.tsx";
+import { Select } from "../ui/select.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { Changes } from "./changes.tsx";
 import { confirmChange } from "./environment.tsx";
-import { referrerWarning } from "./references.tsx";
+import { planDeletion } from "./references.tsx";
 
 type Numbered = VersionMetadata & { number: number };
 
@@ -34,14 +37,23 @@ export async function undelete(place: Place, number: number): Promise<void> {
   confirmChange(place, change, "Its values come back as the newest version, which readers then get.");
 }
 
-async function compare(place: Place, older: number, newer: number): Promise<void> {
-  const [before, after] = await Promise.all([readRaw(place, older), readRaw(place, newer)]);
-  show(
-    `From version ${older} to ${newer}`,
+type ComparisonProps = { place: Place; readable: number[]; older: number; newer: number };
+
+function Comparison({ place, readable, older, newer }: ComparisonProps) {
+  const [from, setFrom] = useState(older);
+  const [to, setTo] = useState(newer);
+  const loaded = useLoad([from, to], () => Promise.all([readRaw(place, from), readRaw(place, to)]), VALUES);
+  const options = readable.map(String);
+  return (
     <div class="form">
-      <Changes changes={changes(before.fields, after.fields)} expands={after.references} />
-    </div>,
-    "wide",
+      <div class="form row">
+        <Select label="From version" options={options} value={String(from)} onChange={(number) => setFrom(Number(number))} />
+        <Select label="To version" options={options} value={String(to)} onChange={(number) => setTo(Number(number))} />
+      </div>
+      <Await of={loaded}>
+        {([before, after]) => <Changes changes={changes(before.fields, after.fields)} expands={after.references} />}
+      </Await>
+    </div>
   );
 }
 
@@ -57,7 +69,7 @@ export async function rollBack(place: Place, number: number): Promise<void> {
   confirmChange(
     place,
     { title: `Roll back to version ${number}`, verb: "Roll back", run, proposed },
-    "This writes its exact value as a new version. The history stays.",
+    `This writes its exact value as a new version, and so undoes all changes after version ${number}. The history stays.`,
     <Changes changes={changes(newest.fields, old.fields)} expands={old.references} />,
   );
 }
@@ -67,6 +79,9 @@ export function Versions({ place, metadata, may }: { place: Place; metadata: Sec
     .map(([number, version]): Numbered => Object.assign({ number: Number(number) }, version))
     .toReversed();
   const mayRead = may(place.api("data"), "read");
+  const readable = versions.filter(isReadable).map(({ number }) => number);
+  const compare = (older: number, newer: number) =>
+    show("Compare versions", <Comparison place={place} readable={readable} older={older} newer={newer} />, "wide");
   const state = (version: Numbered) => {
     if (!isReadable(version)) return <Badge tone={version.destroyed ? "bad" : "warn"}>{version.destroyed ? "destroyed" : "deleted"}</Badge>;
     return version.number === metadata.current_version && <Badge tone="good">current</Badge>;
@@ -80,7 +95,7 @@ export function Versions({ place, metadata, may }: { place: Place; metadata: Sec
       const run = () => write(place.api(action), { versions: [number] }).then(() => `${done} version ${number}`);
       const proposed = action === "destroy" ? { action, version: number } : { action, base_version: number };
       const change = { title: `${verb} version ${number}`, verb, isDanger: true, run, proposed };
-      const ask = async () => confirmChange(place, change, text, isCurrent && (await referrerWarning(place, "delete")));
+      const ask = () => confirmChange(place, { ...change, ...(isCurrent && { dryRun: () => planDeletion(place) }) }, text);
       return may(place.api(action), "update") && { name: `${verb}…`, isDanger: true, run: ask };
     };
     return (
@@ -91,7 +106,7 @@ export function Versions({ place, metadata, may }: { place: Place; metadata: Sec
           </Button>
         )}
         {isOpen && older && (
-          <Button label={`Changes in version ${number}`} onClick={() => compare(place, older.number, number)}>
+          <Button label={`Changes in version ${number}`} onClick={() => compare(older.number, number)}>
             Changes
           </Button>
         )}

@@ -69,9 +69,10 @@ function Search() {
   const text = typed.trim();
   const settled = useSettled(text, 120);
   const found = useLoad(settled, () => secrets(settled), { once: true });
-  const named = dataOf(useLoad("names", names, { once: true })) ?? [];
-  const isReady = text === settled && (dataOf(found) !== undefined || !!failureOf(found));
-  const local = [...pages(), ...(text ? named : [])].filter(({ name }) => name.toLowerCase().includes(text.toLowerCase()));
+  const named = useLoad("names", names, { once: true });
+  const isReady = text === settled && found.state !== "loading" && (text === "" || named.state !== "loading");
+  const failure = (text === settled && failureOf(found)) || (text !== "" && failureOf(named));
+  const local = [...pages(), ...((text && dataOf(named)) || [])].filter(({ name }) => name.toLowerCase().includes(text.toLowerCase()));
   const remote = (text === settled && dataOf(found)?.hits) || [];
   const direct: Hit[] =
     findPlace(text) && ![...local, ...remote].some(({ name }) => name === text)
@@ -89,14 +90,21 @@ function Search() {
     const step = { ArrowDown: 1, ArrowUp: hits.length - 1, Enter: 0 }[event.key];
     if (step === undefined) return;
     event.preventDefault();
-    if (event.key === "Enter") setEntered(true);
-    else setAt((at + step) % Math.max(hits.length, 1));
+    if (event.key !== "Enter") setAt((at + step) % Math.max(hits.length, 1));
+    else if (failure && hits.length === 0) for (const part of [found, named]) part.askAgain();
+    else setEntered(true);
   };
   const onInput = (event: { currentTarget: HTMLInputElement }) => {
     setTyped(event.currentTarget.value);
     setAt(0);
   };
   const more = (dataOf(found)?.total ?? 0) - remote.length;
+  const status = () => {
+    if (!isReady) return "Searching…";
+    if (failure) return `The search has failed, so matches may be missing.${hits.length === 0 ? " Press Enter to search again." : ""}`;
+    if (hits.length === 0) return "Nothing that you may list matches. Values are never searched.";
+    return more > 0 ? `${more} more secrets match: type more.` : "↑ ↓ to choose, Enter to open";
+  };
   return (
     <>
       <input
@@ -128,16 +136,8 @@ function Search() {
           </a>
         ))}
       </div>
-      <Failure error={failureOf(found)} />
-      <output class="muted">
-        {!isReady
-          ? "Searching…"
-          : hits.length === 0
-            ? "Nothing that you may list matches. Values are never searched."
-            : more > 0
-              ? `${more} more secrets match: type more.`
-              : "↑ ↓ to choose, Enter to open"}
-      </output>
+      <Failure error={failure} />
+      <output class="muted">{status()}</output>
     </>
   );
 }

@@ -5,9 +5,9 @@ import { currentIntention } from "../lib/intention.ts";
 import { listIfAllowed, readIfAllowed, rightsOn } from "../lib/rights.ts";
 
 /** Writes `name` in `folder`, unless it is there, and returns the server's warnings. A caller who cannot find that out is asked. */
-export async function create(folder: string, name: string, body: object): Promise<string[]> {
+export async function create(folder: string, name: string, body: object, headers: Record<string, string> = {}): Promise<string[]> {
   const path = `${folder}/${name}`;
-  const send = async () => (await call("POST", path, { body })).warnings ?? [];
+  const send = async () => (await call("POST", path, { body, headers })).warnings ?? [];
   // The name may be taken by the very attempt whose answer was lost.
   if (currentIntention()?.isRepeating(path)) return send();
 

@@ -18,7 +18,17 @@ export type Plan = {
   /** Why the change cannot be made, or that there is nothing to do. */
   obstacle?: string | false | null | undefined;
 };
-type Props<P extends Plan, Name extends string> = Pick<FormProps<Name>, "isDanger" | "override" | "inputs"> & {
+
+/** Collects the harms and warnings of a dry run's answers, of which there is one for each batch. */
+export function planOf(answers: { data: object; warnings?: string[] | null }[]): { harms: Harm[]; warnings: string[] } {
+  const harms = answers.flatMap(({ data }) => (data as Plan).harms ?? []);
+  return {
+    harms: [...new Map(harms.map((harm) => [harm.text, harm])).values()],
+    warnings: [...new Set(answers.flatMap(({ warnings }) => warnings ?? []))],
+  };
+}
+
+export type ReviewedProps<P extends Plan, Name extends string> = Pick<FormProps<Name>, "isDanger" | "override" | "inputs"> & {
   /** All that the dry run depends on. When it changes, the server is asked again, and nothing can be sent until it has answered. */
   question?: unknown;
   dryRun: () => Promise<P>;
@@ -32,7 +42,7 @@ type Props<P extends Plan, Name extends string> = Pick<FormProps<Name>, "isDange
   children?: (plan: P) => ComponentChildren;
 };
 
-export function Reviewed<P extends Plan, Name extends string = never>(props: Props<P, Name>) {
+export function Reviewed<P extends Plan, Name extends string = never>(props: ReviewedProps<P, Name>) {
   const { question = null, dryRun, verb, submit, above, children, ...form } = props;
   const loaded = useLoad(question, dryRun, { once: true });
   const plan = dataOf(loaded);
@@ -69,7 +79,7 @@ export function Reviewed<P extends Plan, Name extends string = never>(props: Pro
                 </ul>
               </Notice>
             )}
-            <Warnings texts={found.warnings?.filter((text) => !found.harms?.some((harm) => harm.text === text))} />
+            <Warnings texts={found.warnings?.filter((text) => !found.harms?.some((harm) => text.endsWith(harm.text)))} />
           </>
         )}
       </Await>
@@ -78,6 +88,6 @@ export function Reviewed<P extends Plan, Name extends string = never>(props: Pro
 }
 
 /** Opens a dialog that confirms a change by its dry run. */
-export function review<P extends Plan, Name extends string = never>(title: string, props: Props<P, Name>, kind?: "wide"): void {
+export function review<P extends Plan, Name extends string = never>(title: string, props: ReviewedProps<P, Name>, kind?: "wide"): void {
   show(title, <Reviewed {...props} />, kind);
 }
