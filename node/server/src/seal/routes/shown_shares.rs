@@ -1,9 +1,11 @@
 //! Finds out whether anybody has the key shares that a rekey has made. Vault's clients do not verify them by default.
 //! If their output was lost, the cluster serves until all nodes have stopped, and then never again.
 
-use std::sync::Arc;
+use std::sync::Weak;
+use std::time::Duration;
 
 use conclave_kernel::{Context, Error};
+use conclave_proto::backoff::Backoff;
 use conclave_proto::txn::Outcome;
 use conclave_system::doctor::Finding;
 use conclave_system::seal::{SealConfig, load_config};
@@ -14,9 +16,25 @@ use crate::membership::registry::Registry;
 
 /// How often a note is planned anew after a conflict.
 const PLANS_MAX: usize = 3;
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+
+/// Notes that a quorum of the shares has unsealed this node. It tries until there is a leader, because
+/// the other nodes may start much later.
+pub async fn note_unseal(cluster: Weak<Cluster>, config: SealConfig) {
+    let all: Vec<u8> = (1..=config.shares()).collect();
+    let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+    while let Some(running) = cluster.upgrade() {
+        if note(&running, &config, &all).await.is_ok() {
+            return;
+        }
+        drop(running);
+        tokio::time::sleep(backoff.pause()).await;
+    }
+}
 
 /// Notes that somebody has shown the shares with these `numbers`. A failure only leaves the finding in place.
-pub async fn note(cluster: Arc<Cluster>, config: SealConfig, numbers: Vec<u8>) -> Result<(), Failure> {
+pub async fn note(cluster: &Cluster, config: &SealConfig, numbers: &[u8]) -> Result<(), Failure> {
     let made_ms = config.shares_created_ms().filter(|_| config.has_unverified_shares());
     let (Some(made_ms), Some(unsealed)) = (made_ms, cluster.seal.unsealed()) else { return Ok(()) };
     for _ in 0..PLANS_MAX {
@@ -25,7 +43,7 @@ pub async fn note(cluster: Arc<Cluster>, config: SealConfig, numbers: Vec<u8>) -
             let (_, mut shown) =
                 registry.shown_shares.take_if(|(set_ms, _)| *set_ms == made_ms).unwrap_or_default();
             let is_news = numbers.iter().any(|number| !shown.contains(number));
-            shown.extend(&numbers);
+            shown.extend(numbers);
             registry.shown_shares = Some((made_ms, shown));
             if is_news {
                 registry.put(ctx, &mut txn)?;

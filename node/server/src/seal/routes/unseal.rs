@@ -78,9 +78,7 @@ pub async fn unseal(
     cluster.take_over().await?;
     if !cluster.seal.is_sealed() {
         tracing::info!("unsealed by key shares");
-        // This node may have to wait for a leader.
-        let all = (1..=config.shares()).collect();
-        tokio::spawn(shown_shares::note(Arc::clone(&cluster), config, all));
+        tokio::spawn(shown_shares::note_unseal(Arc::downgrade(&cluster), config));
     } else {
         tracing::info!(progress = attempt.progress, threshold = config.threshold(), "accepted a key share");
     }
@@ -106,7 +104,7 @@ pub async fn check_share(
     let mut reply =
         Reply::of(&CheckedShare { number, shares: config.shares(), threshold: config.threshold() });
     if is_current {
-        let _reported_by_doctor = shown_shares::note(cluster, config, vec![number]).await;
+        let _reported_by_doctor = shown_shares::note(&cluster, &config, &[number]).await;
     } else {
         let warning =
             "this node reaches no majority: the key shares may have been replaced without its knowledge";
