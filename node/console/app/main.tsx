@@ -4,7 +4,7 @@ import { render } from "preact";
 import { isCallback, returnToLoginPage } from "./entry/oidc.ts";
 import { fromVault } from "./lib/bookmarks.ts";
 import { stayLive } from "./lib/live.ts";
-import { forgetWarningsOfReads } from "./lib/notices.ts";
+import { leaveView } from "./lib/notices.ts";
 import { followLinks, go, route } from "./lib/router.ts";
 import { resumeSession } from "./lib/session.ts";
 import { App, separatePeople } from "./shell/app.tsx";
@@ -26,7 +26,7 @@ function start(): void {
   else if (/^vault(\/|$)/.test(path)) go(fromVault(location.pathname, query), true);
 
   followLinks(closeAllDialogs);
-  route.subscribe(forgetWarningsOfReads);
+  route.subscribe(() => leaveView());
   separatePeople();
   // Accepting an invitation logs this tab out, which must not revoke the token of the sender's tabs.
   resumeSession(!isLoggingIn && path !== "invite");

@@ -89,7 +89,7 @@ async function followersKilled(): Promise<void> {
     .first()
     .waitFor({ state: "hidden", timeout: NOTICED_MS });
   await see(page, `${last.id} reaches no majority of the 3 nodes`);
-  await see(page.getByRole("table"), "not reached");
+  await see(page.getByRole("table"), "no reply");
   await inspect(page, "nodes-no-majority");
 }
 

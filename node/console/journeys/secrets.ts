@@ -137,6 +137,7 @@ async function sharing(): Promise<void> {
   const link = await page.getByRole("dialog").locator("pre").innerText();
   await inspect(page, "share");
   const late = await visit(link);
+  await late.waitForURL("**/ui/shared");
   await late.reload();
   await see(late, "a reload does not use it up");
   await late.goto(link);

@@ -45,7 +45,7 @@ async function load(): Promise<Overview> {
 /** A node that is cut off cannot tell a dead peer from one that serves beyond a broken link. */
 function stateWithoutMajority({ id, status }: ClusterMember): [string, Tone] {
   if (id === health.value.node) return ["cut off", "bad"];
-  return status === "alive" ? ["unknown", "plain"] : ["not reached", "bad"];
+  return status === "alive" ? ["unknown", "plain"] : ["no reply", "bad"];
 }
 
 const withoutLeadership = (node: Node): Node => (node.role === "leader" ? { ...node, role: "voter", title: "voter" } : node);

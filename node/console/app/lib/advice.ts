@@ -6,7 +6,6 @@
 import { ApiError, type Reason } from "./errors.ts";
 
 const BY_REASON: Partial<Record<Reason, string>> = {
-  unknown: "Try again without changing anything: the change is made only once.",
   upstream_unknown: "Check the other system before you try again.",
   rate_limited: "Wait a moment, and try again.",
   access_required: "Use “Ask for access” on the page of the project or the secret.",

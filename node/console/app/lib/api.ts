@@ -30,6 +30,8 @@ type Options = {
   asks?: boolean;
   /** The server has judged a whole change and found no harm that the user has not accepted, and this write is one step of it. */
   isJudged?: boolean;
+  /** The warnings that repeat what the user has just confirmed. */
+  expectedWarnings?: RegExp;
   /** The user has not asked for this request: it is part of no intention, and its warnings are not shown. */
   isBackground?: boolean;
 };
@@ -124,8 +126,9 @@ export async function send(method: string, path: string, given: Options = {}): P
         const force = (isForced || options.isJudged) && { "X-Conclave-Force": "true" };
         return attempt(method, path, { ...options, headers: { "X-Conclave-Idempotency-Key": ticket.key, ...force, ...options.headers } });
       },
-      accepts: (harms) => !abandonment?.aborted && !!intention?.accepts(harms),
-      mayRepeat: () => !abandonment?.aborted && !UNREPEATABLE.test(path),
+      accepts: (harms) => !!intention?.accepts(harms),
+      isRepeatable: !UNREPEATABLE.test(path),
+      abandonment,
     });
   if (!intention) return start(newTicket());
   const content = options.body instanceof File ? [options.body.name, options.body.size, options.body.lastModified] : options.body;
@@ -144,7 +147,7 @@ export async function call<T = unknown>(method: string, path: string, options: O
   const isShownElsewhere = isStale || (method !== "GET" && isQuestion(method, path, options));
   if (!options.isBackground && !isShownElsewhere && asker === token.value) {
     // A forced change repeats the accepted harms as warnings.
-    const news = answer.warnings?.filter((text) => !intention?.accepts(text.split("\n"))) ?? [];
+    const news = answer.warnings?.filter((text) => !intention?.accepts(text.split("\n")) && !options.expectedWarnings?.test(text)) ?? [];
     notify(news, method === "GET" ? path : null);
   }
   return answer;

@@ -22,7 +22,7 @@ function buttonMeeting(...errors: ApiError[]) {
           if (error) throw error;
         },
         accepts: (harms) => intention.accepts(harms),
-        mayRepeat: () => true,
+        isRepeatable: true,
         pausesMs: [0, 0],
       }),
     );

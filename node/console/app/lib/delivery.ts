@@ -8,8 +8,10 @@ type Delivery<T> = {
   ticket: Ticket;
   attempt: (isForced: boolean) => Promise<T>;
   accepts: (harms: string[]) => boolean;
-  /** Whether the write may be sent again without the user asking for it. */
-  mayRepeat: () => boolean;
+  /** Whether the route recognises a repeat by its key. */
+  isRepeatable: boolean;
+  /** Aborted when the user stops waiting. Nothing is sent after that. */
+  abandonment?: AbortSignal | undefined;
   pausesMs?: number[];
 };
 
@@ -18,9 +20,12 @@ const PAUSES_MS = [250, 750, 2000, 3000];
 /** A user who has waited so long is told, and decides whether to try again. */
 const PATIENCE_MS = 15_000;
 
+const REPEAT = "Try again without changing anything: the change is made only once.";
+
 const isLost = (error: unknown) => hasReason(error, "unanswered", "outcome_unknown");
 
-export async function deliver<T>({ ticket, attempt, accepts, mayRepeat, pausesMs = PAUSES_MS }: Delivery<T>): Promise<T> {
+export async function deliver<T>(delivery: Delivery<T>): Promise<T> {
+  const { ticket, attempt, accepts, isRepeatable, abandonment, pausesMs = PAUSES_MS } = delivery;
   const began = Date.now();
   const pauses = [...pausesMs];
   // The first attempt is never forced, so that the server names the harms as they are at this moment.
@@ -32,7 +37,7 @@ export async function deliver<T>({ ticket, attempt, accepts, mayRepeat, pausesMs
       return answer;
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
-      if (!isForced && accepts(harmsOf(error))) {
+      if (!isForced && !abandonment?.aborted && accepts(harmsOf(error))) {
         isForced = true;
         continue;
       }
@@ -44,10 +49,11 @@ export async function deliver<T>({ ticket, attempt, accepts, mayRepeat, pausesMs
 
       const pauseMs = pauses.shift();
       const isPassing = hasReason(error, "unanswered", "unavailable", "rate_limited");
-      const unknown = new ApiError("unknown", error.path, "The answer was lost, so the change may or may not have been made.");
-      if (pauseMs === undefined || !isPassing || Date.now() - began > PATIENCE_MS || !mayRepeat()) throw unknown;
+      const advice = isRepeatable ? REPEAT : "Check before you try again.";
+      const unknown = new ApiError("unknown", error.path, `The answer was lost, so the change may or may not have been made. ${advice}`);
+      if (pauseMs === undefined || !isPassing || Date.now() - began > PATIENCE_MS || !isRepeatable) throw unknown;
       await new Promise((resume) => setTimeout(resume, pauseMs));
-      if (!mayRepeat()) throw unknown;
+      if (abandonment?.aborted) throw unknown;
       isForced = false;
     }
   }

@@ -1,11 +1,14 @@
-//! What stays on the screen until the user dismisses it: the server's warnings, and the outcomes that nobody waited for.
+//! What stays on the screen until the user dismisses it or moves on: the server's warnings, and the outcomes that nobody waited for.
 //!
 //! Every answer's warnings arrive here, so no view can lose one. A view that shows a warning in a better place claims it.
 
 import { Store } from "./store.ts";
 
 /** `question` is the path of the read that gave the notice. Such a notice ends with that read's next answer, or with the view. */
-export type Lasting = { id: number; text: string; question: string | null };
+export type Lasting = { id: number; text: string; question: string | null; at: number };
+
+/** A younger notice outlasts a change of the view, which the action that gave it may have caused. */
+const READING_MS = 10_000;
 
 export const notices = new Store<Lasting[]>([]);
 const claims = new Set<string[]>();
@@ -24,7 +27,7 @@ export function notify(texts: string[], question: string | null = null): void {
   for (const text of texts) {
     const isShown = [...claims].some((claimed) => claimed.includes(text)) || notices.value.some((notice) => notice.text === text);
     const isUnwanted = question !== null && dismissed.has(text);
-    if (!isShown && !isUnwanted) notices.set([...notices.value, { id: ++lastId, text, question }]);
+    if (!isShown && !isUnwanted) notices.set([...notices.value, { id: ++lastId, text, question, at: Date.now() }]);
   }
 }
 
@@ -41,7 +44,7 @@ export function dismiss(notice: Lasting): void {
   keepOnly(({ id }) => id !== notice.id);
 }
 
-export function forgetWarningsOfReads(): void {
+export function leaveView(now = Date.now()): void {
   dismissed.clear();
-  keepOnly(({ question }) => question === null);
+  keepOnly(({ question, at }) => question === null && now - at < READING_MS);
 }

@@ -105,7 +105,7 @@ export function discard(place: Place): void {
   const run = async ({ secrets }: { secrets: Place[] }) => {
     const isJudged = await judgeFolder(place);
     for (const [done, secret] of secrets.entries()) {
-      await call("DELETE", secret.api("metadata"), { isJudged }).catch((error: unknown) => {
+      await call("DELETE", secret.api("metadata"), { isJudged, expectedWarnings: /^It is in the trash/ }).catch((error: unknown) => {
         if (done === 0 || isHarm(error)) throw error;
         throw new Error(`Stopped at ${secret.path}, after ${counted(done, "secret")}. ${messageOf(error)}`, { cause: error });
       });

@@ -4,7 +4,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { accessEnded } from "../lib/access-end.ts";
 import { useAction } from "../lib/action.ts";
 import type { SecretMetadata } from "../lib/api-types.ts";
-import { read } from "../lib/api.ts";
+import { cutOff, read } from "../lib/api.ts";
 import { hasDrafts, useDraft } from "../lib/drafts.ts";
 import { unless } from "../lib/errors.ts";
 import { changes, type Fields, isClientEncrypted } from "../lib/fields.ts";
@@ -32,6 +32,7 @@ import { Await, Button, Card, Check, Choice, Failure, Notice, PRIVATE, tell } fr
 import { DraftInput } from "./draft-input.tsx";
 import { type Draft, draftIn, draftOf, fieldsOf, type Mode, MODES } from "./draft.ts";
 import { handed, Import } from "./drop.tsx";
+import { isOnRequest } from "./environment.tsx";
 import { askForReference } from "./references.tsx";
 import { Review } from "./review.tsx";
 import { type Edit, taken } from "./saving.ts";
@@ -241,7 +242,8 @@ export function EditExisting({ place, asked, ...known }: Omit<Props, "start" | "
   const load = async () => {
     const data = place.api("data");
     const [may, start] = await Promise.all([rightsOn([data]), ifAllowed(data, "read", () => readNewest(place))]);
-    const proposes = !!proposalTarget(place, may(data, "update", "patch"));
+    // A node that is cut off grants no change, so the role decides there.
+    const proposes = !!proposalTarget(place, cutOff.value ? !isOnRequest(place.path) : may(data, "update", "patch"));
     const names =
       !start && place.isVersioned ? await ifAllowed(place.api("subkeys"), "read", () => readNames(place).catch(unless([], "missing"))) : [];
     if (isClientEncrypted(start?.fields ?? new Set(names))) return null;

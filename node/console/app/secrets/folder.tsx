@@ -1,6 +1,7 @@
 //! The stores of secrets, and a folder in one of them.
 
 import { useMemo, useState } from "preact/hooks";
+import { cutOff } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { type ReadKeys } from "../lib/key-files.ts";
 import { dataOf } from "../lib/knowledge.ts";
@@ -139,7 +140,7 @@ export function Folder({ place }: { place: Place }) {
   // A rule may allow only some names in this folder, such as app-*.
   const mayAdd =
     may(data, "create") ||
-    !!proposalTarget(place, false) ||
+    (!cutOff.value && !!proposalTarget(place, false)) ||
     me().rules.some(({ path, capabilities }) => parentOf(path) === place.api("data") && capabilities.includes("create"));
   const add = link(`new/${place.path}`);
   const take = ({ fields, references }: ReadKeys, [fileName = ""]: string[]) => {

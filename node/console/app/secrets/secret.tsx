@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { Who } from "../access/principals.tsx";
 import { Activity } from "../cluster/audit.tsx";
 import type { SecretMetadata, SecretUsage } from "../lib/api-types.ts";
-import { ask, read } from "../lib/api.ts";
+import { ask, cutOff, read } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
 import { shellWord } from "../lib/format.ts";
 import { dataOf } from "../lib/knowledge.ts";
@@ -213,7 +213,7 @@ function Actions({ place, known, asked }: { place: Place; known: Known; asked: n
   const { may, metadata } = known;
   const mayRead = may(place.api("data"), "read");
   const mayEdit = may(place.api("data"), "update") || (mayRead && place.isVersioned && may(place.api("data"), "patch"));
-  const proposes = !metadata?.replica_of && !!proposalTarget(place, mayEdit);
+  const proposes = !cutOff.value && !metadata?.replica_of && !!proposalTarget(place, mayEdit);
   const mayDelete = !proposes && may(place.api("metadata"), "delete");
   const mayDeleteNewest = may(place.api("data"), "delete");
   const mayCreate = me().rules.some(

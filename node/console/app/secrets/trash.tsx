@@ -39,8 +39,15 @@ function askForFolder(first: string): void {
     const folder = typed.trim().replace(/\/?$/, "/");
     const [plan, pages] = await Promise.all([restoreAt(folder, { recursive: true }, true), loadTrash(folder)]);
     const entries = pages.flatMap(({ data }) => data.entries).filter(({ id }) => !isReplacedValue(id));
-    const also = plan.inUse > 0 ? [`${counted(plan.inUse, "secret stays", "secrets stay")} in the trash, because the path is in use.`] : [];
-    return { ...plan, folder, entries, also, obstacle: plan.secrets === 0 && "There is nothing to restore here." };
+    const staying =
+      plan.inUse > 0 ? [`${counted(plan.inUse, "secret stays", "secrets stay")} in the trash, because the path is in use.`] : [];
+    return {
+      ...plan,
+      folder,
+      entries,
+      warnings: [...plan.warnings, ...staying],
+      obstacle: plan.secrets === 0 && "There is nothing to restore here.",
+    };
   };
   const submit = async ({ folder }: { folder: string }) =>
     `Restored ${counted((await restoreAt(folder, { recursive: true }, false)).secrets, "secret")}`;
