@@ -381,7 +381,6 @@ async fn a_user_changes_their_own_password_and_logs_out() {
 
 async fn secrets_to_rotate_follow_the_callers_rights(cluster: &Cluster, node: usize) {
     let path = "identity/offboard/bob";
-    cluster.call(node, "POST", path, json!({ "to_rotate": true })).await.expect(400);
     let body = json!({ "dry_run": true, "to_rotate": true });
     let listed = cluster.call(node, "POST", path, body.clone()).await.expect(200).json();
     let rows = listed["data"]["to_rotate"].as_array().unwrap();

@@ -305,7 +305,7 @@ class Cluster:
         return self.post("sys/previews/remove", actor, project=self.usual(project), name="pr")
 
     def extend_preview(self, actor: str, project: str, ttl_s: int) -> object:
-        return self.post("sys/previews", actor, project=self.usual(project), name="pr", ttl=ttl_s, extend_only=True)
+        return self.post("sys/previews", actor, project=self.usual(project), name="pr", ttl=ttl_s, extend_only=True, shorten=True)
 
     def expire_preview(self, actor: str, project: str) -> None:
         self.extend_preview(actor, project, 1)

@@ -74,9 +74,9 @@ def _invite_and_log_in(cluster: dict[str, Any]) -> str:
 
     as_root = {"X-Vault-Token": cluster["root_token"]}
     [invitation] = post("sys/invitations", {"names": NAME, "administrator": True}, as_root)["data"]["invitations"]
-    post("sys/invitation/accept", acceptance(invitation["code"]), {})
+    first = post("sys/invitation/accept", acceptance(invitation["code"]), {})["data"]["first_passcode"]
     post("sys/remount", {"from": "auth/userpass", "to": f"auth/{MOUNT}"}, as_root)
-    login = post(f"auth/{MOUNT}/login/{NAME}", {"password": PASSWORD}, {"X-Vault-MFA": f"totp:{passcode(SEED)}"})
+    login = post(f"auth/{MOUNT}/login/{NAME}", {"password": PASSWORD}, {"X-Vault-MFA": f"totp:{first}"})
     return str(login["auth"]["client_token"])
 
 

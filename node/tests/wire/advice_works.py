@@ -249,7 +249,7 @@ def accounts_are_recovered_and_ended() -> None:
         code = re.findall(r"cvi\.\w+", link)[0]
         password = "another long password"
         call("POST", "sys/invitation/accept", "", **acceptance(code, password=password, totp_secret=OTHER_SEED, passcode=passcode(OTHER_SEED)))
-        TOKENS["ann"] = log_in("ann", passcode(OTHER_SEED), password=password)
+        TOKENS["ann"] = log_in("ann", passcode(OTHER_SEED, 1), password=password)
         equal(findings("second-factor-removed"), [], "the findings after the reset")
     with access_changes(losers=("ann",)):
         run("delete auth/userpass/users/ann")

@@ -72,7 +72,7 @@ class NewSite:
         node.insist("POST", "sys/invitation/accept", acceptance(printed("invitation accept", output).partition("#")[2]))
         login = node.insist("POST", "auth/userpass/login/lea", {"password": PASSWORD})["auth"]["mfa_requirement"]
         [[method]] = [constraint["any"] for constraint in login["mfa_constraints"].values()]
-        proof = {"mfa_request_id": login["mfa_request_id"], "mfa_payload": {method["id"]: [passcode(SEED)]}}
+        proof = {"mfa_request_id": login["mfa_request_id"], "mfa_payload": {method["id"]: [passcode(SEED, 1)]}}
         auth = node.insist("POST", "sys/mfa/validate", proof)["auth"]
         token = str(auth["client_token"])
 

@@ -43,7 +43,8 @@ def log_in(name: str, code: str, refused: str = "", password: str = PASSWORD) ->
 
 
 def join(code: str) -> str:
-    return str(log_in(call("POST", "sys/invitation/accept", "", **acceptance(code))["name"], passcode(SEED)))
+    accepted = call("POST", "sys/invitation/accept", "", **acceptance(code))
+    return str(log_in(accepted["name"], accepted["first_passcode"]))
 
 
 def from_root_to_a_developer() -> str:
@@ -112,15 +113,15 @@ def groups_and_own_factor() -> None:
         call("POST", "auth/userpass/second-factor", uma, refused, **body)
 
     enrol(SEED, "password is wrong", current_password="another")
-    call("POST", "identity/group/name/totp", policies="project.crew.prod.read")
+    conclave("write", "-force", "identity/group/name/totp", "policies=project.crew.prod.read")
     enrol(SEED, "have no policies")
     call("POST", "identity/group/name/totp", policies=[])
     enrol(SEED)
     enrol(OTHER_SEED, "missing current_passcode")
     enrol(OTHER_SEED, "present device", current_passcode="1")
-    enrol(OTHER_SEED, current_passcode=passcode(SEED))
+    enrol(OTHER_SEED, current_passcode=passcode(SEED, 1))
     log_in("crew-uma", passcode(SEED, 1), "failed to validate")
-    log_in("crew-uma", passcode(OTHER_SEED))
+    log_in("crew-uma", passcode(OTHER_SEED, 1))
     call("POST", "sys/auth/crew-corp", type="userpass")
     other, entity = call("GET", "sys/auth/crew-corp")["accessor"], call("GET", "auth/token/lookup-self", uma)["entity_id"]
     call("POST", "identity/entity-alias", name="crew-uma", mount_accessor=other, canonical_id=entity)
@@ -143,11 +144,11 @@ def a_second_factor_outlasts_a_rollback_and_a_restore() -> None:
     for name in ("crew-uma", "crew-new"):
         enrol(name)
     conclave("history", "rollback", "-version=1", "identity/group/name/totp")
-    log_in("crew-new", passcode(SEED))
+    log_in("crew-new", passcode(SEED, 1))
     warnings = request(NODES[-1]["api_addr"], "POST", "/v1/sys/storage/raft/snapshot?dry_run=true", saved).json["data"]["warnings"]
     check(any('second factor of: "crew-new".' in warning for warning in warnings), f"only one has no entity in the backup: {warnings}")
     equal(request(NODES[-1]["api_addr"], "POST", "/v1/sys/storage/raft/snapshot", saved).status // 100, 2, "the restore")
-    log_in("crew-uma", passcode(SEED))
+    log_in("crew-uma", passcode(SEED, 1))
 
 
 def failover() -> None:
@@ -179,7 +180,7 @@ def failover() -> None:
     winners = [who for who, attempt in attempts.items() if attempt.result()]
     equal([name for name, _ in winners], list(codes), "one winner for each link")
     for name, rival in winners:
-        token = log_in(name, passcode(SEED), password=f"{PASSWORD} {rival}")
+        token = log_in(name, passcode(SEED, 1), password=f"{PASSWORD} {rival}")
         equal(call("GET", "sys/projects/crew", token)["role"], "developer", f"the role of {name}")
 
 

@@ -20,7 +20,7 @@ def a_preview_inherits_and_expires(developer: str) -> None:
     equal(environments("blog"), ["staging", "dev", "prod", "pr-1"], "a list without the preview")
     run("project update blog -environments=dev,pr-1,staging,prod")
     refused("project update blog -production=prod,pr-1", "is a preview")
-    run("project preview extend -ttl=1s blog/pr-1", developer)
+    run("project preview extend -shorten -ttl=1s blog/pr-1", developer)
     wait_for_removal()
     equal((read("blog/pr-1/app"), log_in(service)), (404, ""), "its secret and its service")
     equal(run("project preview create -from=staging blog/pr-1", developer)["production"], False, "made again")
@@ -55,7 +55,7 @@ def a_job_makes_previews_of_its_own_environment() -> None:
 
 def production_passes_nothing_on(developer: str) -> None:
     web = log_in(run("project service add blog/pr-3 web"))
-    run("project update blog -production=stage,prod")
+    run("project update -force blog -production=stage,prod")
     for token in developer, web:
         equal({read("blog/pr-3/app", token), read("blog/stage/app", token)} - {404}, {403}, "after the parent became production")
     wait_for_removal()

@@ -62,3 +62,25 @@ pub enum RestartVerdict {
     Wait,
     Halted,
 }
+
+#[derive(Request)]
+#[api(client)]
+pub struct HaltedRestartsQuery {
+    /// The project's name.
+    #[api(required)]
+    pub project: String,
+}
+
+/// The services of a project whose replicas have stopped restarting, because one did not stay up with new values.
+#[derive(Response)]
+pub struct HaltedRestarts {
+    pub halted: Vec<HaltedRestart>,
+}
+
+#[derive(Response)]
+pub struct HaltedRestart {
+    pub service: String,
+    pub environment: String,
+    /// The number of replicas that lack the new values.
+    pub replicas: usize,
+}

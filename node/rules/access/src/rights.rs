@@ -11,9 +11,12 @@ use conclave_schema::{Payload, lenient};
 use serde_json::{Map, Value};
 
 use crate::identity::ResolvedEntity;
+use crate::method::LoginMethods;
 use crate::policy::explain::{open_path, owned};
 use crate::policy::iam::{Action, Origin};
 use crate::policy::{Access, Caller, Explanation, NO_PARAMETERS, OwnRoute, Scope};
+use crate::review::principal::Principal;
+use crate::review::{Review, reach};
 use crate::token;
 
 /// Maximum number of paths in one request.
@@ -149,15 +152,18 @@ fn capabilities(
 }
 
 /// Explains why a request would be allowed or denied: for the caller's token, or, for callers with
-/// `sudo`, for the token of an accessor.
+/// `sudo`, for the token of an accessor or for a name.
 pub fn explain(
     ctx: &Context<'_>,
     caller: &Caller,
     payload: Payload<'_, ExplainRequest<'static>>,
     paths: Paths<'_>,
+    methods: LoginMethods,
 ) -> Result<Reply<Explanation>, Error> {
-    let ExplainRequest { path, operation: asked, parameters, wrap_ttl, accessor } = payload.parse()?;
-    let path = path.trim_start_matches('/').trim_start_matches("v1/");
+    let ExplainRequest { path: typed, operation: asked, parameters, wrap_ttl, accessor, name } =
+        payload.parse()?;
+    // With a pasted space at its end, the path would miss the exact rule that denies the request.
+    let path = typed.trim().trim_start_matches('/').trim_start_matches("v1/");
     if path.is_empty() {
         return Err(Error::invalid("path must be supplied"));
     }
@@ -227,19 +233,45 @@ pub fn explain(
         if needs_create_too { explain(Access { creates: true, ..access }) } else { Ok(first) }
     };
 
-    let mut explanation = match accessor.filter(|accessor| !accessor.is_empty()) {
-        None => explain_for(caller)?,
-        Some(_) if !caller.acl().may_sudo("sys/policies/explain") => return Err(Error::Denied),
-        Some(accessor) => {
-            let found = token::find_by_accessor(ctx.view, ctx.barrier, &accessor, ctx.now_ms)?;
+    let mut explanation = match (accessor.filter(|accessor| !accessor.is_empty()), name) {
+        (None, None) => explain_for(caller)?,
+        _ if !caller.acl().may_sudo("sys/policies/explain") => return Err(Error::Denied),
+        (Some(_), Some(_)) => return Err(Error::invalid("give either accessor or name")),
+        (None, Some(name)) => {
+            let review = Review { acl: caller.acl(), mounts: paths.mounts, methods };
+            explain_for_any(&reach::logins_named(ctx, review, name.trim())?, explain_for)?
+        }
+        (Some(accessor), None) => {
+            let found = token::find_by_accessor(ctx.view, ctx.barrier, accessor.trim(), ctx.now_ms)?;
             explain_for(&holder(ctx, paths, &found.ok_or_else(|| Error::unknown_item("invalid accessor"))?)?)?
         }
     };
 
-    explanation.path.clone_from(&api_path);
+    explanation.path = api_path.clone().or_else(|| (typed.trim() != typed).then(|| path.to_owned()));
     note_approval(&mut explanation, operation, &resolved);
     note_former_name(&mut explanation, operation, &resolved, paths);
     Ok(Reply::of(&explanation))
+}
+
+/// Explains a request for the first of `logins` that may make it, or else for the first of all.
+fn explain_for_any(
+    logins: &[(Principal, Caller)],
+    explain: impl Fn(&Caller) -> Result<Explanation, Error>,
+) -> Result<Explanation, Error> {
+    let mut first_denial = None;
+    for (principal, caller) in logins {
+        let mut explanation = if principal.is_disabled() {
+            Explanation { reason: "the account is disabled".to_owned(), ..Explanation::default() }
+        } else {
+            explain(caller)?
+        };
+        explanation.principal = Some(principal.shown());
+        if explanation.allowed {
+            return Ok(explanation);
+        }
+        first_denial.get_or_insert(explanation);
+    }
+    first_denial.ok_or(Error::NotFound)
 }
 
 /// Adds a note to the explanation if the change needs approval. Only callers whom policies allow the change

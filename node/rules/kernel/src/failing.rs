@@ -3,6 +3,9 @@
 //!
 //! Failed work is rescheduled with growing backoff, so it never looks overdue in the due index. It is therefore also listed
 //! here, ordered by the time of its first failure. Entries can be counted without decrypting them.
+//!
+//! Alerts follow these lists, so work enters them only once it keeps failing. Until then, a failed revocation is in a list
+//! of its own ([`newly_failed_revocations`]), because whoever has revoked a credential must see that it still works.
 
 use std::ops::ControlFlow;
 
@@ -26,6 +29,8 @@ const FAILURES_SHOWN: u32 = 6;
 const SHOWN_AFTER_MS: u64 = 40_000;
 /// How long a rotation or password stays listed if it is not retried, for example because its mount is gone.
 const FORGOTTEN_MS: u64 = 15 * 60 * 1_000;
+/// The name of the list of revocations that have failed a first time. Its entries expire.
+const NEWLY_FAILED: &str = "newly-failed";
 /// The number of entries at which [`overview`] stops counting.
 const COUNT_MAX: u64 = 100_000;
 
@@ -98,15 +103,18 @@ impl Work {
         barrier.key(Kind::LeaseOwner, [self.list_name()])
     }
 
-    /// Returns the key of a list entry. The time precedes the name's hash, so that the oldest entry sorts
-    /// first.
     fn key(self, barrier: &Barrier, since_ms: u64, name: &str) -> Vec<u8> {
-        let mut key = self.prefix(barrier);
-        let name_hash = barrier.key(Kind::LeaseOwner, [self.list_name(), name]).split_off(key.len());
-        key.extend_from_slice(&since_ms.to_be_bytes());
-        key.extend_from_slice(&name_hash);
-        key
+        entry_key(barrier, self.list_name(), since_ms, name)
     }
+}
+
+/// Returns the key of a list entry. The time precedes the name's hash, so that the oldest entry sorts first.
+fn entry_key(barrier: &Barrier, list_name: &str, since_ms: u64, name: &str) -> Vec<u8> {
+    let mut key = barrier.key(Kind::LeaseOwner, [list_name]);
+    let name_hash = barrier.key(Kind::LeaseOwner, [list_name, name]).split_off(key.len());
+    key.extend_from_slice(&since_ms.to_be_bytes());
+    key.extend_from_slice(&name_hash);
+    key
 }
 
 /// Adds work that has just failed to its list, once it has failed often enough or for long enough.
@@ -117,6 +125,12 @@ pub fn list(
     name: &str,
     failure: &Failure,
 ) -> Result<(), Error> {
+    if work == Work::Revocation && failure.times == 1 {
+        let key = entry_key(ctx.barrier, NEWLY_FAILED, failure.since_ms, name);
+        let expires_ms = ctx.now_ms.saturating_add(FORGOTTEN_MS);
+        stored::put(ctx, txn, &key, name, &(), expires_ms)?;
+    }
+
     let is_old = ctx.now_ms.saturating_sub(failure.since_ms) >= SHOWN_AFTER_MS;
     let (needs_write, expires_ms) = match work {
         // The entry of a revocation that has failed this often never expires, so it is written only once.
@@ -136,6 +150,9 @@ pub fn list(
 /// Removes work from its list, because it has succeeded or is no longer wanted.
 pub fn unlist(barrier: &Barrier, txn: &mut Txn, work: Work, name: &str, failure: &Failure) {
     txn.delete(work.key(barrier, failure.since_ms, name));
+    if work == Work::Revocation {
+        txn.delete(entry_key(barrier, NEWLY_FAILED, failure.since_ms, name));
+    }
 }
 
 /// Calls `visit` with the names on a list, the oldest first.
@@ -155,14 +172,28 @@ pub fn each(
 /// Returns the `count` oldest names on a list, each with the time of its first failure in Unix milliseconds
 /// of the cluster's time.
 pub fn oldest(ctx: &Context<'_>, work: Work, count: usize) -> Result<Vec<(u64, String)>, Error> {
-    let prefix = work.prefix(ctx.barrier);
+    first_entries(ctx, &work.prefix(ctx.barrier), count)
+}
+
+/// Like [`oldest`], for the revocations that have failed, but not yet often enough for their list.
+pub fn newly_failed_revocations(ctx: &Context<'_>, count: usize) -> Result<Vec<(u64, String)>, Error> {
+    let mut found = Vec::new();
+    for (since_ms, id) in first_entries(ctx, &ctx.barrier.key(Kind::LeaseOwner, [NEWLY_FAILED]), count)? {
+        if ctx.view.stamp(&Work::Revocation.key(ctx.barrier, since_ms, &id))?.is_none() {
+            found.push((since_ms, id));
+        }
+    }
+    Ok(found)
+}
+
+fn first_entries(ctx: &Context<'_>, prefix: &[u8], count: usize) -> Result<Vec<(u64, String)>, Error> {
     let mut seen = Vec::new();
-    scan(ctx.view, &prefix, None, |key, record| {
+    scan(ctx.view, prefix, None, |key, record| {
         if seen.len() == count {
             return Ok(ControlFlow::Break(()));
         }
         if !stored::has_expired(record.expires_at_ms, ctx.now_ms) {
-            seen.push((since_ms(key, &prefix)?, ctx.barrier.open(key, &record.sealed)?.path));
+            seen.push((since_ms(key, prefix)?, ctx.barrier.open(key, &record.sealed)?.path));
         }
         Ok(ControlFlow::Continue(()))
     })?;

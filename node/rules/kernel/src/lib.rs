@@ -52,6 +52,7 @@ pub mod time;
 pub mod trash;
 pub mod view;
 pub mod webhook;
+pub mod word_search;
 
 // The names that nearly every rule uses.
 pub use backend::Request;

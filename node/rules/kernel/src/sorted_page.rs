@@ -23,6 +23,11 @@ pub struct PageRequest {
     limit: Option<i64>,
 }
 
+/// Returns the key of a row in a list that begins with the newest. `id` tells rows of the same time apart.
+pub fn newest_first(time: u64, id: &str) -> String {
+    format!("{:020}/{id}", u64::MAX - time)
+}
+
 pub struct SortedPage<Row> {
     after: String,
     limit: usize,

@@ -1,9 +1,9 @@
-//! Finds the policies that a request names and that do not exist.
+//! Finds the policies that a request names and that do not exist, or with which no login works.
 
 use conclave_access::policy::{name, store};
 use conclave_kernel::backend::schema::Fields;
 use conclave_kernel::known_fields::nearest;
-use conclave_kernel::{Context, Error, Reply};
+use conclave_kernel::{Context, Error, Harm, HarmKind, Reply};
 use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
@@ -61,6 +61,22 @@ pub fn named_policies(fields: &Map<String, Value>, known: Fields) -> Vec<String>
         policies.extend(named.iter().take(POLICIES_MAX).filter_map(|one| name::normalised(one.trim()).ok()));
     }
     policies
+}
+
+/// Whether the policies that `fields` name include `root`.
+pub fn names_root(fields: &Map<String, Value>, known: Fields) -> bool {
+    named_policies(fields, known).iter().any(|policy| policy == name::ROOT)
+}
+
+/// Returns the harm of giving the policy `root` to a user or role whose stored fields are `before`. Vault takes such a
+/// write too, so a new user or role, which has no login to lose, is judged only if `is_strict`.
+pub fn harm_of_root_policy(before: &Map<String, Value>, known: Fields, is_strict: bool) -> Option<Harm> {
+    if names_root(before, known) || (before.is_empty() && !is_strict) {
+        return None;
+    }
+    let text = "With the policy \"root\", every login fails, because logins cannot create root tokens. For all rights, \
+                give the policy \"administrator\", which the first invitation of an administrator creates";
+    Some(Harm::new(HarmKind::BrokenCredentials, text))
 }
 
 /// Warns of the [`missing_policies`], for a client that may write them later.

@@ -9,6 +9,7 @@ use conclave_access::policy::Right;
 use conclave_api::teams::{PreviewName, PreviewRequest, ProjectEnvironment, Role};
 use conclave_kernel::credential::Maker;
 use conclave_kernel::plan::Requester;
+use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, Harm, HarmKind, MountTable, Operation, Plan, Reply};
 use conclave_kv::folder::Folder;
 use conclave_kv::inheritance;
@@ -30,7 +31,7 @@ const DAY_S: u64 = 86_400;
 const TTL_S: u64 = 7 * DAY_S;
 const TTL_S_MAX: u64 = 90 * DAY_S;
 
-/// Creates a preview. An existing preview gets a new expiry, and inherits the secrets that were added to its
+/// Creates a preview. An existing preview gets a later expiry, and inherits the secrets that were added to its
 /// parent since.
 pub fn write(
     ctx: &mut Context<'_>,
@@ -46,6 +47,10 @@ pub fn write(
     }
     let from = asked.from.as_deref().filter(|from| !from.is_empty());
     let from = from.map(|from| project.environment(from).cloned()).transpose()?;
+
+    if asked.create_only && project.environment(name).is_ok() {
+        return Err(Error::invalid(format!("{} exists already: choose another name", project.folder(name))));
+    }
 
     // Create the preview if it does not exist.
     let expires_ms = ctx.now_ms + ttl_s * 1_000;
@@ -78,11 +83,17 @@ pub fn write(
     }
 
     if let Some(preview) = &mut project.environment_mut(name)?.preview {
-        preview.expires_ms = expires_ms;
+        if asked.shorten || expires_ms >= preview.expires_ms {
+            preview.expires_ms = expires_ms;
+        } else {
+            let end = time_text(preview.expires_ms - preview.expires_ms % 1_000);
+            draft.warnings.push(format!("{folder} already lasts until {end}, and keeps that expiry"));
+        }
     }
     project::put(ctx, &mut draft, &project)?;
     inherit(ctx, actor, &mut draft, &project, name, &parent.name)?;
-    Ok(draft.finish(Reply::of(&api::show_environment(actor.mounts, &project, project.environment(name)?))))
+    let shown = api::show_environment(actor.mounts, &project, project.environment(name)?);
+    Ok(draft.finish(Reply::of(&shown)).with_dry_run(asked.dry_run))
 }
 
 /// Loads the project and begins a draft, if the caller may manage the previews of any environment. The

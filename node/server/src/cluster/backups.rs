@@ -1,4 +1,5 @@
 //! Makes this node's [local backups](crate::backup::local) from its state. These functions block on the disk.
+//! Also finds the schedules that the node knows.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -9,6 +10,7 @@ use conclave_kernel::restore;
 use conclave_kernel::time::DAY_MS;
 use conclave_kernel::{Barrier, Context, Error, MountTable};
 use conclave_storage::durable;
+use conclave_system::backup_schedule::{CONFIGURED, Schedule, Schedules};
 use sha2::{Digest as _, Sha256};
 
 use super::Cluster;
@@ -20,6 +22,15 @@ use crate::backup::{Draft, DraftError, room, verify};
 const REPLACED_MS_MIN: u64 = 7 * DAY_MS;
 /// A file beside the backups, with the hash of the seal that they all have.
 const SEAL_FILE: &str = "seal-sha256";
+
+/// Returns the schedules in the replicated state, and the schedule in this node's configuration.
+pub fn schedules(cluster: &Cluster) -> Result<Vec<(String, Schedule)>, Error> {
+    cluster.refresh_keys()?;
+    let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Vec::new()) };
+    let written = cluster.view(|view| Schedules::load(view, &unsealed.barrier))?.by_name;
+    let configured = cluster.backup.iter().map(|schedule| (CONFIGURED.to_owned(), schedule.clone()));
+    Ok(written.into_iter().chain(configured).collect())
+}
 
 /// Returns for how long the state that a restore replaces is kept.
 pub fn replaced_state_ms(ctx: &Context<'_>) -> Result<u64, Error> {

@@ -42,6 +42,8 @@ pub enum Question {
     /// Asks what the member knows about its own start. A sealed member answers too.
     ColdStart,
     Doctor,
+    /// Asks for the files that the member sees in the folders of the backup schedules.
+    ScheduledBackups,
     /// Asks for the member's periodic jobs that are not known to work.
     Jobs,
     /// Passes a node's request to join on to the leader. The member that asks has checked its proof.

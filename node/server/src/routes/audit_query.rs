@@ -7,6 +7,7 @@
 //! | `by` | a user, role, entity or credential, with what descends from it; also one that is gone | anybody |
 //! | `operation` | `read`, `write`, `delete` and so on | all |
 //! | `since` | a time (RFC 3339) | all |
+//! | `until` | a time, before which the requests are; `next` of an answer gives its older page | all |
 //! | `refused` | only refused requests | false |
 //! | `reads` | only requests that returned or copied a secret that must be rotated if it leaks | false |
 //! | `summary` | one row for each secret, version and caller in place of one for each request | false |
@@ -160,7 +161,7 @@ impl Search {
         let shown = scan(cluster, call, |ctx| {
             let members = answers.iter().map(|(name, _)| name.as_str()).collect();
             let removed = removed_nodes(ctx, &members, query.since_ns)?;
-            let (found, nodes, mut lacking) = merge(answers, query.limit);
+            let (found, nodes, mut lacking) = merge(answers, &query);
             lacking.extend(removed);
             for (name, reason) in unfollowed {
                 // A node that is already listed as lacking keeps the reason that it has.
@@ -360,17 +361,24 @@ fn add_identities(
 }
 
 /// Merges the members' findings, and returns them with the answer's `nodes` and `lacking`.
-fn merge(answers: Vec<(String, Result<Value, String>)>, limit: usize) -> (Found, Vec<SearchedNode>, Lacking) {
+fn merge(
+    answers: Vec<(String, Result<Value, String>)>,
+    query: &Query,
+) -> (Found, Vec<SearchedNode>, Lacking) {
     let mut all = Found::default();
     let mut nodes = Vec::new();
     let mut lacking = Lacking::new();
     for (name, answer) in answers {
         match parse::<(Found, Coverage)>(answer) {
+            Ok((found, _)) if query.until_ns.is_some() && !found.has_end => {
+                lacking
+                    .push((name, "the node runs an earlier release, which does not know until".to_owned()));
+            }
             Ok((found, mut coverage)) => {
                 if found.invalid_lines > 0 {
                     coverage.gap(format!("{} lines are not audit records", found.invalid_lines));
                 }
-                all = all.merge(&name, found, limit);
+                all = all.merge(&name, found, query.limit);
                 nodes.extend(coverage.shown(&name));
                 lacking.extend(coverage.gaps.into_iter().map(|gap| (name.clone(), gap)));
             }

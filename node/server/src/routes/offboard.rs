@@ -1,4 +1,4 @@
-//! Adds `to_rotate` to a dry run of `identity/offboard`. It needs the audit logs, which a plan cannot read.
+//! Adds `to_rotate` to the report of `identity/offboard`. It needs the audit logs, which a plan cannot read.
 
 use std::sync::Arc;
 

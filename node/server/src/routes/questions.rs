@@ -112,6 +112,7 @@ pub async fn answer(service: &Arc<Service>, question: Question) -> Result<Value,
         }
 
         Question::Backups(question) => crate::backup::routes::local::answer(service, cluster, question).await,
+        Question::ScheduledBackups => crate::backup::routes::files::answer(cluster).await,
         Question::Doctor => crate::doctor::routes::examine_here(service).await,
         Question::Jobs => Ok(json!(service.node().jobs.statuses(cluster.leader() == Some(cluster.node_id)))),
 

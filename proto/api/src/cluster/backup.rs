@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use conclave_schema::{Request, Response};
 
+use crate::review::PagePosition;
 use crate::teams::ChangeHarm;
 
 /// The status of a backup schedule. It has the members that Vault sends, and further ones for operators.
@@ -154,4 +155,29 @@ pub struct RestoredPart {
     /// The warnings to send in the response's envelope.
     #[api(skip)]
     pub warnings: Vec<String>,
+}
+
+/// The backup files of all schedules and of the nodes' data directories, the newest first.
+#[derive(Response)]
+pub struct BackupFiles {
+    pub backups: Vec<BackupFile>,
+    #[api(flatten)]
+    pub page: PagePosition,
+    /// The nodes, folders and buckets whose files are missing from the list, each with the reason.
+    pub unanswered: Vec<String>,
+}
+
+#[derive(Response)]
+pub struct BackupFile {
+    pub name: String,
+    /// When the backup began.
+    pub time: String,
+    /// In bytes. Null for a file in a bucket.
+    pub size: Option<u64>,
+    /// The schedule that has made the file. Null for a backup that the nodes keep by themselves.
+    pub schedule: Option<String>,
+    /// Where a schedule's file is.
+    pub url: Option<String>,
+    /// The nodes that have the file. Empty for a file in a bucket.
+    pub nodes: Vec<String>,
 }

@@ -2,6 +2,8 @@
 
 use conclave_schema::{Object, Request, Response};
 
+use crate::review::PrincipalName;
+
 #[derive(Default, Request)]
 #[api(client)]
 pub struct ExplainRequest<'a> {
@@ -17,6 +19,8 @@ pub struct ExplainRequest<'a> {
     pub wrap_ttl: i64,
     /// Explain for this token instead of the caller's. Needs `sudo`.
     pub accessor: Option<String>,
+    /// Explain for this user, role, group or entity, which needs no token. An accessor is taken too. Needs `sudo`.
+    pub name: Option<String>,
 }
 
 /// Why a request is allowed or denied.
@@ -25,6 +29,9 @@ pub struct Explanation {
     /// The path that was checked, if it differs from the requested path. Rules must name the checked path.
     #[api(omit_empty)]
     pub path: Option<String>,
+    /// With `name`: the user, role, group, entity or token that was checked. Of several, it is the first that is allowed.
+    #[api(omit_empty)]
+    pub principal: Option<PrincipalName>,
     pub allowed: bool,
     /// The capabilities that the operation needs.
     pub needed: Vec<String>,

@@ -17,7 +17,7 @@ pub struct OffboardRequest {
     pub revoke_created: bool,
     /// The auth mount of the user that is meant, if several have the name.
     pub mount: Option<String>,
-    /// In a dry run, also list the secrets to rotate. Listing what the person has read needs the right to search the audit logs.
+    /// Also list the secrets to rotate. Without `dry_run`, those that the person could only read may be missing. Listing what the person has read needs the right to search the audit logs.
     pub to_rotate: bool,
 }
 
@@ -34,7 +34,7 @@ pub struct OffboardReport {
     /// By path, why the person knows a secret's value. Only on the first page.
     #[api(omit_empty)]
     pub knows: Option<BTreeMap<String, String>>,
-    /// The present paths of secrets, by their former path. Only in a dry run.
+    /// The present paths of secrets, by their former path. Only in a dry run, or with `to_rotate`.
     #[api(omit_empty)]
     pub moved: Option<BTreeMap<String, Vec<String>>>,
     /// The present paths of secrets whose project or environment was renamed, by each former path that still leads to them.

@@ -26,6 +26,9 @@ pub struct AuditQueryRequest {
     /// It is text, since records have nanoseconds.
     #[api(kind = Time)]
     pub since: Option<String>,
+    /// Only requests before this time. For the next page of requests, give the value of `next`.
+    #[api(kind = Time)]
+    pub until: Option<String>,
     /// Only requests that were refused.
     pub refused: bool,
     /// Only requests that have read a secret.
@@ -93,6 +96,9 @@ pub struct AuditRows {
     pub summary: Option<Vec<AuditSummaryRow>>,
     /// Whether there are more rows than `limit`.
     pub truncated: bool,
+    /// If the list of requests is truncated: the value of `until` for the older ones.
+    #[api(omit_empty)]
+    pub next: Option<String>,
     /// The IDs of the entities that `by` stands for.
     pub entity_ids: BTreeSet<String>,
     /// Whether the cluster or an audit log knows the name in `by`. Null without `by`.

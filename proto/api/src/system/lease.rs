@@ -80,6 +80,9 @@ pub struct FailingWork {
     pub path: String,
     /// Since when the work has been failing. Null for a lease whose record cannot be read.
     pub since: Option<String>,
+    /// For a revocation: why its last attempt has failed.
+    #[api(omit_empty)]
+    pub error: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]

@@ -113,4 +113,6 @@ pub struct AcceptedInvitation {
     #[api(flatten)]
     pub invitation: InvitationSummary,
     pub login_path: String,
+    /// The passcode for the first login, because the device's code is used up. It works once, within five minutes.
+    pub first_passcode: Zeroizing<String>,
 }

@@ -16,7 +16,7 @@ pub use self::approval::{
 };
 pub use self::change::{
     ChangeHarm, ChangeOutcome, ChangeRequest, ChangeResult, ChangeRow, DryRunEffects, EditRequest,
-    PlannedReading, WARNING_LEFT_ALONE,
+    EnvironmentChange, KeyChange, PlannedReading, WARNING_LEFT_ALONE,
 };
 pub use self::environment::{
     ENVIRONMENT_PATH, EnvironmentQuery, ResolvedEnvironment, ResolvedPart, ResolvedSecret, SECRET_DEFAULT,
@@ -30,7 +30,7 @@ pub use self::project::{
     EmergencyRule, GroupRole, ListedMember, OutgoingShare, PreviewName, PreviewRequest, ProjectDetails,
     ProjectEnvironment, ProjectGroup, ProjectList, ProjectMember, ProjectMemberRequest, ProjectMode,
     ProjectPreview, ProjectQuery, ProjectRequest, ProjectSummary, ProposedShare, ReleaseNameRequest,
-    RenameRequest, Role, ShareGrounds, ShareRequest, SharedPaths, UnshareRequest,
+    RenameRequest, Role, RoleOptions, ShareGrounds, ShareRequest, SharedPaths, UnshareRequest,
 };
 pub use self::service::{
     AddServiceRequest, ClusterAddress, CredentialState, ProjectService, RetireRequest, ServiceCredential,

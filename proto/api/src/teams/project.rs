@@ -113,6 +113,12 @@ pub struct PreviewRequest {
     /// Fail if the preview does not exist.
     #[api(default = false)]
     pub extend_only: bool,
+    /// Fail if the preview exists.
+    pub create_only: bool,
+    /// Let `ttl` bring the expiry of an existing preview forward. Without this, the later expiry stays.
+    pub shorten: bool,
+    /// Show the result, and change nothing.
+    pub dry_run: bool,
 }
 
 #[derive(Request)]
@@ -187,6 +193,18 @@ pub struct ProjectMemberRequest {
     /// The member's role.
     #[api(required)]
     pub role: OneOf<Role>,
+    #[api(flatten)]
+    pub options: RoleOptions,
+}
+
+/// How a person, a team or a group gets a role.
+#[derive(Default, Request)]
+#[api(client)]
+pub struct RoleOptions {
+    /// Keep the present role if it is higher.
+    pub add_only: bool,
+    /// Show the result, and change nothing.
+    pub dry_run: bool,
 }
 
 /// A member's role. Each role can do everything that the role before it can. Stored in records.

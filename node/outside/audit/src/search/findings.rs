@@ -20,6 +20,9 @@ use super::spelling::{marks, named_object};
 
 /// How many records are kept for each row of the result: two for a request, and some to spare.
 const RECORDS_PER_ROW: usize = 4;
+/// How long after a query's `until` the response to an earlier request is looked for, and how many such responses are noted.
+const LATE_ANSWER_NS: i64 = 120 * 1_000_000_000;
+const LATE_ANSWERS_MAX: usize = 200_000;
 
 /// A search that is under way.
 pub(super) struct Findings<'q> {
@@ -29,6 +32,9 @@ pub(super) struct Findings<'q> {
     /// The newest records by their time, request ID, and whether they are responses. Both records of a request are kept until the
     /// end, since they may be in different files.
     records: BTreeMap<(i64, String, bool), Row>,
+    /// The IDs of the requests that were answered soon after the query's `until`. A request that began before
+    /// belongs to the newer page, and must not appear here as one without an answer.
+    answered_later: HashSet<String>,
     /// The counts of a summary, by log. Logs are counted separately, because two devices of one node record
     /// the same requests.
     tallies: BTreeMap<usize, BTreeMap<Access, Tally>>,
@@ -47,6 +53,9 @@ pub struct Found {
     /// The names of the devices whose keyed hashes appear in the rows.
     #[serde(default)]
     pub devices: BTreeSet<String>,
+    /// Whether the search was limited by the query's `until`, which a node of release 0.6.0 ignores.
+    #[serde(default)]
+    pub has_end: bool,
 }
 
 /// One request in a list of requests.
@@ -94,6 +103,7 @@ impl<'q> Findings<'q> {
             paths: Paths::from_patterns(&query.paths),
             salts,
             records: BTreeMap::new(),
+            answered_later: HashSet::new(),
             tallies: BTreeMap::new(),
             truncated: false,
             invalid_lines: 0,
@@ -119,6 +129,15 @@ impl<'q> Findings<'q> {
         };
         let query = self.query;
         if !self.is_wanted(&record) {
+            return;
+        }
+        if let Some(until_ns) = query.until_ns
+            && record.time_ns >= until_ns
+        {
+            let is_soon_after = record.time_ns.saturating_sub(until_ns) < LATE_ANSWER_NS;
+            if record.is_response() && is_soon_after && self.answered_later.len() < LATE_ANSWERS_MAX {
+                self.answered_later.insert(record.request.id.to_string());
+            }
             return;
         }
 
@@ -356,12 +375,22 @@ impl<'q> Findings<'q> {
         let answered: HashSet<_> =
             self.records.values().filter(|row| row.result.is_some()).map(request).collect();
         let rows = self.records.into_values();
-        let requests = rows.filter(|row| row.result.is_some() || !answered.contains(&request(row))).collect();
+        let has_answer =
+            |row: &Row| answered.contains(&request(row)) || self.answered_later.contains(&row.id);
+        let requests = rows.filter(|row| row.result.is_some() || !has_answer(row)).collect();
 
         let summary = combine_tallies(self.tallies.into_values().flatten(), Tally::with_other_device);
         let devices = self.salts.into_devices().collect();
-        Found { requests, summary, devices, truncated: self.truncated, invalid_lines: self.invalid_lines }
-            .truncate(self.query.limit)
+        let has_end = self.query.until_ns.is_some();
+        Found {
+            requests,
+            summary,
+            devices,
+            has_end,
+            truncated: self.truncated,
+            invalid_lines: self.invalid_lines,
+        }
+        .truncate(self.query.limit)
     }
 }
 
@@ -460,6 +489,9 @@ impl Found {
             });
             rows.summary = Some(summary.collect());
         } else {
+            if self.truncated {
+                rows.next = self.requests.first().map(|oldest| time_text(oldest.time_ns));
+            }
             let requests = self.requests.into_iter().map(|row| AuditRequestRow {
                 access: describe(row.access, row.accessor_hash),
                 time: time_text(row.time_ns),

@@ -22,6 +22,7 @@ pub struct Query {
     pub by: Option<String>,
     pub operation: Option<OneOf<AuditOperation>>,
     pub since_ns: Option<i64>,
+    pub until_ns: Option<i64>,
     pub refused: bool,
     pub reads: bool,
     pub summary: bool,
@@ -63,12 +64,29 @@ impl Query {
     pub fn of(body: &Map<String, Value>) -> Result<Self, Error> {
         // Here `null` means no filter, and not an empty name or a limit of 0.
         let body = body.clone().into_iter().filter(|(_, value)| !value.is_null()).collect();
-        let AuditQueryRequest { paths, versions, by, operation, since, refused, reads, summary, limit } =
-            AuditQueryRequest::parse(&body)?;
+        let AuditQueryRequest {
+            mut paths,
+            versions,
+            by,
+            operation,
+            since,
+            until,
+            refused,
+            reads,
+            summary,
+            limit,
+        } = AuditQueryRequest::parse(&body)?;
 
         if paths.len() > PATHS_MAX {
             return Err(Error::invalid(format!("a query has at most {PATHS_MAX} paths: name their folder")));
         }
+        // A space at either end is mostly pasted by mistake, but a secret's path can have one.
+        let trimmed = Vec::from_iter(
+            paths.iter().filter(|path| path.trim() != *path).map(|path| path.trim().to_owned()),
+        );
+        paths.extend(trimmed);
+        let by = by.map(|name| name.trim().to_owned());
+
         // Refuse an empty name. It may come from an unset variable in a script, and an empty result would
         // suggest that the person did nothing.
         if by.as_ref().is_some_and(String::is_empty) {
@@ -78,15 +96,14 @@ impl Query {
             let operations = AuditOperation::NAMES.replace(' ', ", ");
             return Err(Error::invalid(format!("operation must be one of {operations}")));
         }
-        let since = since.map(|text| text.parse::<Timestamp>()).transpose();
-        let since = since.map_err(|_| Error::invalid("since must be a time such as 2026-12-24T08:00:00Z"))?;
 
         Ok(Self {
             paths,
             versions,
             by,
             operation,
-            since_ns: since.map(nanoseconds),
+            since_ns: parse_time("since", since)?,
+            until_ns: parse_time("until", until)?,
             refused,
             reads,
             summary,
@@ -94,6 +111,13 @@ impl Query {
             ..Self::default()
         })
     }
+}
+
+fn parse_time(field: &str, given: Option<String>) -> Result<Option<i64>, Error> {
+    let time = given.map(|text| text.parse::<Timestamp>()).transpose();
+    let time =
+        time.map_err(|_| Error::invalid(format!("{field} must be a time such as 2026-12-24T08:00:00Z")))?;
+    Ok(time.map(nanoseconds))
 }
 
 /// Converts a time to Unix nanoseconds, the form in which nodes exchange times.

@@ -55,6 +55,24 @@ fn rows(rows: &Value, names: &[&str]) -> Vec<String> {
 }
 
 #[test]
+fn pages_have_each_request_once_also_if_its_answer_is_on_a_newer_page() {
+    let file = text(&[
+        record("request", 1, "slow", "ann", "secret/data/x"),
+        record("request", 2, "a", "ann", "secret/data/x"),
+        record("response", 3, "a", "ann", "secret/data/x"),
+        record("response", 4, "b", "ann", "secret/data/x"),
+        record("response", 5, "slow", "ann", "secret/data/x"),
+    ]);
+    let newest = search(&[&file], &json!({ "by": " ann ", "paths": ["secret/x "], "limit": 2 }));
+    assert_eq!(rows(&newest["requests"], &["request_id"]), ["b", "slow"]);
+    let older = search(&[&file], &json!({ "limit": 2, "until": newest["next"] }));
+    assert_eq!(
+        (rows(&older["requests"], &["request_id"]), &older["next"]),
+        (vec!["a".to_owned()], &Value::Null)
+    );
+}
+
+#[test]
 fn a_request_is_listed_once_with_its_result_in_order_of_time() {
     // The answer to "e" is in a newer file, after a rotation.
     let newer = text(&[record("response", 9, "e", "root", "secret/data/x")]);

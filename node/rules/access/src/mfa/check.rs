@@ -109,7 +109,11 @@ fn check_code(
         )));
     }
 
-    match found.value.scheme.judge(&found.value.bytes, ctx.agreed_ms, found.value.used_step, code) {
+    let verdict = match &found.value.first_passcode {
+        Some(first) if first.accepts(ctx, code) => Verdict::Taken(found.value.used_step),
+        _ => found.value.scheme.judge(&found.value.bytes, ctx.agreed_ms, found.value.used_step, code),
+    };
+    match verdict {
         Verdict::Used => Ok(Err(format!("code already used; new code is available in {period_s} seconds"))),
         Verdict::Taken(step) => {
             secret::put_used(ctx, txn, (&method.id, entity), &found, step)?;

@@ -5,12 +5,13 @@
 
 use conclave_api::identity::{EnrolmentRequest, TotpMethodRequest, TotpOffer, TotpSecret};
 use conclave_kernel::backend::mfa_codes::Codes;
-use conclave_kernel::{Context, Error, Mount, MountTable};
+use conclave_kernel::{Context, Error, Harm, HarmKind, Mount, MountTable, View};
 use conclave_keys::totp::otpauth;
 use conclave_proto::log::Txn;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
+use super::secret::{FirstPasscode, Secret};
 use super::table::{Enforcement, Method, Table};
 use super::{check, secret};
 use crate::identity::{self, Entity, ResolvedEntity, new_id};
@@ -81,8 +82,13 @@ impl Enrolment {
     }
 
     /// Stores the secret in `body` if its passcode is right, and requires it at the entity's logins. The
-    /// passcode is not marked as used, so it can still serve for a login.
-    pub fn plan(&self, ctx: &mut Context<'_>, body: &Map<String, Value>) -> Result<Txn, Error> {
+    /// passcode is used up, because others may have seen it. `first_passcode` is accepted in its place at one login.
+    pub fn plan(
+        &self,
+        ctx: &mut Context<'_>,
+        body: &Map<String, Value>,
+        first_passcode: Option<&str>,
+    ) -> Result<Txn, Error> {
         let Method { scheme, key_bytes, .. } = self.methods[0];
         let request = EnrolmentRequest::parse(body)?;
         let text = request.totp_secret.unwrap_or_default();
@@ -93,17 +99,19 @@ impl Enrolment {
         })?;
 
         let passcode = required_passcode(&request.passcode.get()?, "passcode")?;
-        if scheme.step_of(&bytes, ctx.agreed_ms, &passcode).is_none() {
-            return Err(Error::invalid(
+        let mut new = Secret::new(scheme, &bytes);
+        new.used_step = scheme.step_of(&bytes, ctx.agreed_ms, &passcode).ok_or_else(|| {
+            Error::invalid(
                 "the passcode is wrong: scan the QR code that was shown last, check your device's clock, and enter a new code",
-            ));
-        }
+            )
+        })?;
+        new.first_passcode = first_passcode.map(|code| FirstPasscode::new(ctx, code));
 
         self.check_other_logins(ctx)?;
         let mut txn = self.enforce(ctx)?;
         txn.preconditions.extend(self.who.preconditions.iter().cloned());
         for method in &self.methods {
-            secret::replace(ctx, &mut txn, (&method.id, &self.who.entity.id), scheme, &bytes)?;
+            secret::replace(ctx, &mut txn, (&method.id, &self.who.entity.id), &new)?;
         }
         Ok(txn)
     }
@@ -162,6 +170,34 @@ pub fn is_required_of(ctx: &Context<'_>, mount: &Mount, alias: &str) -> Result<b
     let entity = found.map_or_else(|| Entity::new(String::new(), String::new(), 0), |found| found.value);
     let who = ResolvedEntity::after_login(ctx.view, ctx.barrier, entity)?;
     Ok(!Table::load(ctx)?.matching(mount, &who).is_empty())
+}
+
+/// Returns the harm of a `changed` state in which nobody could set up a second factor, because the group that people
+/// join for it would give rights. A group of that name which no enforcement uses may be meant for something else, so
+/// it is judged only if `is_strict`.
+pub(crate) fn harm_to_enrolments(
+    ctx: &mut Context<'_>,
+    changed: &dyn View,
+    is_strict: bool,
+) -> Result<Option<Harm>, Error> {
+    let before = identity::group_by_name(ctx, NAME)?.map(|found| found.value);
+    let table = Table::load(ctx)?;
+    let enforced_ids = table.enforcements.get(NAME).map_or(&[][..], |rule| &rule.group_ids);
+    let is_in_use = before.as_ref().is_some_and(|group| enforced_ids.contains(&group.id));
+    if !(is_in_use || is_strict) || before.is_some_and(|group| !group.is_without_rights()) {
+        return Ok(None);
+    }
+
+    if identity::group_by_name(&Context { view: changed, rng: &mut *ctx.rng, ..*ctx }, NAME)?
+        .is_none_or(|found| found.value.is_without_rights())
+    {
+        return Ok(None);
+    }
+    let text = format!(
+        "Nobody can then set up a second factor or accept an invitation. People join the group {NAME} by themselves, \
+         so it must be internal, have no policies and be in no other group: use another group"
+    );
+    Ok(Some(Harm::new(HarmKind::LiftedSafeguard, text)))
 }
 
 /// The keyed hash of the secret that `body` would set up.

@@ -22,6 +22,8 @@ use crate::identity;
 
 /// Version of the record's form: every field that came later has a default.
 const VERSION: u32 = 1;
+/// How long a [`FirstPasscode`] is accepted.
+const FIRST_PASSCODE_MS: u64 = 5 * 60 * 1_000;
 /// Longest imported secret, in base32.
 const KEY_TEXT_BYTES_MAX: usize = 512;
 
@@ -35,6 +37,33 @@ pub(super) struct Secret {
     /// The time step of the last accepted code: codes of this step and of earlier ones are refused.
     #[serde(default)]
     pub used_step: u64,
+    /// Set from the acceptance of an invitation until the first login. Release 0.6.0 ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_passcode: Option<FirstPasscode>,
+}
+
+impl Secret {
+    pub(super) fn new(scheme: Scheme, bytes: &[u8]) -> Self {
+        Self { version: VERSION, bytes: bytes.to_vec(), scheme, used_step: 0, first_passcode: None }
+    }
+}
+
+/// A random code that stands in for the device at one login. The device's own code was used up when it was set up,
+/// and the person should not have to wait for the next.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct FirstPasscode {
+    hash: String,
+    expires_ms: u64,
+}
+
+impl FirstPasscode {
+    pub(super) fn new(ctx: &Context<'_>, code: &str) -> Self {
+        Self { hash: fingerprint(ctx.barrier, code.as_bytes()), expires_ms: ctx.now_ms + FIRST_PASSCODE_MS }
+    }
+
+    pub(super) fn accepts(&self, ctx: &Context<'_>, code: &str) -> bool {
+        ctx.now_ms < self.expires_ms && self.hash == fingerprint(ctx.barrier, code.as_bytes())
+    }
 }
 
 impl Drop for Secret {
@@ -74,6 +103,7 @@ pub(super) fn put_used(
     }
     let mut used = found.value.clone();
     used.used_step = step;
+    used.first_passcode = None;
     stored::put(ctx, txn, &key, &format!("{method}/{entity}"), &used, 0)
 }
 
@@ -122,7 +152,7 @@ fn generate(
     let mut txn = Txn::default();
     table.require(&mut txn);
     txn.preconditions.extend(resolved.preconditions.iter().cloned());
-    replace(ctx, &mut txn, (&method.id, entity), method.scheme, &bytes)?;
+    replace(ctx, &mut txn, (&method.id, entity), &Secret::new(method.scheme, &bytes))?;
     let warnings = fields::body_warnings(body, &[TotpAdminRequest::FIELDS]);
     Ok(Plan { txn, reply: Reply { warnings, ..reply } })
 }
@@ -142,13 +172,11 @@ pub(super) fn replace(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     (method, entity): (&str, &str),
-    scheme: Scheme,
-    bytes: &[u8],
+    secret: &Secret,
 ) -> Result<(), Error> {
     let key = key(ctx.barrier, method, entity);
     txn.require(key.clone(), ctx.view.stamp(&key)?.map_or(0, |stamp| stamp.revision));
-    let secret = Secret { version: VERSION, bytes: bytes.to_vec(), scheme, used_step: 0 };
-    stored::put(ctx, txn, &key, &format!("{method}/{entity}"), &secret, 0)
+    stored::put(ctx, txn, &key, &format!("{method}/{entity}"), secret, 0)
 }
 
 pub(super) fn fingerprint(barrier: &Barrier, bytes: &[u8]) -> String {
@@ -202,7 +230,7 @@ pub fn import(ctx: &mut Context<'_>, txn: &mut Txn, item: &Item<'_>) -> Result<O
     let resolved = resolved.ok_or_else(|| Error::invalid("its entity is not here"))?;
     let scheme = checked_scheme(&TotpScheme::parse(item.fields)?)?;
 
-    let secret = Secret { version: VERSION, bytes: bytes.to_vec(), scheme, used_step: 0 };
+    let secret = Secret::new(scheme, &bytes);
     let key = key(barrier, method, &entity);
     table.require(txn);
     txn.preconditions.extend(resolved.preconditions.iter().cloned());

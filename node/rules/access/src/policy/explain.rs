@@ -107,6 +107,7 @@ impl Caller {
             if is_up_to_rules && !verdict.fails_by_conditions() { verdict.rule.err() } else { None };
         Explanation {
             path: None,
+            principal: None,
             allowed: verdict.is_allowed(),
             actions: question.map(|question| owned(question.needs.names())).unwrap_or_default(),
             statements: cited.iter().map(ExplainedRule::from).collect(),

@@ -65,6 +65,7 @@ pub(super) const BUILT_IN: &[Row] = &[
     ("sys/import", "/role-id/{path}", &["{}"]),
     ("sys/import", "/tokens", &[]),
     ("sys/invitations", "", &[]),
+    ("sys/leases/search", "", &["sys/leases/lookup/", "sys/leases/lookup"]),
     ("sys/leaked", "", &["auth/token/lookup-accessor", "auth/token/revoke-accessor"]),
     ("sys/memberships", BELOW, &["identity/entity/id/+"]),
     ("sys/policies/dry-run", BELOW, &[]),
@@ -91,6 +92,7 @@ pub(super) const BUILT_IN: &[Row] = &[
     ("sys/storage/raft/promote", "", REMOVE_PEER),
     ("sys/storage/raft/snapshot-auto", BELOW, SNAPSHOT),
     ("sys/storage/raft/snapshot-dry-run", "", SNAPSHOT),
+    ("sys/storage/raft/snapshot-files", "", SNAPSHOT),
     ("sys/storage/raft/snapshot-local", BELOW, SNAPSHOT),
     ("sys/storage/raft/snapshot-part", BELOW, SNAPSHOT),
     ("sys/storage/raft/snapshot-undo", "", SNAPSHOT),
@@ -119,6 +121,7 @@ pub(super) fn rows_for_mount(mount: &Mount) -> &'static [Row] {
         "pki" => &[
             ("acme/mgmt", BELOW, &["config/acme"]),
             ("certs/detailed", "", &["certs/"]),
+            ("certs/search", "", &["certs/", "certs/revoked/"]),
             ("expiring", "", &["certs/"]),
         ],
         "ssh" => &[

@@ -113,6 +113,12 @@ fn denied_patterns(policy: &Policy, mounts: &MountTable) -> Vec<Pattern> {
     written.flat_map(|denial| [vec![denial.clone()], present_spellings(&denial, mounts)]).flatten().collect()
 }
 
+/// Returns the harm of a change of groups after which nobody could set up a second factor.
+pub fn by_groups(ctx: &mut Context<'_>, txn: &Txn, is_strict: bool) -> Result<Option<Harm>, Error> {
+    let preview = Preview::new(ctx.view, &txn.writes, None);
+    mfa::enrolment::harm_to_enrolments(ctx, &preview, is_strict)
+}
+
 /// Returns the harms of a transaction that deletes or merges entities, or takes aliases from them.
 pub fn by_identities(ctx: &mut Context<'_>, review: Review<'_>, txn: &Txn) -> Result<Vec<Harm>, Error> {
     let mut changed = Vec::new();

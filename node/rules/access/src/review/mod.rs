@@ -3,6 +3,7 @@
 //! Results come from the same function that decides requests. They name users, roles, entities, groups and
 //! tokens only where the caller may list these, and show rules only of policies that the caller may read.
 
+pub mod assigned;
 pub mod counters;
 pub mod differences;
 pub mod dry_run;

@@ -1,15 +1,18 @@
 //! `sys/access/of`: all that the users, roles, groups and entities of one name may reach.
 
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
 use conclave_api::review::{PrincipalReach, ReachedPath};
 use conclave_kernel::cloud_apis::CloudApis;
 use conclave_kernel::{Context, Error, ErrorCode};
 
 use super::policy_set::PolicySet;
-use super::principal::{Principal, PrincipalKind};
+use super::principal::{Entities, Principal, PrincipalKind};
 use super::{GROUPS, Review, owned};
 use crate::policy::iam::{Attached, Cited, Truth};
-use crate::policy::{Acl, Caller};
-use crate::token;
+use crate::policy::{Acl, Caller, name};
+use crate::token::{self, live};
 
 pub struct Reach {
     /// One row for each principal with the name.
@@ -22,6 +25,88 @@ pub struct Reach {
 /// Reports what the principals with this name may reach. `name` may also be the ID of an entity, or the
 /// accessor of a token.
 pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Error> {
+    let (mut found, warnings) = principals_named(ctx, review, name)?;
+    found.extend(tokens_with_more(ctx, review, &found)?);
+
+    let mut reach = Reach { rows: Vec::new(), callers: Vec::new(), warnings };
+    for (principal, caller) in with_callers(ctx, review, found)? {
+        reach.rows.push(row(review, &principal, caller.acl()));
+        if !principal.is_disabled() {
+            reach.callers.push(caller);
+        }
+    }
+    Ok(reach)
+}
+
+/// Returns the ways in which somebody with this name can make a request, whether or not they have a token: their
+/// users and roles, or else the groups and entities with the name. The result is never empty.
+pub fn logins_named(
+    ctx: &Context<'_>,
+    review: Review<'_>,
+    name: &str,
+) -> Result<Vec<(Principal, Caller)>, Error> {
+    let (mut found, _) = principals_named(ctx, review, name)?;
+    // An entity alone lacks the denials of its user or role.
+    let is_login = |one: &Principal| matches!(one.kind, PrincipalKind::User | PrincipalKind::Role);
+    if found.iter().any(is_login) {
+        found.retain(is_login);
+    }
+    with_callers(ctx, review, found)
+}
+
+fn with_callers(
+    ctx: &Context<'_>,
+    review: Review<'_>,
+    principals: Vec<Principal>,
+) -> Result<Vec<(Principal, Caller)>, Error> {
+    let policies = PolicySet::load(ctx, |_| true)?;
+    let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
+    let with_caller = |principal: Principal| {
+        let caller = policies.caller(ctx, &principal, (review.mounts, &settings))?;
+        Ok((principal, caller))
+    };
+    principals.into_iter().map(with_caller).collect()
+}
+
+/// Returns the valid tokens of the entities in `named` that have a policy which a new login would not get, one token
+/// for each set of policies. A directory's token, for example, keeps a removed policy until its next renewal.
+fn tokens_with_more(
+    ctx: &Context<'_>,
+    review: Review<'_>,
+    named: &[Principal],
+) -> Result<Vec<Principal>, Error> {
+    let holders = named.iter().filter(|one| one.kind != PrincipalKind::Token && !one.stands_for_many());
+    let identities = holders.flat_map(|one| &one.identity);
+    let entity_ids = BTreeSet::from_iter(identities.flat_map(|identity| identity.entity.ids()));
+    if entity_ids.is_empty() || !review.may_list_tokens() {
+        return Ok(Vec::new());
+    }
+
+    let mut usual = BTreeSet::from_iter(named.iter().flat_map(Principal::policies));
+    usual.insert(name::DEFAULT);
+    let mut entities = Entities::default();
+    let mut seen = BTreeSet::new();
+    let mut tokens = Vec::new();
+    live::each(ctx, None, |token| {
+        if entity_ids.contains(&token.entry.entity_id)
+            && let Some(principal) = review.token_principal(ctx, &mut entities, token)?
+            && !principal.policies().is_subset(&usual)
+            && seen.insert(owned(principal.policies()))
+        {
+            tokens.push(principal);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(tokens)
+}
+
+/// Finds the principals with this name, and the logins of the entities among them. Also returns warnings about what
+/// may be missing.
+fn principals_named(
+    ctx: &Context<'_>,
+    review: Review<'_>,
+    name: &str,
+) -> Result<(Vec<Principal>, Vec<String>), Error> {
     let mut found = Vec::new();
     let lower_case = name.to_lowercase();
     let is_token = review.may_list_tokens()
@@ -75,18 +160,7 @@ pub fn of(ctx: &Context<'_>, review: Review<'_>, name: &str) -> Result<Reach, Er
     found.sort_by_key(Principal::key);
     logins.retain(|login| review.may_list_login(login) && found.iter().all(|one| one.key() != login.key()));
     found.extend(logins);
-
-    let policies = PolicySet::load(ctx, |_| true)?;
-    let settings = CloudApis::load(ctx.view, ctx.barrier)?.value;
-    let mut reach = Reach { rows: Vec::new(), callers: Vec::new(), warnings };
-    for principal in found {
-        let caller = policies.caller(ctx, &principal, (review.mounts, &settings))?;
-        reach.rows.push(row(review, &principal, caller.acl()));
-        if !principal.is_disabled() {
-            reach.callers.push(caller);
-        }
-    }
-    Ok(reach)
+    Ok((found, warnings))
 }
 
 fn row(review: Review<'_>, principal: &Principal, acl: &Acl) -> PrincipalReach {

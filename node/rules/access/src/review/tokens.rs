@@ -8,6 +8,7 @@ use conclave_api::review::{
 };
 use conclave_kernel::sorted_page::{Rows, SortedPage};
 use conclave_kernel::time::time_text;
+use conclave_kernel::word_search::WordSearch;
 use conclave_kernel::{Context, Error, Plan, Reply, fields};
 use conclave_proto::log::Txn;
 use conclave_schema::Payload;
@@ -120,12 +121,19 @@ pub fn list(
     request: &Map<String, Value>,
 ) -> Result<Reply<MatchingTokens>, Error> {
     let filter = Filter::of(ctx, review, request)?;
+    let search = WordSearch::parse(request)?;
     let mut page = SortedPage::parse(request)?;
     let mut entities = Entities::default();
     live::each(ctx, None, |token| {
         if filter.selects(&token)
             && let Some(principal) = review.token_principal(ctx, &mut entities, token)?
             && let Some((token, holder)) = &principal.token
+            && search.matches(
+                [holder, &token.entry.display_name, &principal.name]
+                    .map(String::as_str)
+                    .into_iter()
+                    .chain(principal.policies()),
+            )
         {
             let entry = &token.entry;
             page.add(format!("{:020}/{}", entry.created_ms, principal.name), || MatchingToken {

@@ -3,7 +3,7 @@
 //! The rights to a member itself are only reported here: the caller must check them before it reads. References are
 //! expanded with the rights that are passed in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use conclave_access::policy::{Access, Caller, Right};
@@ -15,6 +15,7 @@ use conclave_proto::path::SecretPath;
 use conclave_proto::variable;
 use serde_json::Map;
 
+use crate::key_changes::Versions;
 use crate::reference_syntax::{self, ALL_KEYS};
 use crate::references::Rights;
 use crate::rights::{self, Place};
@@ -164,6 +165,20 @@ impl<'a> Member<'a> {
         WipedValue::parse(&self.value(ctx)?.json)
     }
 
+    /// Returns the keys to which the current version itself gives a value. This is no read of the secret.
+    pub fn own_keys(&self, ctx: &Context<'_>) -> Result<BTreeSet<String>, Error> {
+        let Some((versions, number)) = Versions::at(self.place()).zip(self.version(ctx)) else {
+            return Ok(BTreeSet::new());
+        };
+        let Some(fields) = versions.fields(ctx, number)? else { return Ok(BTreeSet::new()) };
+
+        // In a secret that inherits, a null only hides a key of the parent.
+        let inherits = reference_syntax::parent(&fields.0).is_some();
+        let all = fields.0.as_object().into_iter().flatten();
+        let own = all.filter(|(key, value)| !inherits || (*key != ALL_KEYS && !value.is_null()));
+        Ok(own.map(|(key, _)| key.clone()).collect())
+    }
+
     /// Reads the current version. The refusal of any reference has the code `ReferenceDenied`.
     pub fn read(&self, ctx: &Context<'_>, rights: &Rights<'_>) -> Result<Expanded, Error> {
         self.expand(ctx, rights, self.value(ctx)?)
@@ -228,7 +243,8 @@ impl<'a> Member<'a> {
         }
 
         let written = &merged.as_ref().unwrap_or(&own).0;
-        outline.origins = KeyOrigins { empty: Vec::new(), ..key_origins(&stored, &own.0, written) };
+        outline.origins =
+            KeyOrigins { empty: Vec::new(), ..key_origins(self.secret.mount, &stored, &own.0, written) };
         let fields = expanded.as_ref().map_or(written, |expanded| &expanded.fields.0);
         for (key, value) in fields.as_object().into_iter().flatten() {
             // In a secret that inherits, a null only hides a key of the parent.

@@ -56,7 +56,7 @@ pub fn set(
     let failure_count = failures::load_unless_locked(ctx, mount, name)?;
 
     let enrolment = Enrolment::of(ctx, mount, request.requester.entity_id)?;
-    let enrolment_txn = enrolment.plan(ctx, new_factor.json())?;
+    let enrolment_txn = enrolment.plan(ctx, new_factor.json(), None)?;
 
     // Check the password. A wrong one counts towards the lockout, as at a login.
     let found = named::load::<User>(ctx, mount.uuid(), name)?.ok_or(Error::Denied)?;

@@ -1,8 +1,10 @@
-//! `sys/failing`: names the revocations, rotations and passwords that keep failing, in one request.
+//! `sys/failing`: names the revocations, rotations and passwords that keep failing, in one request. A revocation is
+//! named from its first failure on.
 
 use conclave_api::system::{FailingResponse, FailingWork, WorkKind};
 use conclave_kernel::backend::Engines;
-use conclave_kernel::failing::{Work, oldest, overview};
+use conclave_kernel::failing::{Work, newly_failed_revocations, oldest, overview};
+use conclave_kernel::lease::secret;
 use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Query, Reply, fields, stored};
 use conclave_schema::Request;
@@ -36,25 +38,46 @@ pub fn read(
     let limit = limit.unwrap_or(SHOWN_MAX).min(SHOWN_MAX);
 
     let mut failing = Vec::new();
-    let mut add = |work: Work, path: String, since_ms: Option<u64>| {
-        failing.push(FailingWork { work: shown_kind(work).into(), path, since: since_ms.map(time_text) });
+    let mut add = |work: Work, path: String, since_ms: Option<u64>, error: Option<String>| {
+        failing.push(FailingWork {
+            work: shown_kind(work).into(),
+            path,
+            since: since_ms.map(time_text),
+            error,
+        });
     };
-    for (since_ms, id) in oldest(ctx, Work::Revocation, limit)? {
-        add(Work::Revocation, id, Some(since_ms));
+
+    // A node of release 0.6.0 deletes a lease without its entry among the new failures.
+    let mut new = Vec::new();
+    for (since_ms, id) in newly_failed_revocations(ctx, SHOWN_MAX)? {
+        if revocation_error(ctx, &id)?.is_some() {
+            new.push((since_ms, id));
+        }
+    }
+    let new_count = new.len() as u64;
+    for (since_ms, id) in oldest(ctx, Work::Revocation, limit)?.into_iter().chain(new).take(limit) {
+        let error = revocation_error(ctx, &id)?;
+        add(Work::Revocation, id, Some(since_ms), error);
     }
     let unreadable = revoke::unreadable(ctx.view, ctx.barrier)?;
-    let revocations =
-        overview(ctx.view, ctx.barrier, Work::Revocation, ctx.now_ms)?.count + unreadable.len() as u64;
-    unreadable.into_iter().take(limit).for_each(|id| add(Work::Revocation, id, None));
+    let revocations = overview(ctx.view, ctx.barrier, Work::Revocation, ctx.now_ms)?.count
+        + new_count
+        + unreadable.len() as u64;
+    unreadable.into_iter().take(limit).for_each(|id| add(Work::Revocation, id, None, None));
 
     for (work, path, since_ms) in rotations(ctx, engines, table, limit)? {
-        add(work, path, Some(since_ms));
+        add(work, path, Some(since_ms), None);
     }
 
     let count = |work| overview(ctx.view, ctx.barrier, work, ctx.now_ms).map(|overview| overview.count);
     let rotations = count(Work::Rotation)?;
     let passwords = count(Work::Password)?;
     Ok(Reply::of(&FailingResponse { failing, revocations, rotations, passwords }))
+}
+
+fn revocation_error(ctx: &Context<'_>, id: &str) -> Result<Option<String>, Error> {
+    let found = secret::find(ctx.view, ctx.barrier, id)?;
+    Ok(found.and_then(|found| found.lease.failure).map(|failure| failure.message))
 }
 
 fn shown_kind(work: Work) -> WorkKind {

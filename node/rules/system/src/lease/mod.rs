@@ -20,6 +20,7 @@ pub mod import;
 #[cfg(test)]
 mod import_tests;
 pub mod revoke;
+pub mod search;
 #[cfg(test)]
 mod tests;
 pub mod warnings;

@@ -7,7 +7,7 @@ use conclave_kernel::backend::RecordTypes;
 use conclave_kernel::password_hash::{PasswordDone, PasswordWork};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply};
+use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, base62};
 use conclave_logins::invited;
 use conclave_schema::Request;
 use conclave_schema::payload::Payload;
@@ -17,6 +17,8 @@ use zeroize::Zeroizing;
 use super::account;
 use super::standing;
 use crate::draft::Draft;
+
+const FIRST_PASSCODE_CHARS: usize = 32;
 
 #[derive(Request)]
 pub struct InvitedPassword {
@@ -58,8 +60,9 @@ pub fn accept(
     let Opened { mut invitation, mount, mut draft, enrolment } = open(ctx, types, code_field)?;
     let InvitedPassword { password } = password_field.parse()?;
     invited::check_length(&password)?;
+    let first_passcode = Zeroizing::new(base62::random(FIRST_PASSCODE_CHARS, ctx.rng));
     draft.step(ctx, "identity", |ctx, _, txn| {
-        txn.append(enrolment.plan(ctx, payload.json())?);
+        txn.append(enrolment.plan(ctx, payload.json(), Some(&first_passcode))?);
         Ok(())
     })?;
 
@@ -91,6 +94,7 @@ pub fn accept(
     let shown = AcceptedInvitation {
         invitation: standing::show(&invitation, InvitationState::Accepted),
         login_path: format!("{}login/{name}", mount.path()),
+        first_passcode,
     };
     // The draft's warnings are meant for the projects' maintainers, not for the invited person.
     draft.warnings.clear();

@@ -129,8 +129,8 @@ fn check_count(list: &[String], field: &str) -> Result<(), Error> {
 fn user_name(typed: &str) -> Result<String, Error> {
     method::subject(typed.trim()).map_err(|_| {
         Error::invalid(format!(
-            "{:?} cannot be a username: use letters (a-z), digits and _, with . or - between them. Of an e-mail address, \
-             take the part before the @",
+            "{:?} cannot be a username: use letters (a-z), digits and _, with . or - between them, as in ann.smith. Of \
+             an e-mail address, take the part before the @",
             typed.chars().take(64).collect::<String>()
         ))
     })

@@ -1,6 +1,7 @@
 use conclave_access::policy::store;
 use conclave_access::policy::terms::Terms;
 use conclave_kernel::Operation::{Read, Write};
+use conclave_kernel::backend::mfa_codes::Codes;
 use conclave_kernel::password_hash::{PasswordDone, StoredHash};
 use conclave_kernel::{Error, Plan, PlanOutcome, Reply};
 use conclave_keys::totp::{Algorithm, Scheme};
@@ -68,6 +69,26 @@ fn a_link_works_once_and_not_late() {
     acceptance(&mut team, &bo).unwrap();
     team.world.now_ms += 1;
     refused(acceptance(&mut team, &bo), "expired");
+}
+
+#[test]
+fn the_first_login_takes_the_first_passcode_and_not_that_of_the_enrolment() {
+    let (mut team, lea) = team();
+    let invitation = invite(&mut team, &lea, "ann").unwrap();
+    let plan = acceptance(&mut team, &invitation).unwrap();
+    let first = team.world.take(plan.into()).unwrap().data["first_passcode"].take();
+    team.world.write("userpass/users/ann", json!({ "password": "long enough to pass" })).unwrap();
+
+    let scheme = Scheme { algorithm: Algorithm::Sha1, digits: 6, period_s: 30, skew: 1 };
+    let [enrolled, next] =
+        [0, 1].map(|ahead| scheme.text(&[0; 20], scheme.step_at(team.world.now_ms) + ahead));
+    let first = first.as_str().unwrap();
+    let results = [enrolled.as_str(), first, first, next.as_str()].map(|code| {
+        team.world.codes = Codes::default();
+        team.world.codes.add_header(&format!("totp:{code}")).unwrap();
+        team.world.write("userpass/login/ann", json!({ "password": "long enough to pass" })).is_ok()
+    });
+    assert_eq!(results, [false, true, false, true]);
 }
 
 #[test]

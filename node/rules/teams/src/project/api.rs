@@ -11,7 +11,7 @@ use conclave_kernel::context::new_uuid;
 use conclave_kernel::mount::{is_at_or_below, with_slash};
 use conclave_kernel::shell::quoted;
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Mount, MountTable, Operation, Plan, Reply};
+use conclave_kernel::{Context, Error, Harm, HarmKind, Mount, MountTable, Operation, Plan, Reply};
 use conclave_kv::{approval, unguarded};
 use conclave_proto::log::Txn;
 use conclave_schema::payload::Payload;
@@ -64,6 +64,14 @@ pub(crate) fn show_environment(
         shared: one.shared.iter().map(Shared::shown).collect(),
         preview,
     }
+}
+
+/// Returns the environments of a project, or none if the caller may not read the project.
+pub fn visible_environments(actor: &Actor<'_>, project: &Project) -> Vec<ProjectEnvironment> {
+    if !actor.acl().holds(&Right::new(Operation::Read, project.path())) {
+        return Vec::new();
+    }
+    project.environments.iter().map(|one| show_environment(actor.mounts, project, one)).collect()
 }
 
 pub(crate) fn summary(
@@ -216,12 +224,14 @@ pub fn write(
         draft.warnings.extend(warnings);
     }
 
-    // Warn of the effects on shares and previews.
+    // Report the effects on shares and previews.
     draft.warnings.extend(share::earlier_warning(ctx, before.as_ref(), &project)?);
     if let Some(before) = before.as_ref().filter(|before| before.mount != project.mount) {
         draft.warnings.extend(share::mount_warnings(ctx, before, &project.mount)?);
     }
-    draft.warnings.extend(orphan_warnings(&project));
+    if let Some(before) = &before {
+        draft.harms.extend(harms_to_previews(ctx, before, &project));
+    }
 
     // Respond with the project as it will be after the commit.
     let reply = draft.read(ctx, |ctx| {
@@ -240,11 +250,25 @@ fn check_present_name(ctx: &Context<'_>, name: &str) -> Result<(), Error> {
     }
 }
 
-/// Returns a warning for each preview that has lost its parent.
-fn orphan_warnings(project: &Project) -> impl Iterator<Item = String> {
-    let orphans =
-        project.environments.iter().filter(|one| one.preview.is_some() && project.parent(one).is_none());
-    orphans.map(|one| format!("The preview {} is removed, since its parent is production or gone", one.name))
+/// Returns a harm for each preview that would be removed before its time, because it loses its parent.
+fn harms_to_previews(ctx: &Context<'_>, before: &Project, after: &Project) -> Vec<Harm> {
+    let mut harms = Vec::new();
+    for one in &after.environments {
+        let has_time_left = before.expiry_ms(one).is_some_and(|at_ms| at_ms > ctx.now_ms);
+        if has_time_left
+            && after.parent(one).is_none()
+            && let Some(parent) = before.parent(one)
+        {
+            let text = format!(
+                "This removes the preview {} with its secrets and services, because {} can no longer have previews. \
+                 Remove the preview first",
+                after.folder(&one.name),
+                parent.name
+            );
+            harms.push(Harm::new(HarmKind::LostKeys, text));
+        }
+    }
+    harms
 }
 
 fn fresh(ctx: &mut Context<'_>, name: &str) -> Project {

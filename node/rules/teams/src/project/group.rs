@@ -5,7 +5,7 @@
 use conclave_access::identity::{self, Entity, Group, ResolvedEntity, Selector};
 use conclave_access::token::Method;
 use conclave_api::identity::{GroupKind, GroupSettings};
-use conclave_api::teams::{GroupRole, ProjectGroup, ProjectTeam, Role};
+use conclave_api::teams::{GroupRole, ProjectGroup, ProjectTeam, Role, RoleOptions};
 use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_logins::METHODS;
@@ -60,24 +60,34 @@ pub(super) fn all(ctx: &Context<'_>, project: &Project) -> Result<Vec<(Group, Ro
     Ok(all)
 }
 
+/// Returns the role of a group or team.
+pub(super) fn role_of(ctx: &Context<'_>, project: &Project, group_id: &str) -> Result<Option<Role>, Error> {
+    Ok(all(ctx, project)?.into_iter().filter(|(group, _)| group.id == group_id).map(|(_, role)| role).max())
+}
+
 pub fn write(
     ctx: &mut Context<'_>,
     actor: &Actor<'_>,
     project: &str,
-    payload: Payload<'_, ProjectGroup>,
+    payload: Payload<'_, (ProjectGroup, RoleOptions)>,
 ) -> Result<Plan<ProjectGroup>, Error> {
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
-    let ProjectGroup { mount, name, role } = payload.parse()?;
+    let (group_fields, options) = payload.split();
+    let ProjectGroup { mount, name, role } = group_fields.parse()?;
+    let options = options.parse()?;
     let wanted = if role == GroupRole::None { None } else { Some(parse_role(role.as_str())?) };
 
     let mount = mount_of(actor.mounts, &mount)?;
     let group = find_or_create(ctx, &mut draft, mount, name.trim())?;
+    let present = role_of(ctx, &project, &group.id)?;
+    let wanted = wanted.map(|role| member::role_to_give(&mut draft, &options, name.trim(), present, role));
     let before = set(ctx, &mut draft, (actor, &project), &group.id, wanted)?;
     let Some(role) = wanted else {
         if before.is_none() {
             return Err(Error::invalid(format!("the group {name:?} has no role in {}", project.name)));
         }
-        return Ok(draft.finish(Reply::no_content()));
+        let reply = if options.dry_run { Reply::empty(200) } else { Reply::no_content() };
+        return Ok(draft.finish(reply).with_dry_run(options.dry_run));
     };
 
     let anybody = any_member(ctx, mount, &group.id, name.trim())?;
@@ -90,7 +100,7 @@ pub fn write(
             sponsor::put_role(ctx, txn, &project, &group.id, &sponsors)
         })?;
     }
-    Ok(draft.finish(Reply::of(&show(actor.mounts, &group, role))))
+    Ok(draft.finish(Reply::of(&show(actor.mounts, &group, role))).with_dry_run(options.dry_run))
 }
 
 /// Returns a stand-in for any member of a group. It has the policies that the external group and the login

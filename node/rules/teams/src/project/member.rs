@@ -7,7 +7,7 @@ use conclave_access::identity::{self, Entity, Group, ResolvedEntity, Resolver, f
 pub use conclave_access::person::display_name;
 use conclave_access::person::{self, Match};
 use conclave_access::token::Method;
-use conclave_api::teams::{ProjectMember, ProjectMemberRequest, Role};
+use conclave_api::teams::{ProjectMember, ProjectMemberRequest, Role, RoleOptions};
 use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, MountTable, Plan, Reply};
 use conclave_proto::log::Txn;
@@ -329,10 +329,13 @@ pub fn write(
     name: &str,
     payload: Payload<'_, ProjectMemberRequest>,
 ) -> Result<Plan<ProjectMember>, Error> {
-    let role = parse_role(payload.parse()?.role.as_str())?;
+    let ProjectMemberRequest { role, options } = payload.parse()?;
+    let role = parse_role(role.as_str())?;
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
     let entity = newcomer(ctx, &mut draft, name)?;
     check_program(actor, &entity)?;
+    let present = own_role(ctx, &project, &entity)?;
+    let role = role_to_give(&mut draft, &options, display_name(&entity), present, role);
     let before = by_id(ctx, &project, &entity.id)?.map(|member| member.role);
     if before.is_none() {
         draft.warnings.extend(invitation_warning(ctx, actor, &entity)?);
@@ -349,7 +352,35 @@ pub fn write(
     let shown = draft.read(ctx, |ctx| member.show(ctx, actor.mounts, &mut sponsor::Lookup::new(&project)))?;
     let warning = RoleCheck::default().run(ctx, actor, member.person)?;
     draft.warnings.extend(warning);
-    Ok(draft.finish(Reply::of(&shown)))
+    Ok(draft.finish(Reply::of(&shown)).with_dry_run(options.dry_run))
+}
+
+/// Returns the role that a person has by name, and not through a team or group.
+fn own_role(ctx: &Context<'_>, project: &Project, entity: &Entity) -> Result<Option<Role>, Error> {
+    for &role in Role::ALL.iter().rev() {
+        if entity.group_ids.contains(&role_group(ctx, project, role)?.id) {
+            return Ok(Some(role));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the role that a request gives to the person, team or group `name`: the `asked` one, unless the request only
+/// adds and the `present` role is higher. In that case a warning says so.
+pub(super) fn role_to_give(
+    draft: &mut Draft<'_>,
+    options: &RoleOptions,
+    name: &str,
+    present: Option<Role>,
+    asked: Role,
+) -> Role {
+    match present {
+        Some(higher) if options.add_only && higher > asked => {
+            draft.warnings.push(format!("{name:?} already has the higher role {higher}, and keeps it"));
+            higher
+        }
+        _ => asked,
+    }
 }
 
 pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &str) -> Result<Plan, Error> {

@@ -49,6 +49,44 @@ fn assert_refused(result: Result<Value, Error>, words: &str) {
 }
 
 #[test]
+fn adding_a_member_lowers_no_role() {
+    let (mut team, _) = orders();
+    team.member("orders", "val", "viewer");
+    let mut give = |name: &str, body: Value| {
+        let body = Payload::new(body.as_object().unwrap());
+        team.act(&team.root.clone(), |ctx, actor| member::write(ctx, actor, "orders", name, body)).unwrap()["role"].take()
+    };
+    assert_eq!(give("mia", json!({ "role": "developer", "add_only": true })), "maintainer");
+    assert_eq!(give("val", json!({ "role": "developer", "add_only": true })), "developer");
+    assert_eq!(give("mia", json!({ "role": "developer" })), "developer");
+}
+
+#[test]
+fn a_preview_ends_early_only_on_purpose() {
+    let (mut team, mia) = orders();
+    let mut expiry = |ttl: &str, shorten: bool| {
+        let body =
+            json!({ "project": "orders", "name": "pr-1", "from": "staging", "ttl": ttl, "shorten": shorten });
+        let body = Payload::new(body.as_object().unwrap());
+        team.act(&mia, |ctx, actor| crate::preview::write(ctx, actor, body)).unwrap()["preview"]["expire_time"].take()
+    };
+    let week = expiry("168h", false);
+    assert_eq!(expiry("24h", false), week);
+    assert_ne!(expiry("24h", true), week);
+
+    for (body, harms) in [
+        (json!({ "production": ["staging", "prod"] }), 1),
+        (json!({ "environments": ["dev", "prod"] }), 1),
+        (json!({ "production": ["dev", "prod"] }), 0),
+    ] {
+        let payload = Payload::new(body.as_object().unwrap());
+        let plan =
+            team.plan(&team.root.clone(), |ctx, actor| api::write(ctx, actor, "orders", payload)).unwrap();
+        assert_eq!(plan.reply.harms.len(), harms, "{body}");
+    }
+}
+
+#[test]
 fn each_role_has_its_rights_and_none_outside() {
     let (mut team, _) = orders();
     let (root, ann) = (team.root.clone(), team.person("ann"));

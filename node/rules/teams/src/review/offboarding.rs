@@ -52,8 +52,8 @@ pub fn plan(
     let review = Review { mounts: &mounts, ..reviewer.review() };
     let (options, _) = payload.split();
     let OffboardRequest { dry_run, revoke_created, mount, to_rotate } = options.parse()?;
-    if to_rotate && (!dry_run || is_wrapped) {
-        return Err(Error::invalid("to_rotate needs dry_run, and its response cannot be wrapped"));
+    if to_rotate && is_wrapped {
+        return Err(Error::invalid("a response with to_rotate cannot be wrapped"));
     }
     // A request with a wrong `limit` or `after` must fail before its first step.
     SortedPage::<String>::parse(request)?;
@@ -112,7 +112,7 @@ pub fn plan(
         knows = Some(known.into_iter().map(|(path, reason)| (path, reason.to_owned())).collect());
     }
 
-    let moved = if dry_run { Some(everywhere.moved(ctx)?) } else { None };
+    let moved = if dry_run || to_rotate { Some(everywhere.moved(ctx)?) } else { None };
     let present_paths = moved.iter().flat_map(|moved| moved.values().flatten()).chain(&could_read);
     let renamed = present_paths
         .flat_map(|path| mounts.former_paths(path).into_iter().map(move |former| (former, path.clone())));

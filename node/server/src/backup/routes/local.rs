@@ -26,7 +26,7 @@ use crate::pipeline::{Answer, Service};
 use crate::routes::questions::ask_members;
 
 /// How long a member may take to list its backups or to send a piece of one, and to make one.
-const READ_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const SAVE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const PIECE_BYTES: u64 = 512 * 1024;
 
@@ -66,14 +66,14 @@ fn open_here(cluster: &Cluster, name: &str) -> io::Result<File> {
 
 /// The backups of all members, each with the name of its node.
 #[derive(Default)]
-struct Survey {
-    found: Vec<(String, LocalBackup)>,
+pub(super) struct Survey {
+    pub found: Vec<(String, LocalBackup)>,
     /// The members that did not answer, each with the reason.
-    unanswered: Vec<String>,
+    pub unanswered: Vec<String>,
 }
 
 impl Survey {
-    async fn take(service: &Arc<Service>, cluster: &Cluster) -> Self {
+    pub async fn take(service: &Arc<Service>, cluster: &Cluster) -> Self {
         let mut survey = Self::default();
         for (node, answer) in
             ask_members(service, cluster, &Question::Backups(BackupQuestion::List), READ_TIMEOUT).await

@@ -1,6 +1,7 @@
 //! `sys/storage/raft/snapshot`: creating backups on request, and restoring them, whole or in part.
 
 mod earlier_release;
+pub mod files;
 pub mod local;
 mod part;
 mod restore;

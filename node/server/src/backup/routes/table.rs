@@ -3,6 +3,8 @@
 use conclave_api::cluster::backup::{PartRestoreQuery, RestoreDryRunQuery, RestoreOptions, RestoreQuery};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::schema::{Field, text};
+use conclave_kernel::sorted_page::PageRequest;
+use conclave_kernel::word_search::SearchRequest;
 use conclave_system::backup_schedule::{Schedule, api};
 
 use super::Variant;
@@ -36,6 +38,15 @@ pub(crate) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/storage/raft/snapshot-local/{name}", "Download a backup that a node keeps.")
         .local(&|service, cluster, _, name| Box::pin(super::local::download(service, cluster, name)))
         .raw_answer(),
+    route(
+        Sys,
+        &[Read],
+        "sys/storage/raft/snapshot-files",
+        "Find the backup files of all schedules, and those that the nodes keep by themselves.",
+    )
+    .local(&|service, cluster, call, _| Box::pin(super::files::list(service, cluster, call)))
+    .parameters(&[SearchRequest::FIELDS, PageRequest::FIELDS])
+    .sudo(),
     route(Sys, &[Read], UNDO, "Read until when the last restore can be undone.")
         .on(&|ctx, _| super::undo::read(ctx)),
     route(Sys, &[Write], UNDO, "Bring back the state that the last restore replaced.")

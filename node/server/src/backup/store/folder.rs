@@ -29,7 +29,7 @@ impl Folder {
     }
 
     /// Returns the name and size of each regular file in the folder.
-    fn files(&self) -> io::Result<Vec<(String, u64)>> {
+    pub fn files(&self) -> io::Result<Vec<(String, u64)>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.path).map_err(|error| self.explain("read", error))? {
             let entry = entry?;

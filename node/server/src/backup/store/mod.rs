@@ -58,6 +58,24 @@ pub trait Store {
 /// Writes the content of a file.
 pub type Fill<'f> = &'f mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
 
+/// Returns the common part of the names of the files that the schedule `name` makes in a cluster.
+pub fn series(cluster_id: &impl ToString, name: &str, schedule: &Schedule) -> Series {
+    Series::new(&schedule.file_prefix, &cluster_id.to_string(), name)
+}
+
+/// Returns the URL of a schedule's file `name`.
+pub fn url(schedule: &Schedule, name: &str) -> String {
+    let prefix = schedule.path_prefix.trim_end_matches('/');
+    match &schedule.place {
+        Destination::Local { .. } => format!("file://{prefix}/{name}"),
+        Destination::S3(s3) => {
+            let bucket = s3.base_url().map(|url| url.to_string()).unwrap_or_default();
+            let slash = if prefix.is_empty() { "" } else { "/" };
+            format!("{}/{prefix}{slash}{name}", bucket.trim_end_matches('/'))
+        }
+    }
+}
+
 /// Opens the store of a schedule, whose files have the names of `series`.
 pub fn open(schedule: &Schedule, series: Series, runtime: Handle) -> io::Result<Box<dyn Store>> {
     let path = schedule.path_prefix.as_str();

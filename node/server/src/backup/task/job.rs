@@ -34,23 +34,6 @@ pub struct Job {
 }
 
 impl Job {
-    pub fn series(cluster: &Cluster, name: &str, schedule: &Schedule) -> Series {
-        Series::new(&schedule.file_prefix, &cluster.cluster_id.to_string(), name)
-    }
-
-    /// The URL of a schedule's file `name`.
-    pub fn url(schedule: &Schedule, name: &str) -> String {
-        let prefix = schedule.path_prefix.trim_end_matches('/');
-        match &schedule.place {
-            Destination::Local { .. } => format!("file://{prefix}/{name}"),
-            Destination::S3(s3) => {
-                let bucket = s3.base_url().map(|url| url.to_string()).unwrap_or_default();
-                let slash = if prefix.is_empty() { "" } else { "/" };
-                format!("{}/{prefix}{slash}{name}", bucket.trim_end_matches('/'))
-            }
-        }
-    }
-
     /// Makes the backup. Blocks on the disk and on the store until it is done.
     pub fn make(&self) -> io::Result<Outcome> {
         let mut store = store::open(&self.schedule, self.series.clone(), self.runtime.clone())?;

@@ -4,5 +4,3 @@ mod job;
 pub(crate) mod local;
 pub(crate) mod schedule;
 pub mod sweep;
-
-pub(crate) use self::job::Job;

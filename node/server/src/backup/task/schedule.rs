@@ -8,15 +8,16 @@ use std::time::Duration;
 use conclave_kernel::{Context, Error, hold};
 use conclave_proto::log::Txn;
 use conclave_proto::txn;
+use conclave_system::backup_schedule::Schedule;
 use conclave_system::backup_schedule::status::{self, CLAIM_MS, Candidate, Outcome, Run, Status};
-use conclave_system::backup_schedule::{CONFIGURED, Schedule, Schedules};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::job::Job;
-use crate::backup::store::{Stop, on_own_thread};
+use crate::backup::store::{self, Stop, on_own_thread};
 use crate::cluster::Cluster;
+use crate::cluster::backups::schedules;
 use crate::cluster::pace::tick;
 use crate::node::Node;
 use crate::raft::ProposeError;
@@ -74,15 +75,6 @@ async fn knows_time(cluster: &Cluster) -> bool {
     cluster.knows_time() || cluster.read_index.catch_up(Instant::now() + BARRIER_TIMEOUT).await.is_ok()
 }
 
-/// Returns the schedules in the replicated state, and the schedule in this node's configuration.
-pub fn schedules(cluster: &Cluster) -> Result<Vec<(String, Schedule)>, Error> {
-    cluster.refresh_keys()?;
-    let Some(unsealed) = cluster.seal.unsealed() else { return Ok(Vec::new()) };
-    let written = cluster.view(|view| Schedules::load(view, &unsealed.barrier))?.by_name;
-    let configured = cluster.backup.iter().map(|schedule| (CONFIGURED.to_owned(), schedule.clone()));
-    Ok(written.into_iter().chain(configured).collect())
-}
-
 /// Plans a change of a backup's status and proposes it. Returns `None` if there is nothing to change or the
 /// node is sealed.
 async fn change_status<T>(
@@ -105,8 +97,8 @@ async fn claim(
     let leads = cluster.leader() == Some(cluster.node_id);
     let candidate =
         Candidate { node_id: cluster.node_id, name: &node.config.node_name, leads, starts: is_first_look };
-    let series = Job::series(cluster, name, schedule);
-    let url = |at_ms| Job::url(schedule, &series.name_at(at_ms));
+    let series = store::series(&cluster.cluster_id, name, schedule);
+    let url = |at_ms| store::url(schedule, &series.name_at(at_ms));
 
     let claimed = change_status(cluster, |ctx| {
         // A copy of a cluster may have its original's configuration file, and with it the same bucket.
@@ -186,7 +178,7 @@ async fn supervise(
         cluster: Arc::clone(cluster),
         scratch: node.config.data_dir.clone(),
         schedule: schedule.clone(),
-        series: Job::series(cluster, name, schedule),
+        series: store::series(&cluster.cluster_id, name, schedule),
         run: run.clone(),
         status,
         stop: stop.clone(),

@@ -1,18 +1,13 @@
 //! The findings about services that have not stayed up with new values ([`crate::cluster::restarts`]).
 
 use conclave_kernel::finding::Finding;
-use tokio::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::pipeline::question::{Question, ask_leader};
+use crate::routes::restarts::halted_roles;
 
 pub async fn examine(cluster: &Cluster) -> Vec<Finding> {
-    let halted = if cluster.leader() == Some(cluster.node_id) {
-        cluster.restarts.halted(Instant::now())
-    } else {
-        // Other findings say why a leader does not answer.
-        ask_leader(cluster, &Question::HaltedRestarts).await.unwrap_or_default()
-    };
+    // Other findings say why a leader does not answer.
+    let halted = halted_roles(cluster).await.unwrap_or_default();
     halted.into_iter().map(|(role, replicas)| finding(&role, replicas)).collect()
 }
 

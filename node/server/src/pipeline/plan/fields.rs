@@ -88,6 +88,12 @@ impl Decision<'_> {
             harms.push(Harm::new(HarmKind::DroppedRestriction, text));
         }
 
+        if self.names_root_for_logins(table, body, declared) {
+            let (realm, path) = Realm::of(RECORD_TYPES, table, &self.call.path);
+            let object = realm.planned_object(ctx, txn, path)?.unwrap_or_default();
+            harms.extend(warnings::harm_of_root_policy(&object.before, declared, headers.is_strict));
+        }
+
         // Most writes of programs end here, without having read anything.
         let limited = reply.and_then(|reply| reply.known_fields.as_deref());
         if !headers.is_strict && limited.is_none() && body.keys().all(|name| declared.has(name)) {
@@ -108,6 +114,13 @@ impl Decision<'_> {
 
         harms.extend(texts.into_iter().map(|text| Harm::new(HarmKind::DroppedRestriction, text)));
         Ok(harms)
+    }
+
+    /// Whether a write names the policy `root` for the logins of a user, a role or a whole login mount.
+    fn names_root_for_logins(&self, table: &MountTable, body: &Map<String, Value>, declared: Fields) -> bool {
+        self.route.is_below_mount()
+            && warnings::names_root(body, declared)
+            && table.resolve(&self.call.path).is_some_and(|(mount, _)| METHODS.of(mount).is_some())
     }
 
     /// Whether the request says `dry_run`, in its query, its body or its `options`. The keys of a secret do not count.

@@ -121,6 +121,9 @@ impl Decision<'_> {
             if self.call.path.starts_with("identity/entity") {
                 harms.extend(lifted::by_identities(ctx, review, txn)?);
             }
+            if self.call.path.starts_with("identity/group") {
+                harms.extend(lifted::by_groups(ctx, txn, self.call.headers.is_strict)?);
+            }
             if self.takes_last_administrator(ctx, caller, review, txn)? {
                 harms.extend(self.harm_of_lock_out(ctx, txn, reply)?);
             }

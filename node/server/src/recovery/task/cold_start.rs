@@ -21,8 +21,9 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::backup::store::{self, on_own_thread};
-use crate::backup::task::{self, schedule};
+use crate::backup::task::schedule;
 use crate::cluster::Cluster;
+use crate::cluster::backups::schedules;
 use crate::cluster::pace::tick;
 use crate::membership::{newcomer, outside_mark};
 use crate::pipeline::Service;
@@ -136,9 +137,9 @@ fn evidence_in(origins: &[Origin]) -> Option<&'static str> {
 
 /// Returns the schedules whose place has a backup that is newer than the state, each with the time of the newest.
 async fn newer_backups(cluster: &Cluster) -> Result<Vec<(String, u64)>, Error> {
-    let looks = schedule::schedules(cluster)?.into_iter().map(async |(name, schedule)| {
+    let looks = schedules(cluster)?.into_iter().map(async |(name, schedule)| {
         let status = schedule::status_of(cluster, &name)?;
-        let series = task::Job::series(cluster, &name, &schedule);
+        let series = store::series(&cluster.cluster_id, &name, &schedule);
         let (own, runtime) = (series.clone(), Handle::current());
         let names = on_own_thread(move || store::open(&schedule, own, runtime)?.names());
         let names = timeout(STORE_TIMEOUT, names).await.ok()?.ok()?;

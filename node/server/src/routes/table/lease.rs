@@ -6,10 +6,13 @@ use conclave_access::token::tidy;
 use conclave_access::token_import::TokenImport;
 use conclave_api::system::{LeaseIdRequest, LeaseIncrementRequest, LeaseRevokeRequest};
 use conclave_kernel::Operation::{Delete, List, Read, Write};
+use conclave_kernel::sorted_page::PageRequest;
+use conclave_kernel::word_search::SearchRequest;
 use conclave_kernel::{Context, Error, Plan, PlanOutcome, Query, Reply};
 use conclave_schema::payload::Payload;
 use conclave_system::import::batch;
 use conclave_system::lease::import::LeaseImport;
+use conclave_system::lease::search::{self, LeaseFilter};
 use conclave_system::lease::{self, CountQuery, FailingQuery, IrrevocableQuery, LeaseInPathRequest};
 
 use crate::failure::Failure;
@@ -24,6 +27,12 @@ pub(super) const ROUTES: &[Route] = &[
         .allow_unknown_fields(),
     route(Lease, &[List], "sys/leases/lookup", LIST).on(&list).special(Special::PagesItself).sudo(),
     route(Lease, &[List], "sys/leases/lookup/{path}", LIST).on(&list).special(Special::PagesItself).sudo(),
+    route(Lease, &[Read], "sys/leases/search", "Find leases by their ID, user or holder.")
+        .on(&|ctx, request| search::read(ctx, request.caller.identity.acl(), request.mounts, request.fields))
+        .parameters(&[LeaseFilter::FIELDS, SearchRequest::FIELDS, PageRequest::FIELDS])
+        .without_recorded_data()
+        .sudo()
+        .scanning(),
     RENEW_NAMED,
     RENEW_AT_PATH,
     REVOKE_NAMED,

@@ -21,6 +21,7 @@ use crate::pipeline::plan::Permitted;
 use crate::pipeline::route::Label::Policy;
 use crate::pipeline::route::row::{Answering, Route, Special, route};
 use crate::pipeline::{Call, Consistency, Service};
+use crate::registry::METHODS;
 use crate::routes::objects::find_undo;
 
 pub(super) const ROUTES: &[Route] = &[
@@ -100,7 +101,7 @@ pub(super) const ROUTES: &[Route] = &[
         "Explain which policy rule decides a request, and what would allow it.",
     )
     .with_payload(&|ctx, request, payload| {
-        request.report_rights(ctx, |caller, paths| rights::explain(ctx, caller, payload, paths))
+        request.report_rights(ctx, |caller, paths| rights::explain(ctx, caller, payload, paths, METHODS))
     })
     .allow_unknown_fields(),
     route(Policy, &[Read], "sys/internal/ui/resultant-acl", "Return all rules of the caller's policies.")

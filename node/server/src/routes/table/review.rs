@@ -1,7 +1,7 @@
 //! Access reviews, the tokens of a user or role, and offboarding.
 
 use conclave_access::policy::api::{self, Form};
-use conclave_access::review::{Review, counters, differences, dry_run, tokens};
+use conclave_access::review::{Review, assigned, counters, differences, dry_run, tokens};
 use conclave_api::review::{
     AccessDifferences, OffboardReport, OffboardRequest, PathAccess, PolicyDryRun, PolicyDryRunRequest,
     ReachReport, ReachRequest, RevokeMatchingRequest, RevokedTokens, TokenFilter,
@@ -9,6 +9,7 @@ use conclave_api::review::{
 use conclave_kernel::Operation::{Read, Write};
 use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::sorted_page::PageRequest;
+use conclave_kernel::word_search::SearchRequest;
 use conclave_kernel::{Context, Error, Plan, Reply};
 use conclave_schema::Payload;
 use conclave_teams::review::{Reviewer, access, offboarding};
@@ -39,6 +40,18 @@ pub(super) const ROUTES: &[Route] = &[
     route(
         Policy,
         &[Read],
+        "sys/access/assigned",
+        "List the own policies of the users, roles, groups or entities in a folder that the caller may list and read.",
+    )
+    .personal(&|ctx, actor, query| {
+        assigned::list(ctx, Review { acl: actor.acl(), mounts: actor.mounts, methods: METHODS }, query)
+    })
+    .parameters(&[assigned::AssignedQuery::FIELDS, PageRequest::FIELDS])
+    .without_recorded_data()
+    .scanning(),
+    route(
+        Policy,
+        &[Read],
         "sys/access/differences",
         "List who is denied what Vault or an earlier release would allow, and the tokens that have more than their own policies.",
     )
@@ -55,7 +68,7 @@ pub(super) const ROUTES: &[Route] = &[
     .scanning(),
     route(TokenLookup, &[Read], "auth/token/search", "List all tokens, or those of a user, role or entity.")
         .on(&|ctx, request| tokens::list(ctx, review(request), request.fields))
-        .parameters(&[TokenFilter::FIELDS, PageRequest::FIELDS])
+        .parameters(&[TokenFilter::FIELDS, SearchRequest::FIELDS, PageRequest::FIELDS])
         .sudo()
         .scanning(),
     route(

@@ -104,16 +104,20 @@ fn only_these_routes_need_no_token() {
 #[test]
 fn only_these_routes_need_no_policy() {
     let expected = [
+        "sys/access/assigned Read",
         "sys/environment Read",
         "sys/internal/path-help/{path} Read",
         "sys/internal/ui/mounts Read",
         "sys/internal/ui/mounts/{path} Read",
+        "sys/key-files/place Write",
+        "sys/key-files/read Write",
+        "sys/key-files/write Write",
         "sys/previews Write",
         "sys/previews/remove Write",
         "sys/projects Read List",
         "sys/projects/{project}/activity Read",
         "sys/requests Read",
-        "sys/restarts Write",
+        "sys/restarts Read Write",
         "sys/teams Read List",
     ];
     assert_eq!(
@@ -205,6 +209,7 @@ const NEED_SUDO: &[&str] = &[
     "sys/leases/lookup/{path} List",
     "sys/leases/revoke-force/{path} Write",
     "sys/leases/revoke-prefix/{path} Write",
+    "sys/leases/search Read",
     "sys/monitor Read",
     "sys/plugins/catalog/{path} List Read",
     "sys/protected/{path} Delete",
@@ -227,6 +232,7 @@ const NEED_SUDO: &[&str] = &[
     "sys/storage/raft/snapshot-auto/config List",
     "sys/storage/raft/snapshot-auto/config/{name} Read Write Delete",
     "sys/storage/raft/snapshot-auto/start/{name} Write",
+    "sys/storage/raft/snapshot-files Read",
     "sys/storage/raft/snapshot-undo Delete",
     "sys/trash/config Write",
 ];

@@ -170,6 +170,27 @@ fn an_intent_that_nobody_completes_leaves_no_user() {
 }
 
 #[test]
+fn a_refused_revocation_is_named_at_once_and_alerts_only_when_it_lasts() {
+    let (mut harness, mut fake) = (harness(), Fake::default());
+    let id = create(&mut harness, &mut fake).lease.id;
+    fake.refuses = true;
+    harness.now_ms += 3_600_001;
+    settle(&mut harness, &mut fake);
+    let told = failure_report(&mut harness, "");
+    let row = &told["failing"][0];
+    assert_eq!(
+        (&told["revocations"], &row["path"], &row["error"]),
+        (&json!(1), &json!(id), &json!("it is down"))
+    );
+    assert_eq!(failing(&mut harness, Work::Revocation), Overview::default());
+
+    fake.refuses = false;
+    harness.now_ms += 5_000;
+    settle(&mut harness, &mut fake);
+    assert_eq!(failure_report(&mut harness, "")["failing"], json!([]));
+}
+
+#[test]
 fn a_lease_outlasts_a_database_that_is_down_and_is_shown() {
     let (mut harness, mut fake) = (harness(), Fake::default());
     let id = create(&mut harness, &mut fake).lease.id;

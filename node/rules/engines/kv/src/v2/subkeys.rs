@@ -75,7 +75,7 @@ pub(super) fn read(
                 found => merged = Some(found?),
             }
             if options.details {
-                origins = key_origins(&stored, &own.0, &merged.as_ref().unwrap_or(&own).0);
+                origins = key_origins(mount, &stored, &own.0, &merged.as_ref().unwrap_or(&own).0);
             }
         }
         names = without_values(&merged.unwrap_or(own).0, depth);
@@ -99,9 +99,14 @@ pub(super) fn read(
 
 /// Works out which keys are references, inherited or empty. `own` has the fields of `stored`, and `all` also
 /// has the inherited fields.
-pub(crate) fn key_origins(stored: &value::Value, own: &Value, all: &Value) -> KeyOrigins {
+pub(crate) fn key_origins(mount: &Mount, stored: &value::Value, own: &Value, all: &Value) -> KeyOrigins {
     let parent = if stored.has_references { reference_syntax::parent(own) } else { None };
-    let mut origins = KeyOrigins { parent: parent.map(str::to_owned), ..KeyOrigins::default() };
+    // The stored reference keeps its path when a project or an environment is renamed.
+    let present = |path: &str| {
+        let moved = path.strip_prefix(mount.path()).and_then(|below| mount.moved_to(below));
+        moved.map_or_else(|| path.to_owned(), |below| format!("{}{below}", mount.path()))
+    };
+    let mut origins = KeyOrigins { parent: parent.map(present), ..KeyOrigins::default() };
     for (key, value) in all.as_object().into_iter().flatten() {
         let references = reference_syntax::references(value);
         if stored.has_references && !references.is_empty() {

@@ -5,10 +5,14 @@ use conclave_api::pki::ExpiringRequest;
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Write};
 use conclave_kernel::backend::endpoint::{Endpoint, Handler, on, with_payload};
 use conclave_kernel::backend::schema::{Field, PAGE, choice, text};
+use conclave_kernel::sorted_page::PageRequest;
+use conclave_kernel::word_search::SearchRequest;
 use conclave_schema::Choice;
 
 use super::authorities::KeySource;
-use super::{authorities, certificates, config, crls, expiring, import, issue, issuers, keys, revoke, roles};
+use super::{
+    authorities, certificates, config, crls, expiring, import, issue, issuers, keys, revoke, roles, search,
+};
 
 const ISSUER_IN_PATH: &[Field] = &[text("issuer_ref", "The issuer's name or ID, or `default`.")];
 
@@ -163,6 +167,12 @@ pub const ENDPOINTS: &[Endpoint] = &[
         &[on(List, &certificates::list_detailed)],
     )
     .parameters(&[PAGE]),
+    Endpoint::new(
+        "certs/search",
+        "Find stored certificates by name, serial number, role or requester, the newest first.",
+        &[on(Read, &search::read)],
+    )
+    .parameters(&[search::StateFilter::FIELDS, SearchRequest::FIELDS, PageRequest::FIELDS]),
     Endpoint::new(
         "expiring",
         "The certificates and issuers that expire soon, and the roles that fail then.",

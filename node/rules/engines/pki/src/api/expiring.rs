@@ -32,7 +32,7 @@ fn holder_hash(certificate: &Certificate) -> [u8; 16] {
     hash.first_chunk().copied().unwrap_or_default()
 }
 
-fn describe(issued: &IssuedCertificate) -> PkiExpiringCertificate {
+pub(super) fn describe(issued: &IssuedCertificate) -> PkiExpiringCertificate {
     let IssuedCertificate { certificate, role, .. } = issued;
     PkiExpiringCertificate {
         serial_number: certificate.serial.text(),

@@ -15,3 +15,4 @@ mod output;
 mod request;
 mod revoke;
 mod roles;
+mod search;

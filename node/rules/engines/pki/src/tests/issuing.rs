@@ -312,6 +312,29 @@ fn what_ends_soon_is_listed_unless_it_is_replaced_or_revoked() {
 }
 
 #[test]
+fn a_search_finds_every_certificate_of_a_name_with_its_state() {
+    let mut world = World::new();
+    let [expired, revoked, valid] = ["1h", "100h", "17520h"].map(|ttl| {
+        world.wait(1_000);
+        world.post("pki/issue/web", json!({"common_name": "api.example.com", "ttl": ttl}))
+    });
+    world.revoke(&revoked);
+    world.wait(2 * HOUR_MS);
+
+    let mut found = |query: &str| {
+        let rows = world.get(&format!("pki/certs/search?{query}"))["certificates"].take();
+        Vec::from_iter(
+            rows.as_array().unwrap().iter().map(|row| [row["serial_number"].clone(), row["state"].clone()]),
+        )
+    };
+    let all = [(valid, "valid"), (revoked, "revoked"), (expired, "expired")]
+        .map(|(issued, state)| [issued["serial_number"].clone(), json!(state)]);
+    assert_eq!(found("search=API.example"), all);
+    assert_eq!(found("state=revoked"), all[1..2]);
+    assert_eq!(found(&format!("search={}", all[2][0].as_str().unwrap().replace(':', ""))), all[2..]);
+}
+
+#[test]
 fn paths_without_a_token_only_read() {
     let mut world = World::new();
     let issued = world.issue();

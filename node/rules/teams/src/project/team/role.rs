@@ -22,9 +22,12 @@ pub fn write(
     name: &str,
     payload: Payload<'_, ProjectMemberRequest>,
 ) -> Result<Plan<ProjectTeam>, Error> {
-    let role = parse_role(payload.parse()?.role.as_str())?;
+    let ProjectMemberRequest { role, options } = payload.parse()?;
+    let role = parse_role(role.as_str())?;
     let (mut draft, project) = generated::begin(ctx, actor, project)?;
     let team = Team::named(ctx, name)?;
+    let present = group::role_of(ctx, &project, &team.group.id)?;
+    let role = member::role_to_give(&mut draft, &options, name, present, role);
     let before = group::set(ctx, &mut draft, (actor, &project), &team.group.id, Some(role))?;
 
     if Some(role) > before {
@@ -49,7 +52,9 @@ pub fn write(
     } else if before == Some(Role::Maintainer) && role != Role::Maintainer {
         draft.warnings.extend(member::left_open(ctx, &project)?);
     }
-    Ok(draft.finish(Reply::of(&ProjectTeam { name: name.to_owned(), role: role.into() })))
+    Ok(draft
+        .finish(Reply::of(&ProjectTeam { name: name.to_owned(), role: role.into() }))
+        .with_dry_run(options.dry_run))
 }
 
 pub fn delete(ctx: &mut Context<'_>, actor: &Actor<'_>, project: &str, name: &str) -> Result<Plan, Error> {

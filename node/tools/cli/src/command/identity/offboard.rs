@@ -151,6 +151,10 @@ fn merge_last_step(output: &mut Value, last_step: &Value) -> Result<(), Failure>
         copy("created");
     }
     copy("blocked_by");
+    // The person may have written secrets while the question was open.
+    for (path, reason) in last_step["knows"].as_object().into_iter().flatten() {
+        output["knows"][path] = reason.clone();
+    }
     output["dry_run"] = false.into();
     Ok(())
 }

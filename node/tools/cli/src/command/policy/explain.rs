@@ -2,6 +2,7 @@
 
 use clap::Args;
 use conclave_api::policy::{ExplainRequest, ExplainedRule, Explanation};
+use conclave_api::review::PrincipalName;
 use conclave_client::{Client, Request};
 use conclave_schema::Response as _;
 use conclave_toolkit::failure::Failure;
@@ -10,6 +11,7 @@ use serde_json::Value;
 
 use crate::input;
 use crate::output::{Report, table};
+use crate::terminal::printable;
 
 /// Exit code for a request that would be refused, although the command succeeded.
 const CODE_DENIED: u8 = 2;
@@ -25,6 +27,9 @@ pub struct Explain {
     /// Check the token with this accessor instead of the current token (needs sudo)
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     accessor: Option<String>,
+    /// Check this user, role, group or entity, which needs no token (needs sudo)
+    #[arg(long, conflicts_with = "accessor", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: Option<String>,
     /// Data of the request, for rules that restrict parameters: key=value, key=@file, key=-, @file or -
     #[arg(value_name = "DATA")]
     data: Vec<String>,
@@ -34,16 +39,23 @@ pub async fn run(explain: Explain, client: &Client) -> Result<Report, Failure> {
     let parameters = input::data(&explain.data)?;
     // A trailing slash stays: it distinguishes a folder from a secret of that name.
     let path = explain.path.trim_start_matches('/');
+    let asks_for_name = explain.name.is_some();
     let request = ExplainRequest {
         path: path.to_owned(),
         operation: explain.operation,
         parameters: (!parameters.is_empty()).then_some(&parameters),
         accessor: explain.accessor,
+        name: explain.name,
         ..Default::default()
     };
     let answer = client.send(Request::post("sys/policies/explain", request.to_body())).await?;
 
     let explanation = Explanation::from_json(answer.data())?;
+    if asks_for_name && explanation.principal.is_none() {
+        return Err(Failure::refused(
+            "the server runs a release that cannot explain for a name: use -accessor",
+        ));
+    }
     let code = if explanation.allowed { 0 } else { CODE_DENIED };
     let text = summary(answer.data()) + &rules_text(&explanation);
     Ok(Report::answer(&answer, text).with_code(code))
@@ -58,6 +70,14 @@ fn summary(data: &Value) -> String {
 
 fn rules_text(explanation: &Explanation) -> String {
     let mut text = String::new();
+    if let Some(PrincipalName { kind, name, mount, .. }) = &explanation.principal {
+        let place = mount.as_ref().map(|mount| format!(" at {mount}")).unwrap_or_default();
+        text.push_str(&format!(
+            "\nChecked for the {} {}\n",
+            kind.as_str(),
+            printable(&format!("{name}{place}"))
+        ));
+    }
     let decided = explanation.decided_by.iter().flat_map(|grant| &grant.rules).collect();
     let outranked = explanation.outranked.iter().flat_map(|grant| &grant.rules).collect();
     let void = explanation.without_value.iter().collect();

@@ -344,7 +344,8 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
         given.insert("totp_secret".to_owned(), offer.secret.as_str().into());
     }
 
-    let (login_path, sent) = submit(&given, &client).await?;
+    let (AcceptedInvitation { login_path, first_passcode, .. }, sent) = submit(&given, &client).await?;
+    let login_path = cell(&login_path);
     let joined = format!("Success! You are {name}, {}", role(&invitation));
     if args.no_login {
         return Ok(Report::done(joined));
@@ -352,7 +353,11 @@ async fn accept(args: Accept, session: &Session) -> Result<Report, Failure> {
 
     let log_in = async {
         let pending = client.send(Request::put(&login_path, json!({ "password": sent["password"] }))).await?;
-        let passcode = cell(&sent["passcode"]).split_whitespace().collect();
+        // A server of release 0.6.0 sends no first passcode, and takes the device's code again.
+        let passcode = match first_passcode.as_str() {
+            "" => cell(&sent["passcode"]).split_whitespace().collect(),
+            first => first.to_owned(),
+        };
         let answer = mfa::complete(&client, pending, Some(passcode)).await?;
         session.store_token(token_of(&answer)?.expose(), renewal::lifetime_s(&answer))
     };
@@ -387,9 +392,9 @@ fn check_origin(origin: &str, addresses: &[impl AsRef<str>]) -> Result<(), Failu
     )))
 }
 
-/// Prompts for the missing values, and sends them to accept the invitation. Returns the path to log in at,
-/// and the values that the server accepted.
-async fn submit(given: &Map<String, Value>, client: &Client) -> Result<(String, Value), Failure> {
+/// Prompts for the missing values, and sends them to accept the invitation. Returns the server's answer,
+/// and the values that it accepted.
+async fn submit(given: &Map<String, Value>, client: &Client) -> Result<(AcceptedInvitation, Value), Failure> {
     let mut attempts_left = if given.contains_key("passcode") { 1 } else { ATTEMPTS_MAX };
     loop {
         attempts_left -= 1;
@@ -405,7 +410,7 @@ async fn submit(given: &Map<String, Value>, client: &Client) -> Result<(String, 
             Err(error) if error.is_invalid() && attempts_left > 0 => {
                 eprintln!("{}", terminal::printable_lines(&error.to_string()));
             }
-            answer => return Ok((cell(&AcceptedInvitation::from_json(answer?.data())?.login_path), body)),
+            answer => return Ok((AcceptedInvitation::from_json(answer?.data())?, body)),
         }
     }
 }

@@ -8,6 +8,7 @@ pub mod invitation;
 mod preview;
 pub mod proposal;
 mod rename;
+mod restarts;
 pub mod run;
 mod service;
 pub mod setup;
@@ -17,7 +18,7 @@ use clap::{Args, Subcommand};
 use conclave_api::teams::{
     ChangeOutcome, GroupRole, ListedMember, OutgoingShare, ProjectDetails, ProjectGroup, ProjectList,
     ProjectMember, ProjectMemberRequest, ProjectMode, ProjectRequest, ProjectSummary, ProposedShare,
-    ShareGrounds, ShareRequest, SharedPaths, UnshareRequest,
+    RoleOptions, ShareGrounds, ShareRequest, SharedPaths, UnshareRequest,
 };
 use conclave_client::{Answer, Client, ErrorKind, Request};
 use conclave_schema::{Deferred, OneOf, Response};
@@ -156,8 +157,29 @@ pub struct Settings {
 #[derive(Args)]
 pub struct Role {
     /// A viewer reads and a developer also writes, both except in production; a maintainer does everything
-    #[arg(long, value_parser = ROLES, ignore_case = true, default_value = "developer")]
-    role: String,
+    /// [default: developer, unless the present role is higher]
+    #[arg(long, value_parser = ROLES, ignore_case = true)]
+    role: Option<String>,
+}
+
+impl Role {
+    fn name(&self) -> String {
+        self.role.as_deref().unwrap_or("developer").to_lowercase()
+    }
+
+    fn describe(&self) -> String {
+        let bound = if self.role.is_none() { "at least " } else { "" };
+        format!("{bound}the role {}", self.name())
+    }
+
+    /// Only a role that the line names can lower the present one.
+    fn options(&self) -> RoleOptions {
+        RoleOptions { add_only: self.role.is_none(), dry_run: false }
+    }
+
+    fn request(&self) -> ProjectMemberRequest {
+        ProjectMemberRequest { role: OneOf::from_text(self.name()), options: self.options() }
+    }
 }
 
 #[derive(Subcommand)]
@@ -246,7 +268,12 @@ pub async fn run(command: Project, session: &Session) -> Result<Report, Failure>
         }
         Project::List => list(client).await,
         Project::Show { project } => {
-            overview(&Named { project: session.project_name(project)? }.read(client).await?)
+            let answer = Named { project: session.project_name(project)? }.read(client).await?;
+            let mut report = overview(&answer)?;
+            for warning in restarts::warnings(&ProjectDetails::from_json(answer.data())?, client).await {
+                report.warn(warning);
+            }
+            Ok(report)
         }
         Project::Activity(args) => activity::run(args, session, client).await,
         Project::Rename(args) => rename::rename(args, client).await,
@@ -263,8 +290,8 @@ pub async fn run(command: Project, session: &Session) -> Result<Report, Failure>
         }
         Project::Invite(args) => invitation::invite(args, client).await,
         Project::Member(command) => member(command, client).await,
-        Project::Group(Group::Add { group, role }) => group.set(OneOf::from_text(role.role), client).await,
-        Project::Group(Group::Remove(group)) => group.set(GroupRole::None.into(), client).await,
+        Project::Group(Group::Add { group, role }) => group.set(Some(&role), client).await,
+        Project::Group(Group::Remove(group)) => group.set(None, client).await,
         Project::Service(command) => service::run(command, client).await,
         Project::Hook(command) => hook::run(command, session, client).await,
         Project::Share(args) => share(args, client).await,
@@ -468,7 +495,7 @@ async fn member(command: Member, client: &Client) -> Result<Report, Failure> {
         }
         Member::Show(person) => return team::memberships(person, client).await,
         Member::Add { person, role } => {
-            let body = ProjectMemberRequest { role: OneOf::from_text(&role.role) }.to_body();
+            let body = role.request().to_body();
             (person, Request::post(path(person, "members"), body), "is")
         }
         Member::Confirm(person) => {
@@ -489,10 +516,14 @@ async fn member(command: Member, client: &Client) -> Result<Report, Failure> {
 }
 
 impl ExternalGroup {
-    async fn set(&self, role: OneOf<GroupRole>, client: &Client) -> Result<Report, Failure> {
+    async fn set(&self, wanted: Option<&Role>, client: &Client) -> Result<Report, Failure> {
         let project = &self.named.project;
         let name = printable(&self.name);
-        let body = ProjectGroup { mount: self.login.clone(), name: self.name.clone(), role }.to_body();
+        let role = wanted.map_or_else(|| GroupRole::None.into(), |role| OneOf::from_text(role.name()));
+        let mut body = ProjectGroup { mount: self.login.clone(), name: self.name.clone(), role }.to_body();
+        if wanted.is_some_and(|role| role.options().add_only) {
+            body["add_only"] = true.into();
+        }
         let answer = send(client, Request::post(format!("{API}/{project}/groups"), body)).await?;
         let shown = match ProjectGroup::from_json(answer.data())?.role.as_str() {
             "" => format!("Success! {name} has no role in {project} any more\n"),

@@ -22,8 +22,14 @@ pub enum Preview {
         #[arg(long, value_name = "ENV")]
         from: Option<String>,
     },
-    /// Give a preview a new expiry, and the secrets that were added to its parent
-    Extend(Terms),
+    /// Give a preview a later expiry, and the secrets that were added to its parent
+    Extend {
+        #[command(flatten)]
+        terms: Terms,
+        /// Take the new expiry even if it is earlier than the present one
+        #[arg(long, requires = "ttl")]
+        shorten: bool,
+    },
     /// Remove a preview and its services now; its secrets go to the trash
     Remove(Named),
 }
@@ -51,9 +57,9 @@ impl Named {
 }
 
 pub async fn run(command: Preview, client: &Client) -> Result<Report, Failure> {
-    let (Terms { named, ttl }, from, extend_only) = match command {
-        Preview::Create { terms, from } => (terms, from, false),
-        Preview::Extend(terms) => (terms, None, true),
+    let (Terms { named, ttl }, from, extend_only, shorten) = match command {
+        Preview::Create { terms, from } => (terms, from, false, false),
+        Preview::Extend { terms, shorten } => (terms, None, true, shorten),
         Preview::Remove(named) => {
             let request = Request::post(format!("{API}/remove"), named.fields().to_body());
             let answer = finished(client.send(request.long_running()).await?)?;
@@ -61,8 +67,15 @@ pub async fn run(command: Preview, client: &Client) -> Result<Report, Failure> {
         }
     };
 
-    let request =
-        PreviewRequest { preview: named.fields(), from, ttl: Deferred::from_flag(ttl), extend_only };
+    let request = PreviewRequest {
+        preview: named.fields(),
+        from,
+        ttl: Deferred::from_flag(ttl),
+        extend_only,
+        create_only: false,
+        shorten,
+        dry_run: false,
+    };
     let answer = client.send(Request::post(API, request.to_body())).await?;
     let shown = ProjectEnvironment::from_json(answer.data())?.preview.map(|preview| {
         format!(

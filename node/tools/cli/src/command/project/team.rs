@@ -2,10 +2,10 @@
 
 use clap::{Args, Subcommand};
 use conclave_api::teams::{
-    Membership, Memberships, ProjectMemberRequest, TeamDetails, TeamList, TeamMember, TeamMode, TeamRequest,
+    Membership, Memberships, TeamDetails, TeamList, TeamMember, TeamMode, TeamRequest,
 };
 use conclave_client::{Client, Error, Request};
-use conclave_schema::{OneOf, Response};
+use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use serde_json::json;
 
@@ -102,7 +102,7 @@ pub async fn run(command: Team, client: &Client) -> Result<Report, Failure> {
         Team::Remove(People { named, people }) => {
             write(&named.team, &TeamRequest { remove: people, ..update }, "Updated", client).await
         }
-        Team::Grant { projects, role } => set_role(projects, Some(&role.role.to_lowercase()), client).await,
+        Team::Grant { projects, role } => set_role(projects, Some(&role), client).await,
         Team::Revoke(projects) => set_role(projects, None, client).await,
         Team::Delete { named: Named { team }, deletion } => {
             deletion
@@ -147,17 +147,15 @@ fn table(teams: &[TeamDetails], if_empty: &str) -> String {
 }
 
 /// Gives a team `role` in each project, or revokes its role if `role` is `None`. Stops at the first failure.
-async fn set_role(args: Projects, role: Option<&str>, client: &Client) -> Result<Report, Failure> {
+async fn set_role(args: Projects, role: Option<&Role>, client: &Client) -> Result<Report, Failure> {
     let Projects { named: Named { team }, projects } = args;
-    let state = role.map_or_else(|| "no role".to_owned(), |role| format!("the role {role}"));
+    let state = role.map_or_else(|| "no role".to_owned(), Role::describe);
     let outcome = |done: &[String]| format!("The team {team} now has {state} in {}", done.join(", "));
 
     for (index, project) in projects.iter().enumerate() {
         let path = format!("{API}/{project}/teams/{team}");
         let request = match role {
-            Some(role) => {
-                Request::post(path, ProjectMemberRequest { role: OneOf::from_text(role) }.to_body())
-            }
+            Some(role) => Request::post(path, role.request().to_body()),
             None => Request::delete(path),
         };
         let sent = send(client, request.long_running()).await;
@@ -171,7 +169,7 @@ async fn set_role(args: Projects, role: Option<&str>, client: &Client) -> Result
     }
 
     let shown = format!("Success! {}\n", outcome(&projects));
-    Ok(Report::new(shown, &json!({ "name": team, "role": role, "projects": projects })))
+    Ok(Report::new(shown, &json!({ "name": team, "role": role.map(Role::name), "projects": projects })))
 }
 
 pub async fn memberships(args: &Person, client: &Client) -> Result<Report, Failure> {
