@@ -37,13 +37,15 @@ export async function startBrowser(): Promise<void> {
 
 /** A browser profile, which shares no login and no storage with the others. */
 async function newProfile(): Promise<BrowserContext> {
-  const context = await browser.newContext({ viewport: WIDE, reducedMotion: "reduce", permissions: ["clipboard-read", "clipboard-write"] });
+  const permissions = ["clipboard-read", "clipboard-write"];
+  // The certificate of the journeys' own nginx is self-signed.
+  const context = await browser.newContext({ viewport: WIDE, reducedMotion: "reduce", permissions, ignoreHTTPSErrors: true });
   context.setDefaultTimeout(options.patienceMs);
   context.on("weberror", (failure) => faults.push(`error in the page: ${failure.error().stack}`));
   context.on("console", (message) => /Content Security|Trusted/.test(message.text()) && faults.push(message.text()));
   context.on("request", (request) => {
     const url = request.url().replace(/#.*/, "");
-    if (!url.startsWith("http://127.0.0.1:")) faults.push(`a request to another host: ${url}`);
+    if (!/^https?:\/\/127\.0\.0\.1:/.test(url)) faults.push(`a request to another host: ${url}`);
     if (url.includes(CANARY) || hasToken(url)) faults.push(`a secret in an address: ${url}`);
   });
   return context;

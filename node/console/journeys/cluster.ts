@@ -1,7 +1,7 @@
 //! The servers of the journeys, all on loopback, and requests to them beside the browser's.
 
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
+import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
@@ -10,6 +10,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { setDefaultCACertificates } from "node:tls";
 import { startProxy } from "../scripts/proxy.js";
 import { options } from "./options.ts";
 import { passcode } from "./passcode.ts";
@@ -49,9 +50,10 @@ export async function originOf(address: string): Promise<string> {
   return options.proxy ? (await startProxy(address, await freePort())).origin : address;
 }
 
-export function launch(program: string, words: string[], env = process.env): void {
+export function launch(program: string, words: string[], env = process.env): ChildProcess {
   const child = spawn(program, words, { cwd: folder, env, stdio: "ignore" });
   endings.push(() => child.kill("SIGKILL"));
+  return child;
 }
 
 export async function eventually<T>(work: () => Promise<T>): Promise<T> {
@@ -139,20 +141,26 @@ async function handOver(node: Node, rootToken: string): Promise<string> {
 
   const { mfa_request_id, mfa_constraints } = (await post("auth/userpass/login/alma", { password })).auth.mfa_requirement;
   const rules = Object.values<{ any: [{ id: string }] }>(mfa_constraints);
-  const mfa_payload = Object.fromEntries(rules.map((rule) => [rule.any[0].id, [passcode(secret)]]));
+  const mfa_payload = Object.fromEntries(rules.map((rule) => [rule.any[0].id, [passcode(secret, 1)]]));
   return (await post("sys/mfa/validate", { mfa_request_id, mfa_payload })).auth.client_token;
 }
 
-export async function startDev(name: string, ...more: string[]): Promise<{ nodes: Node[]; administrator: string; stop: () => void }> {
+type Dev = { nodes: Node[]; administrator: string; caFile: string | null; stop: () => void };
+
+export const startDev = (name: string, ...more: string[]): Promise<Dev> => startDevWithTls(name, "--no-tls", ...more);
+
+/** This process then trusts the cluster's CA. */
+export async function startDevWithTls(name: string, ...more: string[]): Promise<Dev> {
   const dir = join(folder, name);
-  execFileSync(options.program, ["dev", "--no-tls", "--detach", "--dir", dir, ...more]);
+  execFileSync(options.program, ["dev", "--detach", "--dir", dir, ...more]);
   const stop = () => {
     endings.splice(endings.indexOf(stop), 1);
     execFileSync(options.program, ["dev", "--stop", dir]);
   };
   endings.push(stop);
-  const { nodes, root_token } = JSON.parse(readFileSync(join(dir, "cluster.json"), "utf8"));
-  return { nodes, administrator: await handOver(nodes[0], root_token), stop };
+  const { nodes, root_token, ca_cert: caFile } = JSON.parse(readFileSync(join(dir, "cluster.json"), "utf8"));
+  if (caFile) setDefaultCACertificates([readFileSync(caFile, "utf8")]);
+  return { nodes, administrator: await handOver(nodes[0], root_token), caFile, stop };
 }
 
 export async function startCluster(): Promise<void> {
@@ -165,7 +173,7 @@ export async function startCluster(): Promise<void> {
 /** Runs `work` on a new cluster without the seed's data, which it may break. Meanwhile `cluster` stands for the new one. */
 export async function withOwnCluster(name: string, size: number, work: () => Promise<void>): Promise<void> {
   const shared = { ...cluster };
-  const { nodes, administrator, stop } = await startDev(name, "--nodes", String(size));
+  const { nodes, administrator, stop } = await startDev(name, "--nodes", String(size), "--base-port=0");
   try {
     Object.assign(cluster, { nodes, administrator });
     assert(nodes[0]);

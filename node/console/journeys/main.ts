@@ -1,5 +1,6 @@
 //! Runs the journeys one after another, on one cluster of three nodes. A failure does not hide the later ones' results.
 
+import { ACTIONS } from "./actions.ts";
 import { ACTIVITY } from "./activity.ts";
 import { BAD_INPUT } from "./bad-input.ts";
 import { endJourney, type Journey, startBrowser, stopBrowser } from "./browser.ts";
@@ -14,6 +15,7 @@ import { KEYBOARD } from "./keyboard.ts";
 import { KEYS } from "./keys.ts";
 import { KNOWING } from "./knowing.ts";
 import { LEAD } from "./lead.ts";
+import { LISTS } from "./lists.ts";
 import { LOST_ANSWERS } from "./lost-answers.ts";
 import { MEASUREMENTS } from "./measure.ts";
 import { OPERATING } from "./operating.ts";
@@ -22,6 +24,7 @@ import { OUTAGES } from "./outages.ts";
 import { PEOPLE } from "./people.ts";
 import { PICTURE } from "./picture.ts";
 import { PROJECTS } from "./projects.ts";
+import { REAL_SERVERS } from "./real-servers.ts";
 import { REFERENCES } from "./references.ts";
 import { REQUESTS } from "./requests.ts";
 import { REVIEWS } from "./reviews.ts";
@@ -32,6 +35,7 @@ import { seed } from "./seed.ts";
 import { VALUES } from "./values.ts";
 
 const WHEN_THINGS_GO_WRONG = [...DRAFTS, ...KNOWING, ...REVIEWS, ...KEYBOARD, ...OUTAGES];
+const ADMINISTRATION = [...LISTS, ...ACTIONS, ...REAL_SERVERS];
 const all: Journey[] = options.measure
   ? MEASUREMENTS
   : [
@@ -56,10 +60,11 @@ const all: Journey[] = options.measure
       ...LEAD,
       ...LOST_ANSWERS,
       ...WHEN_THINGS_GO_WRONG,
+      ...ADMINISTRATION,
       ...OPERATING,
     ];
 const leftOut = options.daily
-  ? [...WHEN_THINGS_GO_WRONG, ...COLLEAGUES, ...EDGES, ...VALUES, ...RIGHTS, ...SECOND_WEEK, ...LEAD, ...OPERATING]
+  ? [...ADMINISTRATION, ...WHEN_THINGS_GO_WRONG, ...COLLEAGUES, ...EDGES, ...VALUES, ...RIGHTS, ...SECOND_WEEK, ...LEAD, ...OPERATING]
   : [];
 const journeys = all.filter((one) => !leftOut.includes(one) && new RegExp(options.only).test(one[0]));
 if (journeys.length === 0) throw new Error(`No journey has ${options.only} in its name.`);

@@ -42,6 +42,8 @@ import { preparePromotion } from "./projects.ts";
 import { prepareApproval } from "./requests.ts";
 import { logIn, PASSWORD } from "./seed.ts";
 
+const TOKEN_SEARCH = "Search by holder, policy or accessor";
+
 /** Brings a policy onto the first page of the list. Only a long list has a filter, and earlier journeys decide the length. */
 async function findPolicy(page: Page, name: string): Promise<void> {
   await page.getByRole("link", { name: "default", exact: true }).waitFor();
@@ -59,6 +61,7 @@ async function people(): Promise<void> {
   for (const [tab, text] of Object.entries({ Roles: "orders", Groups: "developers", Tokens: "user eve at", Policies: "support" })) {
     await follow(page.getByRole("main"), tab);
     if (tab === "Policies") await findPolicy(page, text);
+    if (tab === "Tokens") await fill(page, { [TOKEN_SEARCH]: "eve" });
     await see(page, text);
     await inspect(page, tab.toLowerCase());
   }
@@ -70,6 +73,7 @@ async function people(): Promise<void> {
   await inspect(page, "offboard");
   await submit(page, "Offboard");
   await see(page, "eve is offboarded");
+  await submit(page, "Done");
   assert.equal(await statusOf("auth/token/lookup-self", token), 403);
   await turnTo(page, "/ui/access/tokens");
   await press(page, "New token");
@@ -77,7 +81,9 @@ async function people(): Promise<void> {
   await press(page, "Show token");
   const made = await page.getByRole("dialog").locator("pre").innerText();
   await submit(page, "Done");
-  await press(page, `Actions for the token ${(await api("GET", "auth/token/lookup-self", undefined, made)).data.accessor}`);
+  const { accessor = "" } = (await api("GET", "auth/token/lookup-self", undefined, made)).data;
+  await fill(page, { [TOKEN_SEARCH]: accessor });
+  await press(page, `Actions for the token ${accessor}`);
   await press(page, "Revoke…");
   await submit(page, "Revoke");
   await see(page, "Revoked the token");
@@ -181,15 +187,17 @@ async function certificates(): Promise<void> {
   assert.equal(subjectAltName, "DNS:shop.example.com, DNS:www.example.com");
   await inspect(page, "new-certificate");
   await submit(page, "Done");
-  await button(page, "Revoke shop.example.com").waitFor();
+  await press(page, "Expiring soon");
+  await see(page, "shop.example.com");
   assert.deepEqual(
-    (await page.locator("td[data-label=Name]").allInnerTexts()).map((name) => name.split(".")[0]),
+    (await page.locator("td[data-label=Name]").allInnerTexts()).map((name) => name.split(/[.\n]/)[0]),
     ["mail", "shop", "api", "Example Root"],
   );
-  await inspect(page, "certificates");
-  await press(page, "Revoke shop.example.com");
+  await inspect(page, "certificates-expiring");
+  await press(page, "Valid");
+  await press(page, /^Revoke shop.example.com/);
   await submit(page, "Revoke");
-  await button(page, "Revoke shop.example.com").waitFor({ state: "detached" });
+  await see(page, "Revoked shop.example.com");
   const serial = serialNumber.toLowerCase().replaceAll(/..\B/g, "$&-");
   assert.ok((await api("GET", `pki/cert/${serial}`)).data.revocation_time);
 }
@@ -197,7 +205,7 @@ async function certificates(): Promise<void> {
 async function database(): Promise<void> {
   if (!existsSync(options.valkey)) return console.log("SKIPPED: no user of a database was fetched: there is no valkey-server");
   const port = await freePort();
-  launch(options.valkey, [
+  const server = launch(options.valkey, [
     "--bind",
     "127.0.0.1",
     "--port",
@@ -236,11 +244,26 @@ async function database(): Promise<void> {
   await submit(page, "Done");
   for (const name of ["Leases", "database/", "creds/", "reader/"]) await follow(page, name);
   await see(page, "expires in 3 days");
+  await see(page, "userpass-alma");
   await inspect(page, "leases");
-  await press(page, /^Actions for database/);
+  await press(page, /^Actions for v[-_]/i);
   await press(page, "Revoke…");
   await submit(page, "Revoke");
   await see(page, "No leases");
+
+  const { username = "" } = (await api("GET", "database/creds/reader")).data;
+  server.kill("SIGKILL");
+  await fill(page, { "Search by user, holder or ID": username });
+  await press(page, `Actions for ${username}`);
+  await press(page, "Revoke…");
+  await submit(page, "Revoke");
+  await see(page.getByRole("dialog"), "Failed to revoke the secret");
+  await submit(page, "Cancel");
+  await see(page, "revocation fails");
+  await follow(page, "Failing");
+  await see(page.getByRole("row", { name: "database/creds/reader" }), "revocation");
+  await inspect(page, "failing-revocation");
+  await api("POST", "sys/leases/revoke-force/database/creds");
 }
 
 async function overview(): Promise<void> {
@@ -263,12 +286,13 @@ async function overview(): Promise<void> {
   await press(page, "New schedule");
   await submit(page, "Create", { Folder: join(folder, "backups") });
   await press(page, "Back up now");
-  await see(page, /[KM]iB$/);
+  await see(page.getByRole("row", { name: "the schedule daily" }), /[KM]iB$/);
   await inspect(page, "backups");
   const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Download a backup")]);
   execFileSync(options.program, ["operator", "snapshot", "verify", await download.path()]);
   await follow(page, "Audit");
   await fill(page, { "Person or role": "ann", Path: "secret/shop/production/" });
+  await field(page, "Requests").selectOption("Writes");
   await press(page.getByRole("main"), "Search");
   await see(page, "update, version 2");
   await inspect(page, "audit");
@@ -342,7 +366,7 @@ async function withoutMajority(): Promise<void> {
     await fill(second, { Token: cluster.administrator });
     await press(second, "Log in");
     await follow(second, "Cluster");
-    await see(second, "0 of 3 nodes serving");
+    await see(second, "reaches no majority of the 3 nodes");
     await inspect(second, "old-nodes");
   } finally {
     for (const { pid } of others) process.kill(pid, "SIGCONT");
@@ -395,7 +419,7 @@ async function outages(): Promise<void> {
   await follow(page, "Edit");
   await fill(page, { "Value of a": `three-${CANARY}` });
   process.kill(own.pid, "SIGKILL");
-  await save(page);
+  await press(page, "Review and save");
   await see(page.getByRole("dialog"), "The node does not answer");
   await submit(page, "Keep editing");
   await see(page, `${own.id} does not answer`);

@@ -1,5 +1,6 @@
 //! The command line of the journeys.
 
+import { join } from "node:path";
 import { parseArgs } from "node:util";
 
 const { values, positionals } = parseArgs({
@@ -24,6 +25,8 @@ const { values, positionals } = parseArgs({
     "base-port": { type: "string", default: "0" },
     // The server's program, without which the database journey is skipped.
     valkey: { type: "string", default: "" },
+    // The tests' Python environment, which has nginx and knows where slapd is.
+    venv: { type: "string", default: join(import.meta.dirname, "../../../target/venv") },
   },
 });
 if (positionals.length !== 1) throw new Error("Name the program conclave, as deploy/build/console says.");

@@ -58,7 +58,7 @@ async function invited(): Promise<void> {
   await press(page, "Password");
   await fill(page, { Username: "ida", Password: password });
   await press(page, "Log in");
-  await fill(page, { Code: passcode(secret) });
+  await fill(page, { Code: passcode(secret, 1) });
   await press(page, "Verify");
   await see(page, "atlas");
   await api("DELETE", "sys/projects/atlas");
@@ -102,7 +102,7 @@ async function directory(): Promise<void> {
   await submit(page, "Create", { Username: "uma@example.com", Password: PASSWORD, Policies: "supp" });
   await see(page, "the part before the @");
   await submit(page, "Create", { Username: "uma" });
-  await see(page, "There is no policy named supp.");
+  await see(page, 'Policy "supp" does not exist');
   await inspect(page, "new-user");
   await press(page, "Add support");
   assert.equal(await field(page, "Policies").inputValue(), "support, ");

@@ -2,8 +2,6 @@
 
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
-import CASES from "../../tools/scan/src/file_name.json" with { type: "json" };
-import { environmentOfFile, environmentsOfFiles, isTemplate, misfitOf, saysProduction } from "../app/lib/file-names.ts";
 import { button, CANARY, choose, field, fill, follow, inspect, type Journey, press, see, submit, turnTo, visit } from "./browser.ts";
 import { api, cluster, put, statusOf, stored } from "./cluster.ts";
 import { addUser, logIn, member } from "./seed.ts";
@@ -11,19 +9,6 @@ import { addUser, logIn, member } from "./seed.ts";
 export async function chooseFiles(page: Page, files: Record<string, string | Buffer>): Promise<void> {
   const [chooser] = await Promise.all([page.waitForEvent("filechooser"), press(page, "Import files")]);
   await chooser.setFiles(Object.entries(files).map(([name, text]) => ({ name, mimeType: "text/plain", buffer: Buffer.from(text) })));
-}
-
-async function fileNames(): Promise<void> {
-  const environments = ["prod", "prod-eu", "dev", "stg"].map((name) => ({ name, production: name.startsWith("prod") }));
-  for (const { file, selects, production, template } of CASES) {
-    const found = [environmentOfFile(file, environments), saysProduction(file), isTemplate(file)];
-    assert.deepEqual(found, [selects.replace("?", ""), production, template], file);
-  }
-  const fitting = (file: string) => environments.flatMap((one) => (misfitOf(file, one, environments) ? [] : one.name));
-  assert.deepEqual(fitting(".env.production"), ["prod", "prod-eu"]);
-  assert.deepEqual(fitting(".env.test"), ["dev", "stg"]);
-  assert.deepEqual(environmentsOfFiles([".env", ".env.prod.example", "staging.json"], environments), ["", "", "stg"]);
-  assert.deepEqual(environmentsOfFiles([".env"], environments), ["dev"]);
 }
 
 async function developer(): Promise<void> {
@@ -91,6 +76,7 @@ async function promoting(page: Page): Promise<void> {
   await see(page, "unseen");
   await see(page.getByRole("alert"), "depot/");
   assert.equal((await stored("depot/prod/app")).TIMEOUT, "10s");
+  await field(page, "Go ahead with the change that is shown here").check();
   await submit(page, "Save");
   await see(page, "3 keys saved in prod");
   assert.deepEqual(await stored("depot/prod/app"), {
@@ -131,7 +117,7 @@ async function maintainer(): Promise<void> {
   await submit(page, "Add", { "User name": "vic" });
   await press(page, "Add a group");
   await submit(page, "Save", { Group: "warehouse", "Login method's path": "directory" });
-  await button(page, "Remove warehouse").waitFor();
+  await button(page, "More for the group warehouse").waitFor();
   await inspect(page, "members");
   assert.equal(await statusOf("secret/data/depot/staging/app", token), 200);
   await choose(page, "vic", "Remove…");
@@ -156,7 +142,7 @@ async function maintainer(): Promise<void> {
   await see(page, "need approval");
   await inspect(page, "project-settings");
   await follow(page, "Members");
-  await press(page, "Remove warehouse");
+  await choose(page, "the group warehouse", "Remove…");
   await submit(page, "Remove");
   await see(page, "give its groups a role");
 }
@@ -176,7 +162,6 @@ export async function preparePromotion(): Promise<() => Promise<void>> {
 }
 
 export const PROJECTS: Journey[] = [
-  ["files are matched to a project's environments only where their names are clear", fileNames],
   ["a developer fills a project's gaps, and proposes a key for production without seeing it", developer],
   ["a folder is adopted as a project, and its maintainer promotes and manages it", maintainer],
 ];

@@ -78,14 +78,16 @@ async function renamesAndRotation(): Promise<void> {
   const page = await visit("/ui/projects/post/settings", await member("post", "pia", "maintainer"));
   await reordering(page);
   await choose(page, "prod", "Rename…");
-  await submit(page, "Rename", { "New name": "live" });
+  await submit(page, "Review", { "New name": "live" });
+  await submit(page, "Rename");
   await see(page, "formerly prod");
   await checkService("post/live/app");
 
   const administrator = await visit("/ui/projects/post/settings", cluster.administrator);
   await press(administrator, "More actions");
   await press(administrator, "Rename the project…");
-  await submit(administrator, "Rename", { "New name": "courier" });
+  await submit(administrator, "Review", { "New name": "courier" });
+  await submit(administrator, "Rename");
   await administrator.waitForURL("**/projects/courier/settings");
   await see(administrator, "Former names");
   await inspect(administrator, "renamed");
@@ -134,9 +136,9 @@ async function previews(): Promise<void> {
   await see(page, "in 7 days");
   assert.deepEqual(await stored("gallery/pr-12/app"), { API_KEY: CANARY });
   await choose(page, "pr-12", "Extend…");
-  await field(page, "Expires in").selectOption("30d");
+  await field(page, "Expires in").selectOption("30 days");
   await submit(page, "Extend");
-  await see(page, "in 30 days");
+  await see(page.getByRole("table"), "in 30 days");
   await inspect(page, "previews");
   await choose(page, "pr-12", "Remove…");
   await submit(page, "Remove");

@@ -78,6 +78,7 @@ impl Suite {
         }
         let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/build/console"));
         command.args(["journeys", CONCLAVE, "--valkey"]).arg(installed("databases/valkey/bin/valkey-server"));
+        command.arg("--venv").arg(installed("venv"));
         assert_passes("the journeys", command.args(options));
     }
 }

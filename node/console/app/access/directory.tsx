@@ -1,30 +1,20 @@
 //! The lists of people, roles and groups. Each name leads to what it reaches.
 
 import { HistoryButton } from "../history/history.tsx";
-import type {
-  GithubAuthMappingResponse,
-  IdentityListedEntity,
-  IdentityListedGroup,
-  ParamsTokenSettings,
-  TokenRoleResponse,
-} from "../lib/api-types.ts";
-import { read } from "../lib/api.ts";
-import { unless } from "../lib/errors.ts";
-import { items } from "../lib/format.ts";
-import { dataOf } from "../lib/knowledge.ts";
+import type { IdentityListedEntity, IdentityListedGroup } from "../lib/api-types.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
-import { ifAllowed, listIfAllowed, readIfAllowed } from "../lib/rights.ts";
+import { listIfAllowed } from "../lib/rights.ts";
 import { me } from "../lib/session.ts";
-import { Await, Button, Card, Empty } from "../ui/basics.tsx";
+import { Await, Badge, Button, Card, Empty } from "../ui/basics.tsx";
 import { Enable } from "../ui/mounts.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { Edit, newGroup, newRole, newUser } from "./edit.tsx";
-import { Offboard } from "./offboard.tsx";
+import { described, withPolicies } from "./listed.ts";
+import { isOwnLogin, Offboard } from "./offboard.tsx";
 import { Policies, ReachLink } from "./principals.tsx";
 
 /** `path` is where its policies can be read. */
 type Entry = { name: string; at: string; path: string };
-type Holder = Partial<ParamsTokenSettings & TokenRoleResponse & GithubAuthMappingResponse>;
 
 /** The folders with the policies of the users and groups of another system. */
 const MAPPED: Record<string, { users: string; groups: string }> = {
@@ -49,13 +39,6 @@ async function mapped(kind: "users" | "groups"): Promise<Entry[]> {
   return (await Promise.all(lists)).flat();
 }
 
-async function described<T>(path: string): Promise<[string, T][]> {
-  const found = await ifAllowed(`${path}/`, "list", () =>
-    read<{ key_info?: Record<string, T> }>(path, { list: true }).catch(unless(null, "missing")),
-  );
-  return Object.entries(found?.key_info ?? {});
-}
-
 export async function people(): Promise<Entry[]> {
   const users = (await Promise.all([...mountsOf("userpass").map((at) => entriesAt(at, "users")), mapped("users")])).flat();
   const others = (await described<IdentityListedEntity>("identity/entity/id")).flatMap(([id, { name, aliases }]) => {
@@ -70,10 +53,8 @@ export async function people(): Promise<Entry[]> {
   return [...users, ...others].toSorted((one, other) => one.name.localeCompare(other.name));
 }
 
-function OwnPolicies({ path }: { path: string }) {
-  const data = dataOf(useLoad(path, () => readIfAllowed<Holder>(path)));
-  return data ? <Policies names={data.token_policies ?? data.policies ?? data.allowed_policies ?? items(data.value ?? "")} /> : null;
-}
+const ownPolicies = ({ policies }: { policies: string[] | undefined }) =>
+  policies ? <Policies names={policies} /> : <span class="muted">not shown</span>;
 
 const NEW = {
   userpass: { folder: "users", name: "New user", enable: "Enable passwords", open: newUser },
@@ -100,7 +81,7 @@ const actionsOf = ({ path, name }: { path: string; name: string }) => (
 );
 
 export function People() {
-  const loaded = useLoad(["people", mountsOf("userpass")], people, POLLED);
+  const loaded = useLoad(["people", mountsOf("userpass")], async () => withPolicies(await people()), POLLED);
   return (
     <Card title="People" actions={<New type="userpass" />}>
       <Await of={loaded}>
@@ -115,14 +96,23 @@ export function People() {
               </Empty>
             }
             columns={[
-              ["Name", (row) => <ReachLink name={row.name} />],
+              [
+                "Name",
+                (row) => (
+                  <>
+                    <ReachLink name={row.name} /> {isOwnLogin(row.name, row.at) && <Badge>you</Badge>}
+                  </>
+                ),
+              ],
               ["Logs in at", (row) => row.at || <span class="muted">no login yet</span>],
-              ["Own policies", (row) => <OwnPolicies path={row.path} />],
+              ["Own policies", ownPolicies],
               [
                 ACTIONS,
                 (row) => (
                   <>
-                    {me().may("identity/offboard/*", "sudo") && <Offboard name={row.name} mount={row.at} />}
+                    {me().may("identity/offboard/*", "sudo") && !isOwnLogin(row.name, row.at) && (
+                      <Offboard name={row.name} mount={row.at} />
+                    )}
                     <Edit path={row.path} name={row.name} />
                   </>
                 ),
@@ -141,7 +131,7 @@ export function Roles() {
     (await Promise.all(mounts.map(({ path, type }) => entriesAt(`auth/${path}`, ROLE_LISTS[type] ?? "role")))).flat();
   return (
     <Card title="Roles" actions={<New type="approle" />}>
-      <Await of={useLoad("roles", load, POLLED)}>
+      <Await of={useLoad("roles", async () => withPolicies(await load()), POLLED)}>
         {(rows) => (
           <Table
             rows={rows}
@@ -155,7 +145,7 @@ export function Roles() {
             columns={[
               ["Name", (row) => <ReachLink name={row.name} />],
               ["Login method", (row) => row.at],
-              ["Policies", (row) => <OwnPolicies path={row.path} />],
+              ["Policies", ownPolicies],
               [ACTIONS, actionsOf],
             ]}
           />
@@ -174,7 +164,7 @@ export function Groups() {
     })),
     ...(await mapped("groups")).map(({ name, path, at }) => ({ name, path, members: `by ${at}` })),
   ];
-  const loaded = useLoad("groups", load, POLLED);
+  const loaded = useLoad("groups", async () => withPolicies(await load()), POLLED);
   const mayCreate = useRights("identity/group/name/*")("identity/group/name/*", "update");
   return (
     <Card
@@ -201,7 +191,7 @@ export function Groups() {
             columns={[
               ["Name", (group) => <ReachLink name={group.name} />],
               ["Members", (group) => group.members],
-              ["Policies", ({ path }) => <OwnPolicies path={path} />],
+              ["Policies", ownPolicies],
               [ACTIONS, actionsOf],
             ]}
           />

@@ -1,33 +1,30 @@
 //! The dialogs that create and change users, roles and groups.
 
-import type { ApproleAuthRoleSetting, EntityResponse, GroupResponse, NewSecretId, PersonEntity } from "../lib/api-types.ts";
+import type { ApproleAuthRoleSetting, GroupResponse, IdentityListedEntity, NewSecretId, PersonEntity } from "../lib/api-types.ts";
 import { call, read, write } from "../lib/api.ts";
 import { items } from "../lib/format.ts";
-import { dataOf } from "../lib/knowledge.ts";
+import { currentIntention } from "../lib/intention.ts";
 import { useLoad, useRights } from "../lib/load.ts";
+import { notify } from "../lib/notices.ts";
 import { listIfAllowed, readIfAllowed } from "../lib/rights.ts";
 import { me } from "../lib/session.ts";
 import { NEW_PASSWORD } from "../ui/authenticator.tsx";
-import { Await, Button, Copyable, Empty, Facts, Menu, Warnings } from "../ui/basics.tsx";
+import { Await, Button, Copyable, Empty, Facts, Menu } from "../ui/basics.tsx";
 import { create } from "../ui/create.ts";
 import { prompt, show, succeed } from "../ui/dialog.tsx";
 import { Form, type Input, optionsOf } from "../ui/form.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
+import { described } from "./listed.ts";
 import { reset } from "./reset.tsx";
 
-type Notes = string[] | null | undefined;
+/** Has the server refuse what it refuses from the command line, such as a policy that does not exist. */
+export const STRICT = { "X-Conclave-Strict": "true" };
 
-/** An input that offers the policies that exist, and reads what was typed. Where they cannot be listed, only the server can warn. */
-export async function policyPicker(present: string[] = []): Promise<{ input: Input; picked: (text: string) => string[] }> {
+/** Returns an input that offers the policies that the caller may list. */
+export async function policiesInput(present: string[] = []): Promise<Input> {
   const known = await listIfAllowed("sys/policies/acl");
   const suggestions = known?.filter((name) => !["root", "default", "response-wrapping"].includes(name)) ?? [];
-  const picked = (text: string) => {
-    const missing = known && items(text).find((name) => ![...known, ...present].includes(name.toLowerCase()));
-    if (missing) throw new Error(`There is no policy named ${missing}.`);
-    return items(text);
-  };
-  const hint = "Policy names, separated by commas.";
-  return { input: { label: "Policies", optional: true, value: present.join(", "), hint, suggestions }, picked };
+  return { label: "Policies", optional: true, value: present.join(", "), hint: "Policy names, separated by commas.", suggestions };
 }
 
 function checkedName(typed: string): string {
@@ -36,19 +33,8 @@ function checkedName(typed: string): string {
   throw new Error(`A name has letters (a–z), digits and _, with . or - between them.${ofAddress}`);
 }
 
-/** Warnings keep the dialog open, so that they are read. */
-function outcome(done: string, warnings: Notes) {
-  if (!warnings?.length) return done;
-  return (
-    <>
-      <p>{done}.</p>
-      <Warnings texts={warnings} />
-    </>
-  );
-}
-
 export async function newUser(mounts: string[]): Promise<void> {
-  const { input, picked } = await policyPicker();
+  const input = await policiesInput();
   prompt("New user", {
     text: "To let somebody choose their own password and second factor, invite them to a project instead.",
     inputs: {
@@ -58,12 +44,14 @@ export async function newUser(mounts: string[]): Promise<void> {
       at: { label: "Login method", options: optionsOf(mounts) },
     },
     verb: "Create",
-    submit: async ({ name, password, policies, at }) =>
-      outcome(`Created ${name}`, await create(`${at}users`, checkedName(name), { password, token_policies: picked(policies) })),
+    submit: async ({ name, password, policies, at }) => {
+      await create(`${at}users`, checkedName(name), { password, token_policies: items(policies) }, STRICT);
+      return `Created ${name}`;
+    },
   });
 }
 
-async function credentialsOf(role: string, warnings?: Notes) {
+async function credentialsOf(role: string) {
   const roleId = (await readIfAllowed<ApproleAuthRoleSetting>(`${role}/role-id`))?.role_id;
   const { secret_id } = await write<NewSecretId>(`${role}/secret-id`);
   return (
@@ -75,22 +63,22 @@ async function credentialsOf(role: string, warnings?: Notes) {
           ["Secret ID", <Copyable key="secret" secret name="secret ID" text={secret_id} />],
         ]}
       />
-      <Warnings texts={warnings} />
     </>
   );
 }
 
 export async function newRole(mounts: string[]): Promise<void> {
-  const { input, picked } = await policyPicker();
+  const input = await policiesInput();
   prompt("New role", {
     text: "An AppRole with policies of your choice. For a service that reads one environment, use “Add a service” in its project.",
     inputs: { name: { label: "Name" }, policies: input, at: { label: "Login method", options: optionsOf(mounts) } },
     verb: "Create",
     submit: async ({ name, policies, at }) => {
-      const warnings = await create(`${at}role`, checkedName(name), { token_policies: picked(policies) });
-      return credentialsOf(`${at}role/${name.trim()}`, warnings).catch((error: Error) =>
-        outcome(`Created ${name}`, [...warnings, `The role has no secret ID yet: ${error.message}`]),
-      );
+      await create(`${at}role`, checkedName(name), { token_policies: items(policies) }, STRICT);
+      return credentialsOf(`${at}role/${name.trim()}`).catch((error: Error) => {
+        notify([`The role has no secret ID yet: ${error.message}`]);
+        return `Created ${name}`;
+      });
     },
   });
 }
@@ -100,36 +88,36 @@ async function entitiesOf(names: string): Promise<string[]> {
 }
 
 export async function newGroup(): Promise<void> {
-  const { input, picked } = await policyPicker();
+  const input = await policiesInput();
   const members = { label: "Members", optional: true, hint: "Usernames, separated by commas." };
   prompt("New group", {
     inputs: { name: { label: "Name" }, policies: input, members },
     verb: "Create",
     submit: async (values) => {
-      const body = { policies: picked(values.policies), member_entity_ids: await entitiesOf(values.members) };
-      return outcome(`Created ${values.name}`, await create("identity/group/name", values.name.trim(), body));
+      const body = { policies: items(values.policies), member_entity_ids: await entitiesOf(values.members) };
+      await create("identity/group/name", values.name.trim(), body, STRICT);
+      return `Created ${values.name}`;
     },
   });
 }
 
-/** Entities that logins have made have random names. */
-function MemberName({ id }: { id: string }) {
-  const load = () => readIfAllowed<EntityResponse>(`identity/entity/id/${id}`);
-  const data = dataOf(useLoad(id, load, { once: true }));
-  return <>{data?.aliases?.[0]?.name ?? data?.name ?? id}</>;
+async function loadMembers(path: string) {
+  const [group, entities] = await Promise.all([read<GroupResponse>(path), described<IdentityListedEntity>("identity/entity/id")]);
+  // Entities that logins have made have random names.
+  const names = new Map(entities.map(([id, { name, aliases }]) => [id, aliases?.[0]?.name ?? name]));
+  return { type: group.type, members: (group.member_entity_ids ?? []).map((id) => ({ id, name: names.get(id) ?? id })) };
 }
 
 function Members({ path }: { path: string }) {
-  const loaded = useLoad(path, () => read<GroupResponse>(path));
+  const loaded = useLoad(path, () => loadMembers(path));
   const change = async (body: object) => {
-    const { warnings } = await call("POST", path, { body });
+    await write(path, body);
     succeed("Changed the members");
-    if (warnings?.length) show("Changed the members", <Warnings texts={warnings} />);
   };
   const add = async ({ names }: { names: string }) => change({ add_member_entity_ids: await entitiesOf(names) });
   return (
     <Await of={loaded}>
-      {({ type, member_entity_ids }) => (
+      {({ type, members }) => (
         <div class="stack">
           {type === "internal" ? (
             <Form isRow clears focuses inputs={{ names: { label: "Usernames", placeholder: "ann, ldap/bo" } }} verb="Add" submit={add} />
@@ -137,12 +125,16 @@ function Members({ path }: { path: string }) {
             <p>This is an external group: its login method updates the members when they log in.</p>
           )}
           <Table
-            rows={member_entity_ids ?? []}
-            keyOf={(id) => id}
+            rows={members}
+            keyOf={({ id }) => id}
+            textOf={({ name }) => name}
             empty={<Empty icon="people" title="No members yet" />}
             columns={[
-              ["Name", (id) => <MemberName id={id} />],
-              type === "internal" && [ACTIONS, (id) => <Button onClick={() => change({ remove_member_entity_ids: [id] })}>Remove</Button>],
+              ["Name", ({ name }) => name],
+              type === "internal" && [
+                ACTIONS,
+                ({ id }) => <Button onClick={() => change({ remove_member_entity_ids: [id] })}>Remove</Button>,
+              ],
             ]}
           />
         </div>
@@ -154,17 +146,18 @@ function Members({ path }: { path: string }) {
 async function editPolicies(path: string, name: string, field: string): Promise<void> {
   const current = async () => (await read<Record<string, string[] | null>>(path))[field] ?? [];
   const present = await current();
-  const { input, picked } = await policyPicker(present);
+  const input = await policiesInput(present);
   prompt(`Policies of ${name}`, {
-    text:
-      field === "policies"
-        ? "A change takes effect immediately."
-        : "A change takes effect at the next login. Existing tokens keep their policies.",
+    text: "A change takes effect immediately, also for those who are logged in.",
     inputs: { policies: input },
     verb: "Save",
     submit: async ({ policies }) => {
-      if (String(await current()) !== String(present)) throw new Error("Somebody else has changed the policies. Open this dialog again.");
-      return outcome("Saved the policies", (await call("POST", path, { body: { [field]: picked(policies) } })).warnings);
+      // After a lost answer, the change that is found may be the user's own.
+      const isRepeat = currentIntention()?.isRepeating(path);
+      if (!isRepeat && String(await current()) !== String(present))
+        throw new Error("Somebody else has changed the policies. Open this dialog again.");
+      await call("POST", path, { body: { [field]: items(policies) }, headers: STRICT });
+      return "Saved the policies";
     },
   });
 }
@@ -174,7 +167,7 @@ function setPassword(path: string, name: string): void {
     text: "Their sessions and second factor stay valid, and you know the password. If it was lost or stolen, use “Reset login” instead.",
     inputs: { password: { ...NEW_PASSWORD, label: "New password" } },
     verb: "Save",
-    submit: async (body) => outcome("Saved the password", (await call("POST", `${path}/password`, { body })).warnings),
+    submit: (body) => write(`${path}/password`, body).then(() => "Saved the password"),
   });
 }
 

@@ -8,22 +8,25 @@ import { useLoad } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Await, Card, Copyable, Facts, Notice } from "../ui/basics.tsx";
-import { Form, type Input, optionsOf } from "../ui/form.tsx";
-import { Rules } from "./principals.tsx";
+import { type Input, optionsOf } from "../ui/form.tsx";
+import { Question } from "../ui/question.tsx";
+import { refuseToken } from "./pasted.ts";
+import { Named, Rules } from "./principals.tsx";
 
 const OPERATIONS = ["read", "list", "write", "create", "update", "patch", "delete", "scan"];
 
 function Explanation({ verdict }: { verdict: Explanation }) {
-  const { allowed, reason, path, decided_by: decided, outranked, without_value: ignored, would_allow: remedy } = verdict;
+  const { allowed, reason, path, principal, decided_by: decided, outranked, without_value: ignored, would_allow: remedy } = verdict;
   return (
     <>
       <Notice tone={allowed ? "good" : "warn"}>
         <strong>{allowed ? "Allowed." : "Denied."}</strong> {messageOf(reason)}.
       </Notice>
-      {(decided || remedy) && (
+      {(decided || remedy || path || principal) && (
         <Card>
           <Facts
             of={[
+              principal && ["Checked for", <Named key="principal" principal={principal} />],
               !!path && ["Path in the API", <code key="path">{path}</code>],
               decided && ["Decided by", <Rules key="decided" rules={decided.rules} />],
               !!outranked?.length && [
@@ -40,40 +43,39 @@ function Explanation({ verdict }: { verdict: Explanation }) {
   );
 }
 
-function Question({ query, ask }: { query: URLSearchParams; ask: (values: Record<string, string>) => void }) {
-  const asked = { path: query.get("path"), operation: query.get("operation") ?? "read", accessor: query.get("accessor") || undefined };
-  const loaded = useLoad(asked, async () => (asked.path ? write<Explanation>("sys/policies/explain", asked) : null));
+type Asked = { path: string; operation: string; name: string };
+
+function Answer({ asked: { name, ...request } }: { asked: Asked }) {
+  const loaded = useLoad([name, request], () => write<Explanation>("sys/policies/explain", { ...request, ...(name && { name }) }));
+  return <Await of={loaded}>{(verdict) => <Explanation verdict={verdict} />}</Await>;
+}
+
+function ExplainForm({ query, ask }: { query: URLSearchParams; ask: (values: Record<string, string>) => void }) {
+  const asked = { path: query.get("path") ?? "", operation: query.get("operation") ?? "read", name: query.get("name") ?? "" };
   const inputs: Record<string, Input> = {
     path: { label: "Path", value: asked.path, placeholder: "secret/shop/db" },
     operation: { label: "Operation", value: asked.operation, options: optionsOf(OPERATIONS) },
     ...(me().may("sys/policies/explain", "sudo") && {
-      accessor: { label: "Token's accessor", value: asked.accessor, optional: true, placeholder: "empty for yours" },
+      name: { label: "User, role, group or accessor", value: asked.name, optional: true, placeholder: "empty for your token" },
     }),
   };
   const submit = (values: Record<string, string>) => {
-    // A token in place of its accessor must not get into the address.
-    if (values.accessor?.includes(".")) throw new Error("That looks like a token. Give its accessor, which the list of tokens shows.");
+    refuseToken(values.name);
     ask(values);
-    loaded.reload();
   };
   return (
-    <>
-      <Form isRow inputs={inputs} verb="Explain" submit={submit} />
-      <Await of={loaded}>
-        {(verdict) =>
-          verdict ? (
-            <Explanation verdict={verdict} />
-          ) : (
-            <p class="muted">See which saved rule allows or denies a request. The request is not sent.</p>
-          )
-        }
-      </Await>
-    </>
+    <Question inputs={inputs} verb="Explain" ask={submit}>
+      {asked.path ? (
+        <Answer asked={asked} />
+      ) : (
+        <p class="muted">See which saved rule allows or denies a request. The request is not sent.</p>
+      )}
+    </Question>
   );
 }
 
 export function Explain({ query }: { query: URLSearchParams }) {
-  return <Question query={query} ask={(values) => go(link("access/explain", values))} />;
+  return <ExplainForm query={query} ask={(values) => go(link("access/explain", values))} />;
 }
 
 /** For the policy editor, whose address must stay. */
@@ -82,7 +84,7 @@ export function ExplainBeside() {
   return (
     <Card title="Explain a request">
       <div class="stack padded">
-        <Question query={query} ask={(values) => setQuery(new URLSearchParams(values))} />
+        <ExplainForm query={query} ask={(values) => setQuery(new URLSearchParams(values))} />
       </div>
     </Card>
   );

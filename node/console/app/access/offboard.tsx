@@ -1,39 +1,42 @@
 //! Ending everything that a person has, with the list of the secrets to rotate.
 
-import type { CredentialTally, OffboardReport } from "../lib/api-types.ts";
+import type { CredentialTally, Exposure, OffboardReport } from "../lib/api-types.ts";
 import { call } from "../lib/api.ts";
+import { useDraft } from "../lib/drafts.ts";
 import { unless } from "../lib/errors.ts";
 import { counted } from "../lib/format.ts";
+import { me } from "../lib/session.ts";
 import { download } from "../lib/transfer.ts";
-import { Badge, Button, Card, Facts, Notice, Warnings } from "../ui/basics.tsx";
-import { DialogForm, show } from "../ui/dialog.tsx";
+import { Badge, Button, Card, Facts, Notice } from "../ui/basics.tsx";
+import { review } from "../ui/reviewed.tsx";
 import { Table } from "../ui/table.tsx";
+import { COULD_READ, mergeExposures } from "./exposures.ts";
 
 /** The status after which the request is repeated. */
 const UNFINISHED = 202;
 /** The server searches both the state and the audit logs. */
 const SURVEY_TIMEOUT_MS = 180_000;
 
+const request = (name: string, body: object) =>
+  call<OffboardReport>("POST", `identity/offboard/${name}`, {
+    body: { limit: 50_000, ...body },
+    signal: AbortSignal.timeout(SURVEY_TIMEOUT_MS),
+  });
+
 /** It is made first: once the person is gone, what they could read cannot be worked out. */
 async function survey(name: string, mount: string | undefined) {
-  const dryRun = (fields: object) =>
-    call<OffboardReport>("POST", `identity/offboard/${name}`, {
-      body: { dry_run: true, limit: 50_000, mount, ...fields },
-      signal: AbortSignal.timeout(SURVEY_TIMEOUT_MS),
-    });
+  const dryRun = (fields: object) => request(name, { dry_run: true, mount, ...fields });
   // A policy may refuse the field, which must not prevent the offboarding.
   const listing = await dryRun({ to_rotate: true }).catch(unless(null, "invalid", "denied"));
   const { data: plan, warnings } = listing ?? (await dryRun({}));
-  const reasons = new Map<string, string>();
+  const lists = [];
   let page = listing?.data;
   while (page) {
-    for (const { path, reason } of page.to_rotate ?? []) {
-      if (!reasons.has(path)) reasons.set(path, reason);
-    }
+    lists.push(page.to_rotate ?? []);
     page = page.next ? (await dryRun({ to_rotate: true, after: page.next })).data : undefined;
   }
-  const secrets = [...reasons].map(([path, why]) => ({ path, why }));
-  const noList = `The secrets to rotate cannot be listed here. Before you go on, save the output of: conclave identity offboard -dry-run ${name}`;
+  const secrets = mergeExposures(...lists);
+  const noList = `The secrets to rotate cannot be listed here. Before you go on, list them with a dry run on the command line.`;
   const knowsMakers = plan.without_maker && Object.keys(plan.without_maker).length === 0;
   return {
     plan,
@@ -65,38 +68,37 @@ function Created({ name, tally }: { name: string; tally: CredentialTally }) {
   );
 }
 
-async function offboard(name: string, mount: string | undefined): Promise<void> {
-  const { plan, secrets, warnings } = await survey(name, mount);
-  const save = () => download(`rotate-after-${name}.txt`, new Blob(secrets.map(({ path, why }) => `${path}\t${why}\n`)));
-  const toRotate = secrets.length > 0 && (
-    <Card title={`${counted(secrets.length, "secret")} to rotate`} actions={<Button onClick={save}>Download the list</Button>}>
+/** A final list cannot be made again, so its dialog asks before it closes. */
+function ToRotate({ name, secrets, isFinal = false }: { name: string; secrets: Exposure[]; isFinal?: boolean }) {
+  useDraft(isFinal && secrets.length > 0, "secret");
+  const lines = secrets.map(({ path, reason, advice }) => `${path}\t${reason}\t${advice ?? ""}\n`);
+  const save = <Button onClick={() => download(`rotate-after-${name}.txt`, new Blob(lines))}>Download the list</Button>;
+  const why = ({ reason, reads, advice }: Exposure) => (
+    <>
+      <Badge tone={reason === COULD_READ ? "warn" : "bad"}>{reason}</Badge>
+      {reads?.moved_to && <small>moved to {reads.moved_to.join(", ")}</small>}
+      {advice && <small>{advice}</small>}
+    </>
+  );
+  if (secrets.length === 0) return null;
+  return (
+    <Card title={`${counted(secrets.length, "secret")} to rotate`} actions={save}>
       <Table
         rows={secrets}
+        textOf={({ path }) => path}
         columns={[
           ["Secret", ({ path }) => <code>{path}</code>],
-          ["Why", ({ why }) => <Badge tone={why === "could read" ? "warn" : "bad"}>{why}</Badge>],
+          ["Why", why],
         ]}
       />
     </Card>
   );
+}
+
+function Belongings({ name, plan }: { name: string; plan: OffboardReport }) {
   const held = Object.entries(plan.held.counts).map(([type, count]) => `${type}: ${count}`);
-  const submit = async () => {
-    let answer;
-    do answer = await call<OffboardReport>("POST", `identity/offboard/${name}`, { body: { mount } });
-    while (answer.status === UNFINISHED);
-    return (
-      <>
-        <Notice tone="good">
-          {name} is offboarded. {toRotate && "Keep this list: it cannot be generated again."}
-        </Notice>
-        <Warnings texts={answer.warnings} />
-        <Created name={plan.entity_id ?? name} tally={answer.data.created} />
-        {toRotate}
-      </>
-    );
-  };
-  const form = (
-    <DialogForm isDanger verb="Offboard" submit={submit}>
+  return (
+    <>
       <p>The following is removed or revoked immediately. This cannot be undone:</p>
       <Facts
         of={[
@@ -106,17 +108,55 @@ async function offboard(name: string, mount: string | undefined): Promise<void> 
           held.length > 0 && ["Credentials", held.join(", ")],
         ]}
       />
-      <Warnings texts={warnings} />
       <Created name={plan.entity_id ?? name} tally={plan.created} />
-      {toRotate}
-    </DialogForm>
+    </>
   );
-  show(`Offboard ${name}`, form, "wide");
+}
+
+/** The last answer adds what the person has read and written since the survey. */
+async function offboard(name: string, mount: string | undefined, { plan, secrets: surveyed }: Awaited<ReturnType<typeof survey>>) {
+  let answer;
+  do answer = await request(name, { mount, ...(plan.to_rotate && { to_rotate: true }) });
+  while (answer.status === UNFINISHED);
+  const secrets = mergeExposures(answer.data.to_rotate ?? [], surveyed);
+  return (
+    <>
+      <Notice tone="good">
+        {name} is offboarded. {secrets.length > 0 && "Keep this list: it cannot be generated again."}
+      </Notice>
+      <Created name={plan.entity_id ?? name} tally={answer.data.created} />
+      <ToRotate isFinal name={name} secrets={secrets} />
+    </>
+  );
+}
+
+/** Whether the caller has logged in as `name` at this login mount. The server refuses to offboard the caller. */
+export function isOwnLogin(name: string, mount: string): boolean {
+  const displayName = mount.replace(/^auth\//, "").replaceAll("/", "-") + name;
+  return mount !== "" && me().self.display_name.toLowerCase() === displayName.toLowerCase();
 }
 
 export function Offboard({ name, mount = "" }: { name: string; mount?: string | undefined }) {
+  const path = mount.replace(/^auth\/|\/$/g, "") || undefined;
+  const open = () =>
+    review(
+      `Offboard ${name}`,
+      {
+        dryRun: () => survey(name, path),
+        verb: "Offboard",
+        isDanger: true,
+        children: ({ plan, secrets }) => (
+          <>
+            <Belongings name={name} plan={plan} />
+            <ToRotate name={name} secrets={secrets} />
+          </>
+        ),
+        submit: (surveyed) => offboard(name, path, surveyed),
+      },
+      "wide",
+    );
   return (
-    <Button label={`Offboard ${name}`} onClick={() => offboard(name, mount.replace(/^auth\/|\/$/g, "") || undefined)}>
+    <Button label={`Offboard ${name}`} onClick={open}>
       Offboard
     </Button>
   );

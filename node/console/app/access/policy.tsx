@@ -7,7 +7,7 @@ import { messageOf } from "../lib/advice.ts";
 import type { AclPolicy, PolicyDryRun, PrincipalChanges } from "../lib/api-types.ts";
 import { call, list, read, remove } from "../lib/api.ts";
 import { useDraft } from "../lib/drafts.ts";
-import { hasReason, unless } from "../lib/errors.ts";
+import { harmsOf, hasReason, isHarm, unless } from "../lib/errors.ts";
 import type { With } from "../lib/derived.ts";
 import { counted } from "../lib/format.ts";
 import { dataOf, failureOf } from "../lib/knowledge.ts";
@@ -15,8 +15,10 @@ import { stores } from "../lib/kv.ts";
 import { POLLED, useLoad, useRights, useSettled } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { me, refreshSession } from "../lib/session.ts";
-import { Await, Badges, Button, Card, Copyable, Empty, Failure, Menu, Notice, tell, Time, Warnings } from "../ui/basics.tsx";
+import { Await, Badges, Button, Card, CopyButton, Empty, Failure, Menu, Notice, tell, Time, Warnings } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { Harms } from "../ui/harms.tsx";
+import { LineDiff } from "../ui/line-diff.tsx";
 import { Page } from "../ui/page.tsx";
 import { Table } from "../ui/table.tsx";
 import { ExplainBeside } from "./explain.tsx";
@@ -96,6 +98,19 @@ function Effects({ trial }: { trial: PolicyDryRun }) {
   );
 }
 
+function Conflict({ theirs, text }: { theirs: string; text: string }) {
+  return (
+    <Notice tone="warn">
+      Somebody else has saved the policy meanwhile, so your text is not saved. Merge their changes into it, and save again. This is what
+      saving would change in their text:
+      <LineDiff before={theirs} after={text} />
+      <CopyButton label="Copy their text" text={theirs}>
+        Copy their text
+      </CopyButton>
+    </Notice>
+  );
+}
+
 function Editor({ name, first }: { name: string; first: Stored }) {
   const [path, dryRun] = [`sys/policies/acl/${name}`, `sys/policies/dry-run/${name}`];
   const may = useRights(path, dryRun);
@@ -112,6 +127,7 @@ function Editor({ name, first }: { name: string; first: Stored }) {
   );
   const answer = dataOf(trial);
   const findings = hasReason(failureOf(trial), "invalid") ? [messageOf(failureOf(trial))] : (dataOf(trial)?.warnings ?? []);
+  const harms = harmsOf(action.error);
   const mayWrite = may(path, "create", "update");
   const save = async () => {
     try {
@@ -161,19 +177,19 @@ function Editor({ name, first }: { name: string; first: Stored }) {
   );
   return (
     <>
-      <Failure error={action.error} />
+      <Failure error={isHarm(action.error) ? null : action.error} />
+      <Harms of={harms.map((harm) => ({ text: harm }))}>
+        <Button kind="danger" onClick={() => action.run(save, harms)}>
+          Save anyway
+        </Button>
+      </Harms>
       {stored.expiration && (
         <Notice>
           This policy expires <Time at={stored.expiration} />, at {new Date(stored.expiration).toLocaleString()}. Saving does not change
           that.
         </Notice>
       )}
-      {theirs !== null && (
-        <Notice tone="warn">
-          Somebody else has saved this text meanwhile, so yours is not saved. Merge their changes into yours, and save again.
-          <Copyable name="their text" text={theirs} />
-        </Notice>
-      )}
+      {theirs !== null && <Conflict theirs={theirs} text={text} />}
       {reach && text !== stored.policy && <Notice tone={reach.isUseful ? "plain" : "warn"}>{reach.text}</Notice>}
       <Card title={text === stored.policy ? "Rules" : "Rules, not saved"} actions={actions}>
         <Source text={text} isReadOnly={!mayWrite} change={setText} marked={findings.map((one) => Number(/line (\d+)/i.exec(one)?.[1]))} />
@@ -181,10 +197,10 @@ function Editor({ name, first }: { name: string; first: Stored }) {
       <div class={failureOf(trial) ? "stack pinned" : "stack"}>
         <Failure error={failureOf(trial)} />
         <Warnings texts={dataOf(trial)?.warnings} />
-        {dataOf(trial) && findings.length === 0 && <Notice tone="good">No problems found.</Notice>}
+        {answer && tried === text && findings.length === 0 && <Notice tone="good">No problems found.</Notice>}
       </div>
       <div class="split even">
-        {answer && <Effects trial={answer.data} />}
+        {answer && tried === text && <Effects trial={answer.data} />}
         {me().may("sys/policies/explain", "update") && <ExplainBeside />}
       </div>
     </>

@@ -11,17 +11,18 @@ import { useLoad } from "../lib/load.ts";
 import { link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { PersonMemberships } from "../teams/person.tsx";
-import { Await, Badge, Badges, Button, Card, Check, Empty, Facts, Warnings } from "../ui/basics.tsx";
+import { Await, Badge, Badges, Button, Card, Check, Empty, Facts, Notice, Warnings } from "../ui/basics.tsx";
 import { Page } from "../ui/page.tsx";
 import { Table } from "../ui/table.tsx";
 import { Edit } from "./edit.tsx";
-import { Offboard } from "./offboard.tsx";
+import { isOwnLogin, Offboard } from "./offboard.tsx";
 import { Policies, Rules } from "./principals.tsx";
 import { reset } from "./reset.tsx";
+import { confirmRevocation } from "./tokens.tsx";
 
 type Answer = With<ReachReport, "secrets" | "total">;
 
-const isPerson = ({ kind }: PrincipalReach) => !["role", "token role", "group"].includes(kind);
+const isPerson = ({ kind }: PrincipalReach) => !["role", "token role", "group", "token"].includes(kind);
 
 function Paths({ holder }: { holder: PrincipalReach }) {
   const [showsDefault, setShowsDefault] = useState(false);
@@ -31,6 +32,7 @@ function Paths({ holder }: { holder: PrincipalReach }) {
   const title = (
     <>
       The {holder.kind} {holder.name}
+      {holder.holder && ` of ${holder.holder}`}
       {holder.mount && ` at ${holder.mount}`} {holder.disabled && <Badge tone="bad">disabled</Badge>}
     </>
   );
@@ -40,6 +42,9 @@ function Paths({ holder }: { holder: PrincipalReach }) {
       actions={
         <>
           {hasPassword && me().isAdministrator && <Button onClick={() => reset(holder.mount ?? "", holder.name)}>Reset login</Button>}
+          {holder.kind === "token" && me().may("auth/token/revoke-accessor", "update") && (
+            <Button onClick={() => confirmRevocation(holder.name, holder.holder ?? "")}>Revoke</Button>
+          )}
           {!holder.kind.startsWith("token") && <Edit path={`${folder}/${holder.name}`} name={holder.name} />}
         </>
       }
@@ -89,11 +94,14 @@ export function Reach({ name }: { name: string }) {
   const filter = person
     ? { [person.kind === "entity" ? "entity" : "user"]: name }
     : holders.some((holder) => holder.kind !== "group") && { role: name };
+  const isCaller = name === me().self.entity_id || holders.some(({ mount }) => isOwnLogin(name, mount ?? ""));
+  const hasWiderTokens = holders.length > 1 && holders.some(({ kind }) => kind === "token");
   const actions = (
     <>
+      {holders.length > 0 && me().may("sys/policies/explain", "sudo") && <Button href={link("access/explain", { name })}>Explain</Button>}
       {filter && me().may("auth/token/search", "sudo") && <Button href={link("access/tokens", filter)}>Tokens</Button>}
       {filter && me().may("sys/audit-query", "sudo") && <Button href={link("cluster/audit", { by: name })}>Activity</Button>}
-      {person && me().may("identity/offboard/*", "sudo") && <Offboard name={name} />}
+      {person && !isCaller && me().may("identity/offboard/*", "sudo") && <Offboard name={name} />}
     </>
   );
   return (
@@ -102,6 +110,12 @@ export function Reach({ name }: { name: string }) {
         {({ data: { secrets, total }, warnings }) => (
           <>
             <Warnings texts={warnings} />
+            {hasWiderTokens && (
+              <Notice tone="warn">
+                Valid tokens of {name} have policies that a new login would not get. One of each kind is shown below, and what they may read
+                is counted. “Tokens” lists them all.
+              </Notice>
+            )}
             {person && <PersonMemberships name={name} />}
             {holders.map((holder, at) => (
               <Paths key={at} holder={holder} />

@@ -1,20 +1,26 @@
 //! Searches in the audit files of all nodes. An answer says what it covers, since each node has only its own part.
 
+import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import type { AuditQueryResponse } from "../lib/api-types.ts";
-import { call } from "../lib/api.ts";
-import type { With } from "../lib/derived.ts";
+import { refuseToken } from "../access/pasted.ts";
+import type { AuditQueryResponse, AuditRequestRow } from "../lib/api-types.ts";
+import { type Answer, call } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
-import { isObject, plain } from "../lib/json.ts";
 import { useLoad } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
-import { Await, Badge, Button, Card, Choice, Empty, Time, Warnings } from "../ui/basics.tsx";
-import { Form, optionsOf } from "../ui/form.tsx";
-import { Table } from "../ui/table.tsx";
+import { Await, Badge, Button, Card, Choice, Empty, Notice, Time, Warnings } from "../ui/basics.tsx";
+import { optionsOf } from "../ui/form.tsx";
+import { Pager, usePages } from "../ui/paged.tsx";
+import { Question } from "../ui/question.tsx";
+import { type Column, Table } from "../ui/table.tsx";
+import { byCaller, type Caller } from "./callers.ts";
 
-type Found = With<AuditQueryResponse, "requests">;
-type Question = { path: string; by?: string; hours?: number; kind: string };
+type Found = Answer<AuditQueryResponse>;
+/** `hours` is "0" for the whole log. */
+type Asked = { path: string; by: string; hours: string; kind: string };
 
+const VIEWS = ["Each request", "By reader or writer"] as const;
+const SUMMARY_ROWS_MAX = 50_000;
 const KINDS = ["Reads of values", "Writes", "Refused", "All"] as const;
 const PERIODS: [string, string][] = [
   ["1", "1 hour"],
@@ -23,81 +29,136 @@ const PERIODS: [string, string][] = [
   ["0", "the whole log"],
 ];
 
-function search({ path, by, hours, kind }: Question) {
-  const since = hours ? new Date(Date.now() - hours * 3_600_000).toISOString() : undefined;
+function search({ path, by, hours, kind }: Asked, now: number, more: object): Promise<Found> {
+  const since = Number(hours) ? new Date(now - Number(hours) * 3_600_000).toISOString() : undefined;
   const only = { "Reads of values": { reads: true }, Writes: { operation: "write" }, Refused: { refused: true } }[kind];
-  return call<Found>("POST", "sys/audit-query", { body: { paths: [path], by: by || undefined, since, ...only } });
+  const body = { paths: [path.trim() ? path : "*"], by: by.trim() || undefined, since, ...only, ...more };
+  return call("POST", "sys/audit-query", { body, asks: true });
 }
 
-function Requests({ question }: { question: Question }) {
-  const loaded = useLoad(question, () => search(question), { once: true });
+/** Shows rows with what the search has covered. An unknown name is said to be so, and is not shown as somebody who did nothing. */
+function Covered({ found: { data, warnings }, by, children }: { found: Found; by: string; children: ComponentChildren }) {
+  const searched = data.nodes.map(({ name, from }) => `${name}${from ? ` (back to ${new Date(from).toLocaleString()})` : ""}`);
+  return (
+    <>
+      <Warnings texts={[...(warnings ?? []), ...data.lacking.map(({ name, reason }) => `Not searched in full: ${name}: ${reason}`)]} />
+      {data.by_known === false ? (
+        <Notice tone="warn">Neither the cluster nor a searched log knows the name “{by.trim()}”. Check its spelling.</Notice>
+      ) : (
+        children
+      )}
+      {searched.length > 0 && <p class="padded muted">Searched the logs of {searched.join(", ")}.</p>}
+    </>
+  );
+}
+
+const NO_MATCH = <Empty icon="search" title="No request matches" />;
+const callerName = ({ who, owner }: Pick<Caller, "who" | "owner">) => (who || "no token") + (owner ? ` (${owner})` : "");
+
+const REQUEST_COLUMNS: Column<AuditRequestRow>[] = [
+  [
+    "When",
+    (row) => (
+      <>
+        <Time at={row.time} />
+        <small>
+          {new Date(row.time).toLocaleString()}, at {row.node}
+        </small>
+      </>
+    ),
+  ],
+  [
+    "Who",
+    (row) => (
+      <>
+        {callerName(row)}
+        <small>{row.from}</small>
+      </>
+    ),
+  ],
+  [
+    "Request",
+    (row) => (
+      <>
+        {row.operation}
+        {row.version && `, version ${row.version}`}
+        <small>
+          <code>{row.path}</code>
+        </small>
+      </>
+    ),
+  ],
+  ["Result", (row) => <Badge tone={row.result === "done" ? "good" : "bad"}>{row.result}</Badge>],
+];
+
+function Requests({ asked, now }: { asked: Asked; now: number }) {
+  const pages = usePages(
+    [asked, now],
+    async ({ after, limit }) => {
+      const found = await search(asked, now, { until: after, limit });
+      return { found, rows: found.data.requests?.toReversed() ?? [], next: found.data.next };
+    },
+    { once: true },
+  );
+  return (
+    <>
+      <Await of={pages.loaded}>
+        {({ found, rows }) => (
+          <Covered found={found} by={asked.by}>
+            <Table rows={rows} empty={NO_MATCH} columns={REQUEST_COLUMNS} />
+          </Covered>
+        )}
+      </Await>
+      <Pager of={pages} />
+    </>
+  );
+}
+
+function Callers({ asked, now }: { asked: Asked; now: number }) {
+  const loaded = useLoad([asked, now], () => search(asked, now, { summary: true, limit: SUMMARY_ROWS_MAX }), { once: true });
+  const name = (caller: Caller) =>
+    caller.who ? (
+      <a href={link("cluster/audit", { ...asked, by: caller.entity_id ?? caller.who })}>{callerName(caller)}</a>
+    ) : (
+      callerName(caller)
+    );
   return (
     <Await of={loaded}>
-      {({ data: { requests, nodes, lacking, truncated }, warnings }) => (
-        <>
-          <Warnings
-            texts={
-              warnings?.length
-                ? warnings
-                : lacking.map((one) => `Not searched: ${isObject(one) ? Object.values(one).join(": ") : plain(one)}`)
-            }
+      {(found) => (
+        <Covered found={found} by={asked.by}>
+          {found.data.truncated && <Notice tone="warn">This summary is incomplete. Choose a folder, or a shorter time range.</Notice>}
+          <Table
+            rows={byCaller(found.data.summary ?? [])}
+            textOf={callerName}
+            empty={NO_MATCH}
+            columns={[
+              ["Who", name],
+              ["Requests", ({ count }) => count.toLocaleString("en")],
+              ["Of", ({ paths }) => (paths.size === 1 ? <code>{[...paths]}</code> : counted(paths.size, "path"))],
+              ["First", ({ first }) => <Time at={first} />],
+              ["Last", ({ last }) => <Time at={last} />],
+            ]}
           />
-          <Card
-            title={`${truncated ? "The newest " : ""}${counted(requests.length, "request")}`}
-            actions={<Button onClick={loaded.reload}>Search again</Button>}
-          >
-            <Table
-              rows={requests.toSorted((one, other) => Date.parse(other.time) - Date.parse(one.time))}
-              empty={
-                <Empty icon="search" title="No request matches">
-                  Only the logs of file audit devices are searched.
-                </Empty>
-              }
-              columns={[
-                [
-                  "When",
-                  (row) => (
-                    <>
-                      <Time at={row.time} />
-                      <small>at {row.node}</small>
-                    </>
-                  ),
-                ],
-                [
-                  "Who",
-                  (row) => (
-                    <>
-                      {row.who || "no token"}
-                      {row.owner && ` (${row.owner})`}
-                      <small>{row.from}</small>
-                    </>
-                  ),
-                ],
-                [
-                  "Request",
-                  (row) => (
-                    <>
-                      {row.operation}
-                      {row.version && `, version ${row.version}`}
-                      <small>
-                        <code>{row.path}</code>
-                      </small>
-                    </>
-                  ),
-                ],
-                ["Result", (row) => <Badge tone={row.result === "done" ? "good" : "bad"}>{row.result}</Badge>],
-              ]}
-            />
-          </Card>
-          {nodes.length > 0 && (
-            <p class="muted">
-              Searched the logs of{" "}
-              {nodes.map(({ name, from }) => `${name}${from ? ` (back to ${new Date(from).toLocaleString()})` : ""}`).join(", ")}.
-            </p>
-          )}
-        </>
+        </Covered>
       )}
     </Await>
+  );
+}
+
+function Results({ asked }: { asked: Asked }) {
+  const [view, setView] = useState<(typeof VIEWS)[number]>("Each request");
+  // All pages count their time range from the same moment.
+  const [now, setNow] = useState(Date.now);
+  const actions = (
+    <>
+      <Choice label="View" options={VIEWS} value={view} onChange={setView} />
+      <Button onClick={() => setNow(Date.now())}>Search again</Button>
+    </>
+  );
+  return (
+    <Card title="Requests" actions={actions}>
+      {view === "Each request" ? <Requests asked={asked} now={now} /> : <Callers asked={asked} now={now} />}
+    </Card>
   );
 }
 
@@ -107,24 +168,32 @@ export function Activity({ path }: { path: string }) {
   return (
     <>
       <Choice label="Requests" options={KINDS} value={kind} onChange={setKind} />
-      <Requests question={{ path, kind }} />
+      <Results asked={{ path, kind, by: "", hours: "0" }} />
     </>
   );
 }
 
 export function Audit({ query }: { query: URLSearchParams }) {
-  const [path, by, hours, kind] = [query.get("path") ?? "", query.get("by") ?? "", query.get("hours") ?? "24", query.get("kind") ?? "All"];
+  const asked = {
+    path: query.get("path") ?? "",
+    by: query.get("by") ?? "",
+    hours: query.get("hours") ?? "24",
+    kind: query.get("kind") ?? "All",
+  };
   const inputs = {
-    path: { label: "Path", value: path, optional: true, placeholder: "secret/shop/" },
-    by: { label: "Person or role", value: by, optional: true, placeholder: "anybody" },
-    kind: { label: "Requests", value: kind, options: optionsOf([...KINDS]) },
-    hours: { label: "Time range", value: hours, options: PERIODS },
+    path: { label: "Path", value: asked.path, optional: true, placeholder: "secret/shop/" },
+    by: { label: "Person or role", value: asked.by, optional: true, placeholder: "anybody" },
+    kind: { label: "Requests", value: asked.kind, options: optionsOf([...KINDS]) },
+    hours: { label: "Time range", value: asked.hours, options: PERIODS },
+  };
+  const ask = (values: Asked) => {
+    refuseToken(values.by);
+    go(link("cluster/audit", values));
   };
   return (
-    <>
-      <Form isRow inputs={inputs} verb="Search" submit={(values) => go(link("cluster/audit", values))} />
+    <Question inputs={inputs} verb="Search" ask={ask}>
       {query.size > 0 ? (
-        <Requests question={{ path: path || "*", by, hours: Number(hours), kind }} />
+        <Results asked={asked} />
       ) : (
         <Card>
           <Empty icon="search" title="Who did what, and when?">
@@ -132,6 +201,6 @@ export function Audit({ query }: { query: URLSearchParams }) {
           </Empty>
         </Card>
       )}
-    </>
+    </Question>
   );
 }

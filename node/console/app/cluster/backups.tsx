@@ -1,16 +1,17 @@
 //! The schedules of backups and how they do, and a backup to download.
 
 import type { BackupSchedule, BackupScheduleStatus } from "../lib/api-types.ts";
-import { remove, send, write } from "../lib/api.ts";
+import { remove, write } from "../lib/api.ts";
 import { bytes, duration } from "../lib/format.ts";
+import { dataOf } from "../lib/knowledge.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { listIfAllowed, readIfAllowed } from "../lib/rights.ts";
 import { me } from "../lib/session.ts";
-import { download } from "../lib/transfer.ts";
 import { Await, Badge, Button, Card, Empty, Menu, Time } from "../ui/basics.tsx";
 import { create } from "../ui/create.ts";
 import { confirmThen, prompt, succeed } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
+import { downloadBackup, FILES, Files } from "./backup-files.tsx";
 
 type Schedule = { name: string; settings: BackupSchedule | null; status: BackupScheduleStatus | null };
 
@@ -24,10 +25,7 @@ async function schedule(name: string): Promise<Schedule> {
   return { name, settings, status };
 }
 
-async function save(): Promise<void> {
-  const response = await send("GET", "sys/storage/raft/snapshot", { signal: null });
-  download(`conclave-${new Date().toISOString().replace(/[-:]|\.\d+/g, "")}.snap`, await response.blob());
-}
+const save = () => downloadBackup("sys/storage/raft/snapshot", `conclave-${new Date().toISOString().replace(/[-:]|\.\d+/g, "")}.snap`);
 
 export function addSchedule(): void {
   prompt("New schedule", {
@@ -51,11 +49,16 @@ export function addSchedule(): void {
 function Actions({ name }: { name: string }) {
   const [start, config] = [`${AUTO}/start/${name}`, `${AUTO}/config/${name}`];
   const may = useRights(start, config);
+  const begin = async () => {
+    const { snapshot_start: running } = await write<BackupScheduleStatus>(start);
+    // The server's warning says why no other backup has started.
+    if (!running) succeed("The backup has started");
+  };
   const discard = () =>
     confirmThen(`Delete the schedule ${name}`, "Existing backups are kept.", "Delete", () => remove(config), `Deleted ${name}`);
   return (
     <>
-      {may(start, "sudo") && <Button onClick={() => write(start).then(() => succeed("The backup has started"))}>Back up now</Button>}
+      {may(start, "sudo") && <Button onClick={begin}>Back up now</Button>}
       <Menu label={`More for ${name}`} items={[may(config, "delete") && { name: "Delete…", isDanger: true, run: discard }]} />
     </>
   );
@@ -87,49 +90,54 @@ export function Backups() {
       )}
     </>
   );
+  const lastBackups = dataOf(loaded)?.map(({ status }) => status?.last_snapshot_end);
+  const mayListFiles = useRights(FILES)(FILES, "sudo");
   return (
-    <Card title="Schedules" actions={actions}>
-      <Await of={loaded}>
-        {(rows) => (
-          <Table
-            rows={rows}
-            keyOf={({ name }) => name}
-            empty={
-              <Empty icon="clock" title="No schedule that you may list">
-                Replication does not protect from mistakes, or from the loss of all nodes.
-              </Empty>
-            }
-            columns={[
-              [
-                "Name",
-                ({ name, settings }) => (
-                  <>
-                    {name}
-                    {settings && (
-                      <small>
-                        {settings.storage_type}: {settings.path_prefix}
-                      </small>
-                    )}
-                  </>
-                ),
-              ],
-              [
-                "Every",
-                ({ settings }) =>
-                  settings && (
+    <>
+      <Card title="Schedules" actions={actions}>
+        <Await of={loaded}>
+          {(rows) => (
+            <Table
+              rows={rows}
+              keyOf={({ name }) => name}
+              empty={
+                <Empty icon="clock" title="No schedule that you may list">
+                  Replication does not protect from mistakes, or from the loss of all nodes.
+                </Empty>
+              }
+              columns={[
+                [
+                  "Name",
+                  ({ name, settings }) => (
                     <>
-                      {duration(settings.interval)}
-                      <small>keeps {settings.retain || "7 days and 4 weeks"}</small>
+                      {name}
+                      {settings && (
+                        <small>
+                          {settings.storage_type}: {settings.path_prefix}
+                        </small>
+                      )}
                     </>
                   ),
-              ],
-              ["Last backup", ({ status }) => status && <Last status={status} />],
-              ["Next", ({ status }) => <Time at={status?.next_snapshot_start} />],
-              [ACTIONS, ({ name }) => <Actions name={name} />],
-            ]}
-          />
-        )}
-      </Await>
-    </Card>
+                ],
+                [
+                  "Every",
+                  ({ settings }) =>
+                    settings && (
+                      <>
+                        {duration(settings.interval)}
+                        <small>keeps {settings.retain || "7 days and 4 weeks"}</small>
+                      </>
+                    ),
+                ],
+                ["Last backup", ({ status }) => status && <Last status={status} />],
+                ["Next", ({ status }) => <Time at={status?.next_snapshot_start} />],
+                [ACTIONS, ({ name }) => <Actions name={name} />],
+              ]}
+            />
+          )}
+        </Await>
+      </Card>
+      {mayListFiles && loaded.state !== "loading" && <Files lastBackups={String(lastBackups)} />}
+    </>
   );
 }

@@ -1,25 +1,24 @@
-//! Certificate authorities: a new certificate by a role, and a timeline of those that end.
+//! Certificate authorities: a new certificate by a role, and the list of all that were issued.
 
 import { useState } from "preact/hooks";
-import type { PkiExpiring, PkiExpiringCertificate, PkiLeaf } from "../lib/api-types.ts";
+import type { PkiFoundCertificate, PkiFoundCertificates, PkiLeaf } from "../lib/api-types.ts";
 import { read, write } from "../lib/api.ts";
 import type { With } from "../lib/derived.ts";
-import { counted, items } from "../lib/format.ts";
-import { dataOf } from "../lib/knowledge.ts";
-import { POLLED, useLoad, useRights } from "../lib/load.ts";
-import { ifAllowed } from "../lib/rights.ts";
+import { items } from "../lib/format.ts";
+import { POLLED, useLoad } from "../lib/load.ts";
+import { rightsOn } from "../lib/rights.ts";
 import { Await, Badge, Button, Card, Choice, Copyable, CopyButton, Empty, Facts, Notice, Time } from "../ui/basics.tsx";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { prompt } from "../ui/dialog.tsx";
 import { optionsOf } from "../ui/form.tsx";
-import { ACTIONS, Table } from "../ui/table.tsx";
+import { PagedTable, usePages } from "../ui/paged.tsx";
+import { ACTIONS } from "../ui/table.tsx";
 import { mountsOf, namesIn } from "./engines.ts";
+import { nameCell, nameOf, Outlook, roleCell, Timeline } from "./expiring.tsx";
 
 type Issued = With<PkiLeaf, "private_key" | "ca_chain">;
 
-const DAY_S = 86_400;
-const SPANS = { "7 days": 7 * DAY_S, "30 days": 30 * DAY_S, "1 year": 365 * DAY_S };
-type Span = keyof typeof SPANS;
-const ROWS_MAX = 1000;
+const STATES = ["All", "Valid", "Revoked", "Expired"];
+const EXPIRING = "Expiring soon";
 
 function issue(mount: string, roles: string[]): void {
   prompt("Get a certificate", {
@@ -38,6 +37,7 @@ function issue(mount: string, roles: string[]): void {
           <Notice>The private key is not stored: copy it now.</Notice>
           <Facts
             of={[
+              ["Serial number", <code key="serial">{issued.serial_number}</code>],
               ["Expires", <Time key="end" at={new Date(issued.expiration * 1000).toISOString()} />],
               ["Private key", <Copyable key="key" name="private key" secret text={issued.private_key} />],
               [
@@ -54,120 +54,117 @@ function issue(mount: string, roles: string[]): void {
   });
 }
 
-/** A bar from now to the end, on the scale of the span. */
-function Remaining({ until, span }: { until: string; span: Span }) {
-  const leftS = Math.max(0, (Date.parse(until) - Date.now()) / 1000);
-  return (
-    <div class={`remaining ${leftS < DAY_S ? "bad" : leftS < 7 * DAY_S ? "warn" : ""}`}>
-      <progress aria-hidden="true" max={SPANS[span]} value={Math.max(leftS, SPANS[span] / 100)} />
-      <Time at={until} />
-    </div>
-  );
-}
-
-function Outlook({ issuers, roles }: PkiExpiring) {
-  return (
-    <>
-      {issuers
-        .filter((issuer) => !issuer.replaced_at)
-        .map((issuer) => (
-          <Notice key={issuer.issuer_id} tone="warn">
-            The issuer <strong>{issuer.common_name}</strong> expires <Time at={issuer.not_after} />, and does not renew itself.
-          </Notice>
-        ))}
-      {roles.map((role) => (
-        <Notice key={role.name} tone="warn">
-          Certificates of the role <strong>{role.name}</strong> would outlast their issuer. The issuer stops issuing{" "}
-          <Time at={role.fails_from} />.
-        </Notice>
-      ))}
-    </>
-  );
-}
-
-function Timeline({ mount, span, expiring }: { mount: string; span: Span; expiring: PkiExpiring }) {
-  const may = useRights(`${mount}revoke`);
-  const revoke = ({ common_name: name, serial_number }: PkiExpiringCertificate) =>
-    confirmThen(
-      `Revoke ${name}`,
-      "Clients that check revocations reject the certificate from now on. This cannot be undone.",
-      "Revoke",
-      () => write(`${mount}revoke`, { serial_number }),
-      `Revoked ${name}`,
-    );
-  const nameOf = (row: PkiExpiringCertificate) => row.common_name || (row.alt_names[0] ?? row.serial_number);
-  return (
-    <>
-      <Outlook {...expiring} />
-      {expiring.total > ROWS_MAX && <Notice>These are the first to expire, of {counted(expiring.total, "certificate")}.</Notice>}
-      <Table
-        rows={expiring.certificates.map((row) => ({ ...row, common_name: nameOf(row) }))}
-        keyOf={(row) => row.serial_number}
-        textOf={(row) => [row.common_name, row.serial_number, row.role, ...row.alt_names].join(" ")}
-        empty={
-          <Empty icon="check" title={`Nothing expires within ${span}`}>
-            Certificates that were renewed with the same names are not listed.
-          </Empty>
-        }
-        columns={[
-          [
-            "Name",
-            (row) => (
-              <>
-                {row.common_name}
-                <small>{row.alt_names.filter((name) => name !== row.common_name).join(", ")}</small>
-              </>
-            ),
-          ],
-          ["Role", (row) => (row.is_ca ? <Badge tone="accent">authority</Badge> : row.role && <Badge>{row.role}</Badge>)],
-          ["Expires", (row) => <Remaining until={row.not_after} span={span} />],
-          may(`${mount}revoke`, "update") && [
-            ACTIONS,
-            (row) =>
-              !row.is_ca && (
-                <Button label={`Revoke ${row.common_name}`} onClick={() => revoke(row)}>
-                  Revoke
-                </Button>
-              ),
-          ],
+function revoke(mount: string, row: PkiFoundCertificate): void {
+  prompt(`Revoke ${nameOf(row)}`, {
+    text: "Clients that check revocations reject this certificate from now on. Others with the same name stay valid. This cannot be undone.",
+    below: (
+      <Facts
+        of={[
+          ["Serial number", <code key="serial">{row.serial_number}</code>],
+          ["Valid from", new Date(row.not_before).toLocaleString()],
+          !!row.requested_by && ["Requested by", row.requested_by],
         ]}
       />
+    ),
+    verb: "Revoke",
+    isDanger: true,
+    submit: () => write(`${mount}revoke`, { serial_number: row.serial_number }).then(() => `Revoked ${nameOf(row)}`),
+  });
+}
+
+function State({ row }: { row: PkiFoundCertificate }) {
+  const isRevoked = row.state === "revoked";
+  return (
+    <>
+      <Badge tone={isRevoked ? "bad" : row.state === "valid" ? "good" : "plain"}>{row.state}</Badge>
+      <small>
+        {row.state === "valid" && "expires "}
+        <Time at={isRevoked ? row.revocation_time : row.not_after} />
+      </small>
     </>
   );
 }
 
-function Authority({ mount, span }: { mount: string; span: Span }) {
-  const roles = dataOf(useLoad(mount, () => namesIn(mount, "roles", "issue"), POLLED)) ?? [];
-  const may = useRights(...roles.map((role) => `${mount}issue/${role}`));
-  const usable = roles.filter((role) => may(`${mount}issue/${role}`, "update"));
-  const path = `${mount}expiring`;
-  // Not polled: the server reads all certificates of the mount for it.
-  const expiring = useLoad([path, span], () =>
-    ifAllowed(path, "read", () => read<PkiExpiring>(path, { within: SPANS[span], limit: ROWS_MAX })),
+/** Not polled: the server reads all certificates of the mount for it. */
+function Stored({ mount, state, mayRevoke }: { mount: string; state: string; mayRevoke: boolean }) {
+  const pages = usePages([mount, state], async (page) => {
+    const query = { ...page, state: state === "All" ? undefined : state.toLowerCase() };
+    const { certificates, ...position } = await read<PkiFoundCertificates>(`${mount}certs/search`, query);
+    return { rows: certificates, ...position };
+  });
+  const issued = (row: PkiFoundCertificate) => (
+    <>
+      <Time at={row.not_before} />
+      {row.requested_by && <small>requested by {row.requested_by}</small>}
+    </>
   );
-  const action = usable.length > 0 && (
-    <Button icon="plus" label={`Get a certificate from ${mount}`} onClick={() => issue(mount, usable)}>
+  const action = (row: PkiFoundCertificate) =>
+    !row.is_ca &&
+    row.state === "valid" && (
+      <Button label={`Revoke ${nameOf(row)}, ${row.serial_number}`} onClick={() => revoke(mount, row)}>
+        Revoke
+      </Button>
+    );
+  return (
+    <PagedTable
+      of={pages}
+      search="Search by name or serial number"
+      keyOf={(row) => row.serial_number}
+      empty={
+        <Empty icon="key" title="No such certificates">
+          Those of a role with no_store are not kept, and expired ones only for a while.
+        </Empty>
+      }
+      columns={[
+        ["Name", nameCell],
+        ["Role", roleCell],
+        ["Valid from", issued],
+        ["State", (row) => <State row={row} />],
+        mayRevoke && [ACTIONS, action],
+      ]}
+    />
+  );
+}
+
+/** Returns what the caller may do at a mount. */
+async function loadOffer(mount: string) {
+  const roles = await namesIn(mount, "roles", "issue");
+  const may = await rightsOn(["certs/search", "expiring", "revoke", ...roles.map((role) => `issue/${role}`)].map((path) => mount + path));
+  return {
+    roles: roles.filter((role) => may(`${mount}issue/${role}`, "update")),
+    views: [...(may(`${mount}certs/search`, "read") ? STATES : []), ...(may(`${mount}expiring`, "read") ? [EXPIRING] : [])],
+    mayRevoke: may(`${mount}revoke`, "update"),
+  };
+}
+
+function Authority({ mount, roles, views, mayRevoke }: { mount: string } & Awaited<ReturnType<typeof loadOffer>>) {
+  const [chosen, choose] = useState("All");
+  const view = views.includes(chosen) ? chosen : views[0];
+  const action = roles.length > 0 && (
+    <Button icon="plus" label={`Get a certificate from ${mount}`} onClick={() => issue(mount, roles)}>
       Get a certificate
     </Button>
   );
   return (
     <Card title={mount} actions={action}>
-      <Await of={expiring}>
-        {(found) =>
-          found ? (
-            <Timeline mount={mount} span={span} expiring={found} />
-          ) : (
-            <Empty icon="key" title="You may not see what this CA has issued" />
-          )
-        }
-      </Await>
+      {views.includes(EXPIRING) && <Outlook mount={mount} />}
+      {view ? (
+        <>
+          <div class="toolbar">
+            <Choice label={`Certificates of ${mount}`} options={views} value={view} onChange={choose} />
+          </div>
+          {view === EXPIRING ? <Timeline mount={mount} /> : <Stored mount={mount} state={view} mayRevoke={mayRevoke} />}
+        </>
+      ) : (
+        <Empty icon="key" title="You may not see what this CA has issued" />
+      )}
     </Card>
   );
 }
 
 export function Certificates() {
-  const [span, setSpan] = useState<Span>("30 days");
-  const mounts = mountsOf("pki");
+  const mounts = mountsOf("pki").map(({ path }) => path);
+  const loaded = useLoad(mounts, () => Promise.all(mounts.map(async (mount) => ({ mount, ...(await loadOffer(mount)) }))), POLLED);
   if (mounts.length === 0)
     return (
       <Card>
@@ -176,15 +173,5 @@ export function Certificates() {
         </Empty>
       </Card>
     );
-  return (
-    <>
-      <div class="actions">
-        <span class="muted">Expiring within</span>
-        <Choice label="Expiring within" options={Object.keys(SPANS) as Span[]} value={span} onChange={setSpan} />
-      </div>
-      {mounts.map(({ path }) => (
-        <Authority key={path} mount={path} span={span} />
-      ))}
-    </>
-  );
+  return <Await of={loaded}>{(offers) => offers.map((offer) => <Authority key={offer.mount} {...offer} />)}</Await>;
 }

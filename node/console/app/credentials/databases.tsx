@@ -4,15 +4,15 @@ import type { CredentialsDynamicUser, DatabaseRoleResponse, DatabaseStaticAccoun
 import { call, read, write } from "../lib/api.ts";
 import { duration } from "../lib/format.ts";
 import { plain } from "../lib/json.ts";
-import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
-import { listIfAllowed, readIfAllowed } from "../lib/rights.ts";
+import { listIfAllowed } from "../lib/rights.ts";
 import { go, link } from "../lib/router.ts";
 import { me, type Mount } from "../lib/session.ts";
 import { RotationState } from "../secrets/rotation.tsx";
 import { Await, Badge, Button, Card, Copyable, Empty, Facts, Menu, Notice, Time } from "../ui/basics.tsx";
 import { confirmThen, Outcome, show } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
+import { RowDetails } from "./details.tsx";
 import { mountsOf, namesIn } from "./engines.ts";
 
 type Role = { mount: string; name: string; isStatic: boolean };
@@ -27,7 +27,13 @@ async function fetchUser(path: string, name: string): Promise<void> {
       <Facts
         of={parts.map((field) => [
           field,
-          <Copyable key={field} name={field} secret={field !== "username"} text={plain(data[field] ?? "")} />,
+          <Copyable
+            key={field}
+            name={field}
+            secret={field !== "username"}
+            once={!!lease && field !== "username"}
+            text={plain(data[field] ?? "")}
+          />,
         ])}
       />
       {lease && (
@@ -41,20 +47,32 @@ async function fetchUser(path: string, name: string): Promise<void> {
   show(`Credentials of ${name}`, content);
 }
 
-function State({ role: { mount, name, isStatic } }: { role: Role }) {
-  const path = `${mount}${isStatic ? "static-roles" : "roles"}/${name}`;
-  const data = dataOf(
-    useLoad(path, () => readIfAllowed<Partial<DatabaseStaticRoleResponse & DatabaseRoleResponse>>(path), isStatic ? POLLED : {}),
-  );
-  if (!isStatic) return <>A new user each time{!!data?.default_ttl && <small>for {duration(data.default_ttl)}</small>}</>;
+function State({ role: { mount, name, isStatic }, rowCount }: { role: Role; rowCount: number }) {
+  const row = { rowCount, name, path: `${mount}${isStatic ? "static-roles" : "roles"}/${name}` };
+  if (!isStatic)
+    return (
+      <>
+        A new user each time{" "}
+        <RowDetails<DatabaseRoleResponse> {...row}>
+          {(role) => !!role?.default_ttl && <small>for {duration(role.default_ttl)}</small>}
+        </RowDetails>
+      </>
+    );
   return (
     <>
-      One rotated password {data?.failure && <Badge tone="bad">failing</Badge>}
-      {data?.next_rotation && (
-        <small>
-          next <Time at={data.next_rotation} />
-        </small>
-      )}
+      One rotated password{" "}
+      <RowDetails<DatabaseStaticRoleResponse> {...row} refresh={POLLED}>
+        {(role) => (
+          <>
+            {role?.failure && <Badge tone="bad">failing</Badge>}
+            {role?.next_rotation && (
+              <small>
+                next <Time at={role.next_rotation} />
+              </small>
+            )}
+          </>
+        )}
+      </RowDetails>
     </>
   );
 }
@@ -105,9 +123,12 @@ function Actions({ role: { mount, name, isStatic } }: { role: Role }) {
 
 function Connections({ mount: { path, type } }: { mount: Mount }) {
   const load = async () => (type === "database" ? listIfAllowed(`${path}config`) : ["connection"]);
-  const names = dataOf(useLoad(path, load, POLLED)) ?? [];
-  const items = names.map((name) => ({ name: `History of config/${name}`, run: () => go(link(`history/${path}config/${name}`)) }));
-  return <Menu label={`Connections of ${path}`} items={items} />;
+  const item = (name: string) => ({ name: `History of config/${name}`, run: () => go(link(`history/${path}config/${name}`)) });
+  return (
+    <Await inline of={useLoad(path, load, POLLED)}>
+      {(names) => <Menu label={`Connections of ${path}`} items={names?.map(item) ?? []} />}
+    </Await>
+  );
 }
 
 function Roles({ mount: engine }: { mount: Mount }) {
@@ -134,7 +155,7 @@ function Roles({ mount: engine }: { mount: Mount }) {
             }
             columns={[
               ["Role", (role) => role.name],
-              ["Gives", (role) => <State role={role} />],
+              ["Gives", (role) => <State role={role} rowCount={roles.length} />],
               [ACTIONS, (role) => <Actions role={role} />],
             ]}
           />

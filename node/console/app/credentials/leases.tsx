@@ -1,95 +1,149 @@
-//! Leases by their paths, and the revocations and rotations that keep failing.
+//! Leases with their users and holders, and the revocations and rotations that fail.
 
-import type { FailingResponse, FailingWork, LeaseInfo } from "../lib/api-types.ts";
+import type { FailingResponse, FailingWork, FoundLease, FoundLeases } from "../lib/api-types.ts";
 import { list, read, write } from "../lib/api.ts";
+import { counted } from "../lib/format.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { findPlace, parentOf, secretLink } from "../lib/kv.ts";
+import { changed } from "../lib/live.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
+import { ifAllowed } from "../lib/rights.ts";
 import { link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
-import { Await, Badge, Button, Card, Empty, Menu, Time } from "../ui/basics.tsx";
+import { Await, Badge, Button, Card, Empty, Menu, Notice, Time } from "../ui/basics.tsx";
 import { confirmThen, succeed } from "../ui/dialog.tsx";
-import { ACTIONS, Table } from "../ui/table.tsx";
+import { PagedTable, type PageRequest, usePages } from "../ui/paged.tsx";
+import { review } from "../ui/reviewed.tsx";
+import { ACTIONS, type Column, Table } from "../ui/table.tsx";
 
 const folderLink = (prefix: string) => link("credentials/leases", { prefix });
 
-function Term({ id }: { id: string }) {
-  const data = dataOf(useLoad(id, () => write<LeaseInfo>("sys/leases/lookup", { lease_id: id })));
-  return data ? (
-    <>
-      expires <Time at={data.expire_time} otherwise="never" />
-      <small>
-        issued <Time at={data.issue_time} />
-      </small>
-    </>
-  ) : null;
-}
+const SEARCH = "sys/leases/search";
 
-function Actions({ id }: { id: string }) {
+function Actions({ lease: { lease_id, username, holder, renewable } }: { lease: FoundLease }) {
   const renew = async () => {
-    await write("sys/leases/renew", { lease_id: id });
+    await write("sys/leases/renew", { lease_id });
     succeed("Renewed the lease");
   };
+  const what = username ? `The user ${username}` : `The credential of ${lease_id}`;
   const revoke = () =>
     confirmThen(
       "Revoke this lease",
-      `The credentials of ${id} stop working.`,
+      `${what} stops working.${holder && ` It is held by ${holder}.`}`,
       "Revoke",
-      () => write("sys/leases/revoke", { lease_id: id, sync: true }),
+      // A refused revocation changes the lease too.
+      () => write("sys/leases/revoke", { lease_id, sync: true }).finally(() => changed.set(null)),
       "Revoked the lease",
     );
   return (
     <Menu
-      label={`Actions for ${id}`}
+      label={`Actions for ${username ?? lease_id}`}
       items={[
-        !id.startsWith("auth/") && me().may("sys/leases/renew", "update") && { name: "Renew", run: renew },
+        renewable && me().may("sys/leases/renew", "update") && { name: "Renew", run: renew },
         me().may("sys/leases/revoke", "update") && { name: "Revoke…", isDanger: true, run: revoke },
       ]}
     />
   );
 }
 
+function Term({ lease: { revoking, error, expire_time, issue_time } }: { lease: FoundLease }) {
+  if (revoking)
+    return (
+      <>
+        <Badge tone={error ? "bad" : "warn"}>{error ? "revocation fails" : "being revoked"}</Badge>
+        {error && <small>{error}</small>}
+      </>
+    );
+  return (
+    <>
+      expires <Time at={expire_time} otherwise="never" />
+      <small>
+        issued <Time at={issue_time} />
+      </small>
+    </>
+  );
+}
+
+const COLUMNS: Column<FoundLease>[] = [
+  [
+    "Lease",
+    ({ username, lease_id }) => (
+      <>
+        {username}
+        <small>
+          <code>{lease_id}</code>
+        </small>
+      </>
+    ),
+  ],
+  ["Holder", ({ holder }) => holder || <span class="muted">not recorded</span>],
+  ["Term", (lease) => <Term lease={lease} />],
+  [ACTIONS, (lease) => <Actions lease={lease} />],
+];
+
+function revokeAll(prefix: string, path: string): void {
+  review(`Revoke all below ${prefix}`, {
+    dryRun: async () => {
+      const { total } = await read<FoundLeases>(SEARCH, { prefix, limit: 1 });
+      return { total, obstacle: total === 0 && "There is no lease to revoke." };
+    },
+    children: ({ total }) => <p>The credentials of {counted(total, "lease")} stop working, whatever the search shows.</p>,
+    verb: "Revoke all",
+    isDanger: true,
+    submit: () => write(path).then(() => "The leases are being revoked"),
+  });
+}
+
+function Folders({ prefix }: { prefix: string }) {
+  const path = `sys/leases/lookup/${prefix}`;
+  const load = async () => (await ifAllowed(path, "sudo", () => list(path)))?.filter((name) => name.endsWith("/")) ?? [];
+  const button = (name: string) => (
+    <Button key={name} icon="folder" href={folderLink(prefix + name)}>
+      {name}
+    </Button>
+  );
+  return (
+    <Await of={useLoad(prefix, load)}>
+      {(names) =>
+        names.length > 0 && (
+          <div class="toolbar">
+            <div class="actions">{names.map(button)}</div>
+          </div>
+        )
+      }
+    </Await>
+  );
+}
+
 export function Leases({ query }: { query: URLSearchParams }) {
   const prefix = query.get("prefix") ?? "";
-  const loaded = useLoad(prefix, () => list(`sys/leases/lookup/${prefix}`), POLLED);
+  const load = async (page: PageRequest) => {
+    const { leases, ...position } = await read<FoundLeases>(SEARCH, { prefix, ...page });
+    return { rows: leases, ...position };
+  };
+  const pages = usePages(prefix, load, POLLED);
   const all = `sys/leases/revoke-prefix/${prefix.replace(/\/$/, "")}`;
   const may = useRights(all);
-  const revokeAll = () =>
-    confirmThen(
-      `Revoke all below ${prefix}`,
-      "The credentials of all these leases stop working.",
-      "Revoke all",
-      () => write(all),
-      "The leases are being revoked",
-    );
   const actions = prefix && (
     <>
       <Button href={folderLink(parentOf(prefix))}>Up</Button>
-      {may(all, "sudo") && !!dataOf(loaded)?.length && <Button onClick={revokeAll}>Revoke all</Button>}
+      {may(all, "sudo") && !!dataOf(pages.loaded)?.total && <Button onClick={() => revokeAll(prefix, all)}>Revoke all</Button>}
     </>
   );
-  const hasLeases = !!dataOf(loaded)?.some((name) => !name.endsWith("/"));
   return (
-    <Card title={prefix ? `Leases below ${prefix}` : "Leases"} actions={actions}>
-      <Await of={loaded}>
-        {(names) => (
-          <Table
-            rows={names}
-            keyOf={(name) => prefix + name}
-            textOf={(name) => name}
-            empty={
-              <Empty icon="clock" title="No leases">
-                Each login and each database user has a lease, until it expires or is revoked.
-              </Empty>
-            }
-            columns={[
-              ["Name", (name) => (name.endsWith("/") ? <a href={folderLink(prefix + name)}>{name}</a> : <code>{name}</code>)],
-              hasLeases && ["Term", (name) => !name.endsWith("/") && <Term id={prefix + name} />],
-              hasLeases && [ACTIONS, (name) => !name.endsWith("/") && <Actions id={prefix + name} />],
-            ]}
-          />
-        )}
-      </Await>
+    <Card title={prefix ? `Leases below ${prefix}` : "Leases of secrets"} actions={actions}>
+      <Folders prefix={prefix} />
+      <PagedTable
+        of={pages}
+        search="Search by user, holder or ID"
+        keyOf={(lease) => lease.lease_id}
+        columns={COLUMNS}
+        empty={
+          <Empty icon="clock" title="No leases">
+            Each database user has a lease, until it expires or is revoked. The leases of logins are in the folder auth/.
+          </Empty>
+        }
+      />
     </Card>
   );
 }
@@ -105,21 +159,34 @@ export function Failing() {
   return (
     <Card title="Failing rotations and revocations">
       <Await of={loaded}>
-        {({ failing }) => (
-          <Table
-            rows={failing}
-            textOf={(row) => row.path}
-            empty={
-              <Empty icon="check" title="Nothing is failing">
-                Rotations and revocations are listed here while a database or a webhook refuses them.
-              </Empty>
-            }
-            columns={[
-              ["What", (row) => <a href={linkOf(row)}>{row.path}</a>],
-              ["Work", (row) => <Badge tone="bad">{row.work}</Badge>],
-              ["First failed", (row) => <Time at={row.since} />],
-            ]}
-          />
+        {({ failing, revocations, rotations, passwords }) => (
+          <>
+            {revocations + rotations + passwords > failing.length && (
+              <Notice>These are the oldest of {counted(revocations + rotations + passwords, "failure")}.</Notice>
+            )}
+            <Table
+              rows={failing}
+              textOf={(row) => row.path}
+              empty={
+                <Empty icon="check" title="Nothing is failing">
+                  Rotations and revocations are listed here while a database or a webhook refuses them.
+                </Empty>
+              }
+              columns={[
+                ["What", (row) => <a href={linkOf(row)}>{row.path}</a>],
+                [
+                  "Work",
+                  (row) => (
+                    <>
+                      <Badge tone="bad">{row.work}</Badge>
+                      {row.error && <small>{row.error}</small>}
+                    </>
+                  ),
+                ],
+                ["First failed", (row) => <Time at={row.since} />],
+              ]}
+            />
+          </>
         )}
       </Await>
     </Card>

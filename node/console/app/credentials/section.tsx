@@ -17,7 +17,7 @@ export const CREDENTIALS: Section = {
     return [
       { name: "Databases", isOffered: has("database", "rabbitmq"), view: () => <Databases /> },
       { name: "Certificates", isOffered: has("pki"), view: () => <Certificates /> },
-      { name: "Leases", isOffered: may("sys/leases/lookup/", "sudo"), view: (query) => <Leases query={query} /> },
+      { name: "Leases", isOffered: may("sys/leases/search", "sudo"), view: (query) => <Leases query={query} /> },
       { name: "Failing", isOffered: may("sys/failing", "sudo"), view: () => <Failing /> },
       { name: "Transit", isOffered: has("transit"), view: () => <Transit /> },
       { name: "TOTP", isOffered: has("totp"), view: () => <Totp /> },

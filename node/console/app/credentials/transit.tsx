@@ -3,15 +3,14 @@
 import type { VNode } from "preact";
 import type { TransitDecrypted, TransitEncrypted, TransitKeyResponse, TransitSigned, TransitVerified } from "../lib/api-types.ts";
 import { write } from "../lib/api.ts";
-import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
-import { readIfAllowed } from "../lib/rights.ts";
 import { Await, Button, Card, Copyable, Empty, Menu, Notice } from "../ui/basics.tsx";
 import { create } from "../ui/create.ts";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { type Input, optionsOf } from "../ui/form.tsx";
 import { Enable } from "../ui/mounts.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
+import { RowDetails } from "./details.tsx";
 import { mountsOf, namesIn } from "./engines.ts";
 
 type Result = TransitEncrypted & TransitDecrypted & TransitSigned & TransitVerified;
@@ -87,6 +86,11 @@ function Actions({ mount, name, found }: { mount: string; name: string; found: T
     });
   return (
     <>
+      {found && (
+        <span class="muted">
+          {found.type}, version {found.latest_version}
+        </span>
+      )}
       {uses.map(([use, how]) => (
         <Button key={use} label={`${use} with ${name}`} onClick={() => open(use, how)}>
           {use}
@@ -95,18 +99,6 @@ function Actions({ mount, name, found }: { mount: string; name: string; found: T
       <Menu label={`More for ${name}`} items={[may(rotation, "update") && { name: "Rotate…", run: rotate }]} />
     </>
   );
-}
-
-function Described({ mount, name, part }: { mount: string; name: string; part: "type" | "actions" }) {
-  const data = dataOf(useLoad([mount, name], () => readIfAllowed<TransitKeyResponse>(`${mount}keys/${name}`)));
-  if (part === "type")
-    return data ? (
-      <>
-        {data.type}
-        <small>version {data.latest_version}</small>
-      </>
-    ) : null;
-  return data === undefined ? null : <Actions mount={mount} name={name} found={data} />;
 }
 
 function Keys({ mount }: { mount: string }) {
@@ -141,8 +133,14 @@ function Keys({ mount }: { mount: string }) {
             empty={<Empty icon="key" title="No keys that you may list" />}
             columns={[
               ["Key", (name) => name],
-              ["Type", (name) => <Described mount={mount} name={name} part="type" />],
-              [ACTIONS, (name) => <Described mount={mount} name={name} part="actions" />],
+              [
+                ACTIONS,
+                (name) => (
+                  <RowDetails<TransitKeyResponse> rowCount={names.length} name={name} path={`${mount}keys/${name}`}>
+                    {(found) => <Actions mount={mount} name={name} found={found} />}
+                  </RowDetails>
+                ),
+              ],
             ]}
           />
         )}

@@ -7,6 +7,7 @@ import type { Json } from "./json.ts";
 export type AcceptedInvitation = {
   creation_time: string;
   expire_time: string;
+  first_passcode: string;
   id: string;
   invited_by: string;
   login_path: string;
@@ -37,8 +38,10 @@ export type ActivityEntry = {
   kind: string;
   name: string;
   path?: string;
+  renamed?: RenamedField;
   role?: string;
   settings?: string[];
+  shared_with?: string;
   time: string;
   version?: number;
   via?: string;
@@ -83,6 +86,7 @@ export type ApproleAuthRoleSetting = {
 };
 
 export type ApprovalDetails = {
+  actions?: string[];
   approvers?: string[];
   can_approve: boolean;
   can_cancel: boolean;
@@ -121,6 +125,7 @@ export type ApprovalList = {
 };
 
 export type ApprovalRow = {
+  actions?: string[];
   can_approve: boolean;
   can_cancel: boolean;
   can_refuse: boolean;
@@ -162,6 +167,7 @@ export type AuditQueryResponse = {
   entity_ids: string[];
   former_paths: string[];
   lacking: LackingNode[];
+  next?: string;
   nodes: SearchedNode[];
   replica_paths: string[];
   requests?: AuditRequestRow[];
@@ -249,6 +255,22 @@ export type AutopilotZone = {
   voters: string[];
 };
 
+export type BackupFile = {
+  name: string;
+  nodes: string[];
+  schedule: string | null;
+  size: number | null;
+  time: string;
+  url: string | null;
+};
+
+export type BackupFiles = {
+  backups: BackupFile[];
+  next: string | null;
+  total: number;
+  unanswered: string[];
+};
+
 export type BackupSchedule = {
   aws_s3_bucket?: string;
   aws_s3_ca_certificate?: string;
@@ -293,13 +315,18 @@ export type ChangeHarm = {
 
 export type ChangeResult = {
   changes: ChangeRow[];
+  discarded?: KeyChange[];
+  environments?: EnvironmentChange[];
   harms?: ChangeHarm[];
   lockouts?: string[];
   needs_approval: boolean;
   outcome: string;
+  overtaken?: KeyChange[];
   readings?: PlannedReading[];
+  refusals?: string[];
   request: ApprovalDetails | null;
   updated?: string[];
+  values?: Record<string, Record<string, Json>>;
 };
 
 export type ChangeRow = {
@@ -310,6 +337,8 @@ export type ChangeRow = {
   compared: boolean;
   conflicts?: string[];
   data_path: string;
+  expanded?: string[];
+  former_names?: Record<string, string>;
   from: string | null;
   from_version: number | null;
   path: string;
@@ -318,6 +347,7 @@ export type ChangeRow = {
   removed: string[];
   secret: string;
   stale: boolean;
+  unexpanded?: string[];
   unguarded_targets: string[];
   version: number | null;
   warnings: string[];
@@ -482,35 +512,12 @@ export type DoctorReport = {
   notes?: string[];
 };
 
-export type EntityAlias = {
-  canonical_id: string;
-  creation_time: string;
-  custom_metadata: Record<string, string> | null;
-  id: string;
-  last_update_time: string;
-  local: boolean;
-  merged_from_canonical_ids: string[] | null;
-  metadata: Record<string, string> | null;
-  mount_accessor: string;
-  mount_path: string;
-  mount_type: string;
-  name: string;
-};
-
-export type EntityResponse = {
-  aliases: EntityAlias[];
-  creation_time: string;
-  direct_group_ids: string[];
-  disabled: boolean;
-  group_ids: string[];
-  id: string;
-  inherited_group_ids: string[];
-  last_update_time: string;
-  merged_entity_ids: string[] | null;
-  metadata: Record<string, string> | null;
-  name: string;
-  namespace_id: string;
-  policies: string[];
+export type EnvironmentChange = {
+  changes: ChangeRow[];
+  environment: string;
+  needs_approval: boolean;
+  outcome: string;
+  request: ApprovalDetails | null;
 };
 
 export type ExplainedGrant = {
@@ -535,6 +542,7 @@ export type Explanation = {
   needed: string[];
   outranked?: ExplainedGrant[];
   path?: string;
+  principal?: PrincipalName;
   reason: string;
   statements?: ExplainedRule[];
   without_value?: ExplainedRule[];
@@ -562,6 +570,7 @@ export type FailingResponse = {
 };
 
 export type FailingWork = {
+  error?: string;
   path: string;
   since: string | null;
   work: string;
@@ -577,9 +586,21 @@ export type FieldChange = {
   to: Json;
 };
 
-export type GithubAuthMappingResponse = {
-  key: string;
-  value: string;
+export type FoundLease = {
+  error: string | null;
+  expire_time: string | null;
+  holder: string;
+  issue_time: string;
+  lease_id: string;
+  renewable: boolean;
+  revoking: boolean;
+  username: string | null;
+};
+
+export type FoundLeases = {
+  leases: FoundLease[];
+  next: string | null;
+  total: number;
 };
 
 export type GroupAlias = {
@@ -609,6 +630,16 @@ export type GroupResponse = {
   parent_group_ids: string[] | null;
   policies: string[] | null;
   type: string;
+};
+
+export type HaltedRestart = {
+  environment: string;
+  replicas: number;
+  service: string;
+};
+
+export type HaltedRestarts = {
+  halted: HaltedRestart[];
 };
 
 export type HistoryDiff = {
@@ -705,6 +736,34 @@ export type InvitationSummary = {
   teams?: string[];
 };
 
+export type KeyChange = {
+  by: string | null;
+  current_version: number;
+  key: string;
+  path: string;
+  time: string | null;
+  version: number | null;
+};
+
+export type KeyFilePlace = {
+  environment: string | null;
+  fitting: string[];
+  problem: string | null;
+};
+
+export type KeyFilePlaces = {
+  files: KeyFilePlace[];
+};
+
+export type KeyFileText = {
+  text: string;
+};
+
+export type KeyFileValues = {
+  references: boolean;
+  values: Record<string, Json>;
+};
+
 export type Keys = {
   keys: string[];
 };
@@ -770,16 +829,6 @@ export type LeaderStatus = {
   serving: boolean;
 };
 
-export type LeaseInfo = {
-  expire_time: string | null;
-  id: string;
-  issue_time: string;
-  last_renewal: string | null;
-  path: string;
-  renewable?: boolean;
-  ttl: number;
-};
-
 export type ListKvV2DetailedMetadataByPathResponse = Answer & {
   data?:
     | {
@@ -828,6 +877,12 @@ export type MatchingToken = {
   issue_time: string;
   policies: string[];
   suspended: boolean;
+};
+
+export type MatchingTokens = {
+  next: string | null;
+  tokens: MatchingToken[];
+  total: number;
 };
 
 export type Membership = {
@@ -987,26 +1042,6 @@ export type OutgoingShare = {
   path: string;
 };
 
-export type ParamsTokenSettings = {
-  alias_metadata?: Record<string, string>;
-  bound_cidrs?: string[];
-  max_ttl?: number;
-  num_uses?: number;
-  period?: number;
-  policies?: string[];
-  token_bound_cidrs: string[];
-  token_explicit_max_ttl: number;
-  token_max_ttl: number;
-  token_no_default_policy: boolean;
-  token_num_uses: number;
-  token_period: number;
-  token_policies: string[];
-  token_strictly_bind_ip: boolean;
-  token_ttl: number;
-  token_type: string;
-  ttl?: number;
-};
-
 export type PersonEntity = {
   created: boolean;
   id: string;
@@ -1043,6 +1078,25 @@ export type PkiFailingRole = {
   issuer_id: string;
   name: string;
   reason: string;
+};
+
+export type PkiFoundCertificate = {
+  alt_names: string[];
+  common_name: string;
+  is_ca: boolean;
+  not_after: string;
+  not_before: string;
+  requested_by: string;
+  revocation_time: string | null;
+  role: string;
+  serial_number: string;
+  state: string;
+};
+
+export type PkiFoundCertificates = {
+  certificates: PkiFoundCertificate[];
+  next: string | null;
+  total: number;
 };
 
 export type PkiLeaf = {
@@ -1268,6 +1322,11 @@ export type Referrer = {
   target: string;
 };
 
+export type RenamedField = {
+  from: string;
+  to: string;
+};
+
 export type RequestedShare = {
   path: string;
   remove: boolean;
@@ -1354,6 +1413,17 @@ export type ResultantRule = {
   subscribe_event_types?: string[];
 };
 
+export type ReviewAssignedPolicies = {
+  assignments: ReviewPolicyAssignment[];
+  next: string | null;
+  total: number;
+};
+
+export type ReviewPolicyAssignment = {
+  path: string;
+  policies: string[];
+};
+
 export type RightsChange = {
   conditions_change: boolean;
   except: string[];
@@ -1401,6 +1471,7 @@ export type SecretDifference = {
   name?: string;
   no_access?: boolean[];
   removed?: string[];
+  renamed?: RenamedField;
   same?: boolean;
   to: ComparedSecret | null;
   unchanged?: string[];
@@ -1562,27 +1633,6 @@ export type TokenLookup = {
   role?: string;
   ttl: number;
   type: string;
-};
-
-export type TokenRoleResponse = {
-  allowed_entity_aliases: string[] | null;
-  allowed_policies: string[];
-  allowed_policies_glob: string[];
-  bound_cidrs?: string[];
-  disallowed_policies: string[];
-  disallowed_policies_glob: string[];
-  explicit_max_ttl: number;
-  name: string;
-  orphan: boolean;
-  path_suffix: string;
-  period: number;
-  renewable: boolean;
-  token_bound_cidrs?: string[];
-  token_explicit_max_ttl: number;
-  token_no_default_policy: boolean;
-  token_num_uses?: number;
-  token_period: number;
-  token_type: string;
 };
 
 export type TotpCode = {

@@ -2,10 +2,13 @@
 
 import { useState } from "preact/hooks";
 import { messageOf } from "../lib/advice.ts";
-import { counted } from "../lib/format.ts";
+import { hasReason, isHarm } from "../lib/errors.ts";
+import { counted, items } from "../lib/format.ts";
+import { currentIntention } from "../lib/intention.ts";
 import { listFolder, placeOf, stores } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
 import { useLoad } from "../lib/load.ts";
+import { notify } from "../lib/notices.ts";
 import { projectLink } from "../lib/projects.ts";
 import { go } from "../lib/router.ts";
 import { me, refreshSession } from "../lib/session.ts";
@@ -15,7 +18,7 @@ import { EnvironmentBadge } from "../ui/environment.tsx";
 import { type Input, optionsOf } from "../ui/form.tsx";
 import { Table } from "../ui/table.tsx";
 import { type Details, post, projectPath } from "./api.ts";
-import { done, namesIn, PickSome, warningsOf } from "./parts.tsx";
+import { PickSome } from "./parts.tsx";
 
 const AT_ONCE_MAX = 50;
 const DEFAULT_STORE = "secret/";
@@ -29,8 +32,11 @@ async function writeEach(names: string[], body: Record<string, unknown>) {
     try {
       answers.push(await post<Details>(projectPath(name), body));
     } catch (error) {
-      const made = at > 0 && !body.dry_run ? ` (Already created: ${names.slice(0, at).join(", ")}.)` : "";
-      throw new Error(`${name}: ${messageOf(error)}${made}`, { cause: error });
+      if (at > 0 && !body.dry_run) notify([`Already created: ${names.slice(0, at).join(", ")}.`]);
+      // The error keeps its type, by which the form knows a harm or a lost answer.
+      if (names.length > 1 && hasReason(error, "invalid") && !isHarm(error))
+        throw new Error(`${name}: ${messageOf(error)}`, { cause: error });
+      throw error;
     }
   }
   return answers;
@@ -40,13 +46,17 @@ async function make(verb: string, names: string[], body: Record<string, unknown>
   const answers = await writeEach(names, body).finally(() => changed.set(null));
   await refreshSession();
   if (answers.length === 1) go(projectLink(answers[0]?.data.name ?? ""));
-  return done(`${verb} ${counted(answers.length, "project")}`, ...answers);
+  return `${verb} ${counted(answers.length, "project")}`;
 }
 
 export function newProjects(): void {
   const mounts = versionedStores();
   const inputs: Record<string, Input> = {
-    names: { label: "Names", placeholder: "orders, billing, web", hint: "One project for each application. You can name several." },
+    names: {
+      label: "Names",
+      placeholder: "orders, billing, web",
+      hint: "One project for each application. You can name several, with commas.",
+    },
     environments: {
       label: "Environments",
       value: "dev, staging, prod",
@@ -59,10 +69,11 @@ export function newProjects(): void {
     inputs,
     verb: "Create",
     submit: async ({ names = "", environments = "", mount }) => {
-      const body = { mode: "create", environments: namesIn(environments), mount };
-      // So that a typo in the last name does not leave half of them made.
-      await writeEach(namesIn(names), { ...body, dry_run: true });
-      return make("Created", namesIn(names), body);
+      const body = { mode: "create", environments: items(environments), mount };
+      // So that a typo in the last name does not leave half of them made. After a lost answer, the dry run would find the new project.
+      const all = [...new Set(items(names))];
+      if (!all.some((name) => currentIntention()?.isRepeating(projectPath(name)))) await writeEach(all, { ...body, dry_run: true });
+      return make("Created", all, body);
     },
   });
 }
@@ -93,7 +104,7 @@ function Folders({ mount, names }: { mount: string; names: string[] }) {
                 ["Environments", environments],
               ]}
             />
-            <Warnings texts={warningsOf(answers)} />
+            <Warnings texts={[...new Set(answers.flatMap(({ warnings }) => warnings ?? []))]} />
           </>
         )}
       </Await>

@@ -10,7 +10,6 @@ import { DialogForm, prompt, show } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { finished, post } from "./api.ts";
 import { Lines, type Setup } from "./lines.tsx";
-import { done } from "./parts.tsx";
 
 /** `path` is that of the service in the API. */
 type Target = { project: string; path: string; title: string };
@@ -41,7 +40,10 @@ function retire({ path, title }: Target, id: string): void {
     verb: "Retire",
     isDanger: true,
     override: "Force: retire it although the service may lose its access",
-    submit: async () => done(`Retired ${id}`, finished(await post(`${path}/credentials/${id}/retire`, {}))),
+    submit: async () => {
+      finished(await post(`${path}/credentials/${id}/retire`, {}));
+      return `Retired ${id}`;
+    },
   });
 }
 

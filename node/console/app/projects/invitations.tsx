@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import type { InvitationSummary, ReadSysInvitationsResponse, WriteSysInvitationsResponse } from "../lib/api-types.ts";
 import { type Answer, read, remove } from "../lib/api.ts";
 import type { Data } from "../lib/derived.ts";
+import { items } from "../lib/format.ts";
 import { dataOf, failureOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { ifAllowed } from "../lib/rights.ts";
@@ -13,7 +14,7 @@ import { Await, Badge, Button, Card, Copyable, Facts, Notice, Time, Warnings } f
 import { closeDialog, confirmThen, DialogForm, prompt, show } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { post, ROLES } from "./api.ts";
-import { namesIn, PickSome } from "./parts.tsx";
+import { PickSome } from "./parts.tsx";
 import { managedProjects } from "./roles.tsx";
 
 type Made = Data<WriteSysInvitationsResponse>;
@@ -22,7 +23,7 @@ const PATH = "sys/invitations";
 const NAMES = {
   label: "User names",
   placeholder: "ann, ben, cai",
-  hint: "Each person gets a link, and sets their own password and second factor.",
+  hint: "Separated by commas. Each person gets a link, and sets their own password and second factor.",
 };
 
 export const invitations = (project?: string): Promise<InvitationSummary[] | null> =>
@@ -55,7 +56,7 @@ function Invite({ first }: { first: string[] }) {
   const submit = async ({ names, role }: Record<keyof typeof inputs, string>) => {
     if (role !== "administrator" && projects.length === 0) throw new Error("Choose at least one project.");
     const rights = role === "administrator" ? { administrator: true } : { projects, role };
-    return <Links answer={await post<Made>(PATH, { names: namesIn(names), ...rights })} />;
+    return <Links answer={await post<Made>(PATH, { names: items(names), ...rights })} />;
   };
   return (
     <DialogForm inputs={inputs} verb="Invite" submit={submit}>
@@ -71,7 +72,7 @@ export function inviteToTeam(team: string): void {
     text: "They get the team's roles when they accept.",
     inputs: { names: NAMES },
     verb: "Invite",
-    submit: async ({ names }) => <Links answer={await post<Made>(PATH, { names: namesIn(names), teams: [team] })} />,
+    submit: async ({ names }) => <Links answer={await post<Made>(PATH, { names: items(names), teams: [team] })} />,
   });
 }
 
@@ -105,8 +106,10 @@ function Places({ of: { projects, teams = [], reset } }: { of: InvitationSummary
   return <span title={projects.join(", ")}>{text || (reset ? "as before" : "all")}</span>;
 }
 
-export function Invitations({ project }: { project?: string }) {
-  const loaded = useLoad([project], async () => (await invitations(project))?.filter(({ state }) => state !== "accepted") ?? [], POLLED);
+/** The unused invitations to a project or a team, or all that the caller manages. */
+export function Invitations({ project, team }: { project?: string; team?: string }) {
+  const isShown = ({ state, teams = [] }: InvitationSummary) => state !== "accepted" && (!team || teams.includes(team));
+  const loaded = useLoad([project, team], async () => (await invitations(project))?.filter(isShown) ?? [], POLLED);
   if (!failureOf(loaded) && !dataOf(loaded)?.length) return null;
   return (
     <Card title="Invitations">
@@ -115,6 +118,7 @@ export function Invitations({ project }: { project?: string }) {
           <Table
             rows={rows}
             keyOf={({ id }) => id}
+            textOf={({ name }) => name}
             columns={[
               ["Name", ({ name }) => name],
               ["Role", ({ role }) => <Badge>{role}</Badge>],

@@ -10,15 +10,14 @@ import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { type Details, post, projectPath } from "./api.ts";
 import { Invitations } from "./invitations.tsx";
-import { done } from "./parts.tsx";
-import { roleBadge, roleInput, roleItems, setRole, teamGrantee } from "./roles.tsx";
+import { addRole, changeRole, ROLE_INPUT, roleBadge, roleItems, teamGrantee } from "./roles.tsx";
 
 function addMember(project: string): void {
   prompt("Add a member", {
-    text: "For somebody who has an account already. For a new person, use “Invite people”.",
-    inputs: { name: { label: "User name", hint: "Such as ann, or ldap/ann for another way to log in." }, role: roleInput() },
+    text: "For somebody who has an account already. A member keeps a higher role. For a new person, use “Invite people”.",
+    inputs: { name: { label: "User name", hint: "Such as ann, or ldap/ann for another way to log in." }, role: ROLE_INPUT },
     verb: "Add",
-    submit: ({ name, role }) => setRole(project, { kind: "members", id: name.trim(), name: name.trim() }, role),
+    submit: ({ name, role }) => addRole(project, { kind: "members", id: name.trim(), name: name.trim() }, role),
   });
 }
 
@@ -28,7 +27,7 @@ function MemberMenu({ project, member }: { project: string; member: ProjectMembe
     prompt(`Confirm ${name}`, {
       text: `${name} was added by ${sponsors.join(", ")}, and cannot approve their requests. Confirm only if you know that this is another person.`,
       verb: "Confirm",
-      submit: async () => done(`Confirmed ${name}`, await post(projectPath(project, "confirm", id))),
+      submit: () => post(projectPath(project, "confirm", id)).then(() => `Confirmed ${name}`),
     });
   return (
     <Menu
@@ -44,23 +43,36 @@ function MemberMenu({ project, member }: { project: string; member: ProjectMembe
 function mapGroup(project: string): void {
   const known = me().logins.find(({ type }) => type === "oidc" || type === "ldap");
   prompt("Give a group a role", {
-    text: "The group's members get the role when they log in. A group that has a role already gets the new one.",
+    text: "The group's members get the role when they log in. A group keeps a higher role.",
     inputs: {
       name: { label: "Group", hint: "Its name at your identity provider or in your directory." },
       mount: { label: "Login method's path", value: known?.path.slice(0, -1) ?? "oidc" },
-      role: roleInput(),
+      role: ROLE_INPUT,
     },
     verb: "Save",
     submit: async ({ name, mount, role }) => {
-      const answer = await post<ProjectGroup>(projectPath(project, "groups"), { name: name.trim(), mount: mount.trim(), role });
-      return done(`${answer.data.name} has the role ${answer.data.role}`, answer);
+      const answer = await post<ProjectGroup>(projectPath(project, "groups"), {
+        name: name.trim(),
+        mount: mount.trim(),
+        role,
+        add_only: true,
+      });
+      return `${answer.data.name} has the role ${answer.data.role}`;
     },
   });
 }
 
+function changeGroupRole(project: string, { name, mount, role }: ProjectGroup): void {
+  changeRole(`The role of ${name} in ${project}`, { name, present: role, path: projectPath(project, "groups"), body: { name, mount } });
+}
+
 function unmapGroup(project: string, { name, mount }: ProjectGroup): void {
-  confirmThen(`Remove the group ${name}`, `The group's members lose its role in ${project}.`, "Remove", async () =>
-    done(`Removed ${name}`, await post(projectPath(project, "groups"), { name, mount, role: "none" })),
+  confirmThen(
+    `Remove the group ${name}`,
+    `The group's members lose its role in ${project}.`,
+    "Remove",
+    () => post(projectPath(project, "groups"), { name, mount, role: "none" }),
+    `Removed ${name}`,
   );
 }
 
@@ -68,9 +80,9 @@ function ProjectTeams({ project, teams, mayManage }: { project: string; teams: P
   const add = async () =>
     prompt("Give a team a role", {
       text: "Everybody in the team gets the role, also people who join it later.",
-      inputs: { team: await teamInput(teams.map(({ name }) => name)), role: roleInput() },
+      inputs: { team: await teamInput(teams.map(({ name }) => name)), role: ROLE_INPUT },
       verb: "Add",
-      submit: ({ team, role }) => setRole(project, teamGrantee(team), role),
+      submit: ({ team, role }) => addRole(project, teamGrantee(team), role),
     });
   const actions = mayManage && (
     <Button icon="plus" onClick={add}>
@@ -157,9 +169,13 @@ export function Members({ project: { name: project, members, groups, teams } }: 
               mayManage && [
                 ACTIONS,
                 (group) => (
-                  <Button label={`Remove ${group.name}`} onClick={() => unmapGroup(project, group)}>
-                    Remove
-                  </Button>
+                  <Menu
+                    label={`More for the group ${group.name}`}
+                    items={[
+                      { name: "Change role…", run: () => changeGroupRole(project, group) },
+                      { name: "Remove…", isDanger: true, run: () => unmapGroup(project, group) },
+                    ]}
+                  />
                 ),
               ],
             ]}

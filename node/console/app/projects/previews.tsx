@@ -1,5 +1,7 @@
 //! Preview environments, which inherit the keys of another environment and expire.
 
+import { useState } from "preact/hooks";
+import type { ProjectEnvironment } from "../lib/api-types.ts";
 import { cutOff, queryText } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { manages, permanentEnvironments, projectLink } from "../lib/projects.ts";
@@ -8,20 +10,24 @@ import { refreshSession } from "../lib/session.ts";
 import { useStore } from "../lib/store.ts";
 import { Author } from "../ui/author.tsx";
 import { Button, Card, Empty, Menu, Notice, Time } from "../ui/basics.tsx";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { confirmThen, prompt, show } from "../ui/dialog.tsx";
 import { type Input, optionsOf } from "../ui/form.tsx";
+import { Reviewed } from "../ui/reviewed.tsx";
+import { Select } from "../ui/select.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { type Details, finished, loadProject, post } from "./api.ts";
+import { type Details, finished, post } from "./api.ts";
 import { Grid } from "./grid.tsx";
-import { done, Named } from "./parts.tsx";
+import { Named } from "./parts.tsx";
+import { trial } from "./trial.ts";
 
 const PATH = "sys/previews";
-const TTL: Input = { label: "Expires in", value: "7d", options: [1, 3, 7, 14, 30, 90].map((days) => [`${days}d`, counted(days, "day")]) };
+const TTLS = [1, 3, 7, 14, 30, 90].map((days): [string, string] => [`${days}d`, counted(days, "day")]);
+const TTL: Input = { label: "Expires in", value: "7d", options: TTLS };
 
 async function send(path: string, body: object, outcome: string) {
-  const answer = finished(await post(path, body));
+  finished(await post(path, body));
   await refreshSession();
-  return done(outcome, answer);
+  return outcome;
 }
 
 function create(project: string, parents: string[]): void {
@@ -29,23 +35,35 @@ function create(project: string, parents: string[]): void {
     text: "A preview inherits all keys of another environment, also later changes. Set only the keys that differ.",
     inputs: { name: { label: "Name", placeholder: "pr-12" }, from: { label: "Inherits from", options: optionsOf(parents) }, ttl: TTL },
     verb: "Create",
-    submit: async (values) => {
+    submit: (values) => {
       const name = values.name.trim();
-      // The route would change the expiry of a colleague's preview.
-      if ((await loadProject(project)).environments.some((one) => one.name === name))
-        throw new Error(`${name} exists already. Choose another name.`);
-      return send(PATH, { ...values, project, name }, `Created ${name}`);
+      return send(PATH, { ...values, project, name, create_only: true }, `Created ${name}`);
     },
   });
 }
 
+function Extend({ project, name }: { project: string; name: string }) {
+  const [span, setSpan] = useState(counted(7, "day"));
+  const body = { project, name, ttl: TTLS.find(([, text]) => text === span)?.[0], extend_only: true };
+  return (
+    <Reviewed
+      question={span}
+      above={<Select label="Expires in" options={TTLS.map(([, text]) => text)} value={span} onChange={setSpan} />}
+      dryRun={() => trial<ProjectEnvironment>(PATH, body)}
+      verb="Extend"
+      submit={() => send(PATH, body, `Extended ${name}`)}
+    >
+      {({ data: { preview } }) => (
+        <p>
+          {name} then expires <Time at={preview?.expire_time} />, and also inherits the secrets that {preview?.parent} has got since.
+        </p>
+      )}
+    </Reviewed>
+  );
+}
+
 function PreviewMenu({ project, name }: { project: string; name: string }) {
-  const extend = () =>
-    prompt(`Extend ${name}`, {
-      inputs: { ttl: { ...TTL, hint: "Counted from now." } },
-      verb: "Extend",
-      submit: ({ ttl }) => send(PATH, { project, name, ttl, extend_only: true }, `Changed the expiry of ${name}`),
-    });
+  const extend = () => show(`Extend ${name}`, <Extend project={project} name={name} />);
   const discard = () =>
     confirmThen(`Remove ${name}`, "The preview's own secrets go to the trash, and its own services are removed.", "Remove", () =>
       send(`${PATH}/remove`, { project, name }, `Removed ${name}`),

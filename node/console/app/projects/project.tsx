@@ -17,6 +17,7 @@ import { Grid } from "./grid.tsx";
 import { invite } from "./invitations.tsx";
 import { Members } from "./members.tsx";
 import { Previews } from "./previews.tsx";
+import { Restarts } from "./restarts.tsx";
 import { addService, Services } from "./services.tsx";
 import { Drift, Settings } from "./settings.tsx";
 
@@ -70,6 +71,7 @@ export function ProjectPage({ name, below }: { name: string; below: string }) {
           project && (
             <>
               {manages(project) && <Drift project={project} />}
+              {project.services.length > 0 && <Restarts project={project.name} />}
               <tab.View project={project} />
             </>
           )

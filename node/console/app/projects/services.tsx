@@ -13,7 +13,7 @@ import { ACTIONS, Table } from "../ui/table.tsx";
 import { type Details, finished, post, projectPath, type Service } from "./api.ts";
 import { replaceCredentials, showCredentials } from "./credentials.tsx";
 import { Lines, type Setup } from "./lines.tsx";
-import { done, Named, PickEnvironments } from "./parts.tsx";
+import { Named, PickEnvironments } from "./parts.tsx";
 
 type Method = Service["method"];
 
@@ -124,7 +124,8 @@ function ServiceActions({ project, service: { name, environment, method } }: { p
       `Remove ${title}`,
       "The service's tokens are revoked, so running instances lose their access immediately.",
       "Remove",
-      async () => done(`Removed ${title}`, finished(await remove(path))),
+      async () => finished(await remove(path)),
+      `Removed ${title}`,
     );
   return (
     <>

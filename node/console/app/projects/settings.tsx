@@ -7,14 +7,16 @@ import { go, link } from "../lib/router.ts";
 import { me, refreshSession } from "../lib/session.ts";
 import { type Grounds, reasonInputs } from "../requests/ask.ts";
 import { Badge, Button, Card, Facts, Menu, Notice } from "../ui/basics.tsx";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { prompt } from "../ui/dialog.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
 import { optionsOf } from "../ui/form.tsx";
+import { review } from "../ui/reviewed.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { type Details, loadProject, projectPath } from "./api.ts";
 import { addEnvironment, reorder } from "./order.tsx";
-import { changeShare, done, updateProject } from "./parts.tsx";
+import { changeShare, updateProject } from "./parts.tsx";
 import { releaseName, rename } from "./rename.ts";
+import { trial } from "./trial.ts";
 
 type List = "environments" | "production" | "approve_changes";
 
@@ -28,12 +30,24 @@ const EMERGENCY = {
 };
 
 /** The server takes whole lists. They are made from its newest state, since the screen may lack a colleague's change. */
-async function setListed(project: string, list: List, environment: string, isListed: boolean) {
+async function withListed(project: string, list: List, environment: string, isListed: boolean) {
   const names = new Set(
     permanentEnvironments(await loadProject(project)).flatMap((one) => (list === "environments" || one[list] ? one.name : [])),
   );
   names[isListed ? "add" : "delete"](environment);
-  return updateProject(project, { [list]: [...names] });
+  return { [list]: [...names] };
+}
+
+type Update = { title: string; text: string; verb: string; isDanger: boolean; body: () => Promise<object> };
+
+/** Confirms an update by its dry run. */
+function reviewUpdate(project: string, { title, text, body, ...button }: Update): void {
+  review(title, {
+    ...button,
+    above: <p>{text}</p>,
+    dryRun: async () => trial(projectPath(project), { mode: "update", ...(await body()) }),
+    submit: async () => updateProject(project, await body()),
+  });
 }
 
 function EnvironmentMenu({ of, environment }: { of: Project; environment: ProjectEnvironment }) {
@@ -44,7 +58,14 @@ function EnvironmentMenu({ of, environment }: { of: Project; environment: Projec
     (isListed || me().isAdministrator) && {
       name: `${verb}…`,
       isDanger: !isListed,
-      run: () => prompt(`${project}/${name}`, { text, verb, isDanger: !isListed, submit: () => setListed(project, list, name, isListed) }),
+      run: () =>
+        reviewUpdate(project, {
+          title: `${project}/${name}`,
+          text,
+          verb,
+          isDanger: !isListed,
+          body: () => withListed(project, list, name, isListed),
+        }),
     };
   const grounds = needsApproval ? reasonInputs(of) : {};
   const setShared = (typed: Grounds & { path: string }, options: object) =>
@@ -132,22 +153,23 @@ function discard({ name, mount }: Project): void {
     isDanger: true,
     submit: async ({ typed }) => {
       if (typed.trim() !== name) throw new Error(`Type ${name} to delete it.`);
-      const answer = await remove(projectPath(name));
+      await remove(projectPath(name));
       go(link("projects"));
       await refreshSession();
-      return done(`Deleted ${name}`, answer);
+      return `Deleted ${name}`;
     },
   });
 }
 
 export function Drift({ project: { name, drift } }: { project: Details }) {
   const repair = () =>
-    confirmThen(
-      `Repair ${name}`,
-      "The project's roles get their standard permissions again. Changes made by hand are replaced.",
-      "Repair",
-      () => updateProject(name, { repair: true }),
-    );
+    reviewUpdate(name, {
+      title: `Repair ${name}`,
+      text: "The project's roles get their standard permissions again. Changes made by hand are replaced.",
+      verb: "Repair",
+      isDanger: true,
+      body: async () => ({ repair: true }),
+    });
   if (drift.length === 0) return null;
   return (
     <Notice tone="warn">

@@ -4,7 +4,6 @@ import type { TeamDetails, TeamList } from "../lib/api-types.ts";
 import { cutOff, read } from "../lib/api.ts";
 import { link } from "../lib/router.ts";
 import { checkName, post } from "../projects/api.ts";
-import { done } from "../projects/parts.tsx";
 import { confirmThen } from "../ui/dialog.tsx";
 import { type Input, optionsOf } from "../ui/form.tsx";
 
@@ -25,7 +24,8 @@ export async function teamInput(present: string[]): Promise<Input> {
 
 export async function addToTeam(team: string, people: string[]) {
   if (people.length === 0) throw new Error("Name at least one person.");
-  return done(`Added to the team ${team}`, await post(teamPath(team), { mode: "update", add: people }));
+  await post(teamPath(team), { mode: "update", add: people });
+  return `Added to the team ${team}`;
 }
 
 export function removeFromTeam(team: string, name: string, id: string): void {
@@ -33,6 +33,7 @@ export function removeFromTeam(team: string, name: string, id: string): void {
     `Remove ${name} from the team ${team}`,
     `${name} immediately loses the team's roles, in all of its projects.`,
     "Remove",
-    async () => done(`Removed ${name}`, await post(teamPath(team), { mode: "update", remove: [id] })),
+    () => post(teamPath(team), { mode: "update", remove: [id] }),
+    `Removed ${name}`,
   );
 }

@@ -3,13 +3,13 @@
 import { ReachLink } from "../access/principals.tsx";
 import type { TeamDetails } from "../lib/api-types.ts";
 import { cutOff, remove } from "../lib/api.ts";
+import { items } from "../lib/format.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { projectLink } from "../lib/projects.ts";
 import { go, link } from "../lib/router.ts";
 import { post } from "../projects/api.ts";
-import { inviteToTeam } from "../projects/invitations.tsx";
-import { done, namesIn } from "../projects/parts.tsx";
+import { Invitations, inviteToTeam } from "../projects/invitations.tsx";
 import { addToProjects, managedProjects, roleBadge, roleItems, teamGrantee } from "../projects/roles.tsx";
 import { Await, Badge, Badges, Button, Card, Empty, Menu } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
@@ -21,7 +21,7 @@ import { addToTeam, loadTeams, removeFromTeam, teamLink, teamPath } from "./api.
 const PEOPLE = {
   label: "User names",
   placeholder: "ann, ben, ldap/cai",
-  hint: "People who have an account. Invite new people on the team's page.",
+  hint: "Separated by commas. People who have an account. Invite new people on the team's page.",
 };
 
 function newTeam(): void {
@@ -29,18 +29,18 @@ function newTeam(): void {
     inputs: { name: { label: "Name", placeholder: "backend" }, people: { ...PEOPLE, optional: true } },
     verb: "Create",
     submit: async ({ name, people }) => {
-      const answer = await post<TeamDetails>(teamPath(name.trim()), { mode: "create", add: namesIn(people) });
+      const answer = await post<TeamDetails>(teamPath(name.trim()), { mode: "create", add: items(people) });
       go(teamLink(answer.data.name));
-      return done(`Created ${answer.data.name}`, answer);
+      return `Created ${answer.data.name}`;
     },
   });
 }
 
 function deleteTeam(name: string): void {
   confirmThen(`Delete the team ${name}`, "Its members immediately lose the team's roles, and keep their accounts.", "Delete", async () => {
-    const answer = await remove(teamPath(name));
+    await remove(teamPath(name));
     go(link("teams"));
-    return done(`Deleted ${name}`, answer);
+    return `Deleted ${name}`;
   });
 }
 
@@ -84,7 +84,7 @@ function TeamPeople({ team, mayManage }: { team: TeamDetails; mayManage: boolean
       text: "They immediately get the team's roles, in all of its projects.",
       inputs: { people: PEOPLE },
       verb: "Add",
-      submit: ({ people }) => addToTeam(team.name, namesIn(people)),
+      submit: ({ people }) => addToTeam(team.name, items(people)),
     });
   const actions = mayManage && (
     <>
@@ -158,15 +158,16 @@ export function TeamPage({ name }: { name: string }) {
   const loaded = useLoad("teams", loadTeams, POLLED);
   const team = dataOf(loaded)?.teams.find((one) => one.name === name);
   if (dataOf(loaded) && !team) return <NotFound />;
-  const items = [dataOf(loaded)?.mayManage && { name: "Delete the team…", isDanger: true, run: () => deleteTeam(name) }];
+  const menu = [dataOf(loaded)?.mayManage && { name: "Delete the team…", isDanger: true, run: () => deleteTeam(name) }];
   return (
-    <Page title={name} above={[{ name: "Teams", href: link("teams") }]} actions={<Menu label="More actions" items={items} />}>
+    <Page title={name} above={[{ name: "Teams", href: link("teams") }]} actions={<Menu label="More actions" items={menu} />}>
       <Await of={loaded}>
         {({ mayManage }) =>
           team && (
             <>
               <TeamProjects team={team} />
               <TeamPeople team={team} mayManage={mayManage} />
+              {mayManage && <Invitations team={name} />}
             </>
           )
         }

@@ -1,0 +1,9 @@
+//! The dry run of a change of a project's settings, members or previews, as a review shows it.
+
+import { planOf } from "../ui/reviewed.tsx";
+import { post } from "./api.ts";
+
+export async function trial<T extends object>(path: string, body: object) {
+  const answer = await post<T>(path, { ...body, dry_run: true });
+  return { data: answer.data, ...planOf([answer]) };
+}
