@@ -71,7 +71,7 @@ fn every_reader_of_an_environment_gets_the_same_keys() {
 
 #[test]
 fn previews_inherit_and_expire() {
-    Basic.run(&["team_previews.py"]);
+    Basic.run(&["team_previews.py", "lists_and_actions.py"]);
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn an_installed_hook_is_proven_to_run() {
 /// It pauses the node.
 #[test]
 fn a_team_works_by_keys_at_the_command_line() {
-    Basic.run_on_one_node(&["team_key_commands.py"]);
+    Basic.run_on_one_node(&["team_key_commands.py", "team_one_change.py"]);
 }
 
 #[test]

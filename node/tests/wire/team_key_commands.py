@@ -133,7 +133,7 @@ def literals(lead: Person) -> None:
 
 def renames(lead: Person) -> None:
     lead.sh("conclave key rename PW PASS; conclave run -- true", "Only in your overrides: PW")
-    lead.sh("conclave key rollback PASS", "no previous value", code=2)
+    lead.sh("conclave key rollback -dry-run PASS", "- PASS", "+ PW")
     lead.sh("conclave project preview create kiosk/pr; conclave unset -env=pr TEXT; conclave key rollback -env=pr TEXT", "+ TEXT")
     lead.sh("conclave project rename kiosk/dev own", "a client has encrypted it", code=2)
     lead.sh("conclave kv metadata delete -force secret/kiosk/dev/sealed")

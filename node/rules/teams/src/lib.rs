@@ -19,6 +19,7 @@ pub mod service;
 pub mod sharing;
 #[cfg(test)]
 mod testing;
+mod wanted_part;
 
 pub use actor::Actor;
 pub use draft::Draft;

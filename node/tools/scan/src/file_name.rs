@@ -1,6 +1,6 @@
 //! What the name of a file of keys says: which environment the file is for, and whether it is only a template.
 //!
-//! `conclave import` and the scan both use this rule. The console has a copy, and both run the cases of `file_name.json`.
+//! Imports and the scan both use this rule.
 
 use conclave_proto::environment_name::{FOR_PRODUCTION, FOR_TESTS};
 

@@ -1,7 +1,7 @@
 //! Where the loaders of `.env` files disagree: python-dotenv, dotenv, dotenv-expand (as in Vite and Next.js) and Docker Compose.
 //!
-//! Imports and exports both call [`dispute`] with a value as it is written in the file. The console has a copy of these rules,
-//! and `team_dotenv.py` checks the rules against the real loaders.
+//! Imports and exports both call [`dispute`] with a value as it is written in the file.
+//! `team_dotenv.py` checks the rules against the real loaders.
 
 const DOLLAR: &str = "some read $ as the start of a variable or a command, and \\$ or $$ as a single $";
 const HASH: &str = "some read # as the start of a comment, unless the value is in quotes";

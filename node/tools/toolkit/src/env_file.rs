@@ -93,8 +93,12 @@ pub fn parse(text: &str) -> Result<EnvFile, Failure> {
     let mut rest = text.as_str();
     let mut file = EnvFile::default();
 
+    let mut number = 1;
+    let mut counted_bytes = 0;
     while !rest.is_empty() {
-        let number = text[..text.len() - rest.len()].matches('\n').count() + 1;
+        let offset = text.len() - rest.len();
+        number += text[counted_bytes..offset].matches('\n').count();
+        counted_bytes = offset;
         let refuse = |what: &str| Failure::usage(format!("line {number} {what}"));
         let (line, after) = rest.split_once('\n').unwrap_or((rest, ""));
         let trimmed = line.trim_start();

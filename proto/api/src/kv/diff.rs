@@ -44,6 +44,9 @@ pub struct SecretDifference {
     pub to: Option<ComparedSecret>,
     #[api(flatten)]
     pub fields: Option<ChangedFields>,
+    /// In a key's history: the rename that this version is. Earlier versions are listed with the key's former name.
+    #[api(omit_empty)]
+    pub renamed: Option<RenamedField>,
     /// The form in which the clouds' APIs return each side's value, if only that differs.
     #[api(omit_empty)]
     pub forms: Vec<String>,
@@ -74,6 +77,13 @@ pub struct ComparedSecret {
     /// When the version was written. Only in a key's history. It and `written_by` are unknown if the version before is gone.
     #[api(omit_empty)]
     pub written_time: Option<String>,
+}
+
+/// A key that has got another name, and has kept its value.
+#[derive(Clone, Response)]
+pub struct RenamedField {
+    pub from: String,
+    pub to: String,
 }
 
 #[derive(Default, Response)]

@@ -9,7 +9,9 @@ mod secret;
 mod transfer;
 mod trash;
 
-pub use self::diff::{ChangedFields, ComparedSecret, SecretDiff, SecretDiffRequest, SecretDifference};
+pub use self::diff::{
+    ChangedFields, ComparedSecret, RenamedField, SecretDiff, SecretDiffRequest, SecretDifference,
+};
 pub use self::history::{
     FieldChange, HistoryDiff, HistoryDiffRequest, HistoryPurge, HistoryRequest, HistoryRollback,
     HistoryRollbackRequest, ObjectAuthorship, ObjectHistory, ObjectVersion, VersionCause,

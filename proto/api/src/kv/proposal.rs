@@ -24,6 +24,15 @@ pub struct ProposedEdit {
     pub changed: Vec<String>,
     pub removed: Vec<String>,
     pub references: bool,
+    /// The keys with a new value whose references are expanded for readers. Only until the change is decided.
+    #[api(omit_empty)]
+    pub expanded: Vec<String>,
+    /// The keys with a new value that looks like a reference, but that readers get as text. Only until the change is decided.
+    #[api(omit_empty)]
+    pub unexpanded: Vec<String>,
+    /// For the keys of a rollback that were renamed since `version`: their names in that version.
+    #[api(omit_empty)]
+    pub former_names: BTreeMap<String, String>,
     /// The secrets that this secret refers to, and that can change without approval.
     pub unguarded_targets: Vec<String>,
     /// Whether the new values were compared with the old. If not, `changed` also has keys that keep their values.

@@ -3,7 +3,7 @@
 use conclave_schema::{Choice, OneOf, Request, Response};
 
 use super::Role;
-use crate::kv::ChangedFields;
+use crate::kv::{ChangedFields, RenamedField};
 
 #[derive(Default, Request)]
 #[api(client)]
@@ -46,6 +46,12 @@ pub struct ActivityEntry {
     /// The keys that differ from the version before. Absent if either version is gone, or the keys are hidden from the caller.
     #[api(omit_empty)]
     pub keys: Option<ChangedFields>,
+    /// The key that was renamed, if the version changes nothing else. `keys` has the two names as removed and added.
+    #[api(omit_empty)]
+    pub renamed: Option<RenamedField>,
+    /// For a share of one of the project's secrets with another project: the receiver, as `PROJECT/ENV`.
+    #[api(omit_empty)]
+    pub shared_with: Option<String>,
     /// The role that a member or group has got.
     #[api(omit_empty)]
     pub role: Option<OneOf<Role>>,
@@ -86,6 +92,9 @@ impl ActivityEntry {
         let name =
             quote(if self.name.is_empty() { self.path.as_deref().unwrap_or_default() } else { &self.name });
 
+        if let Some(RenamedField { from, to }) = &self.renamed {
+            return format!("renamed {} to {} in {name}", quote(from), quote(to));
+        }
         if let Some(keys) = &self.keys {
             let mut parts = Vec::new();
             for (verb, names) in
@@ -107,6 +116,9 @@ impl ActivityEntry {
         if let Some(role) = &self.role {
             let link = if self.action == ActivityAction::Changed { "to" } else { "as" };
             text += &format!(" {link} {}", role.as_str());
+        }
+        if let Some(receiver) = &self.shared_with {
+            text += &format!(" with {}", quote(receiver));
         }
         if let Some(via) = &self.via {
             text += &format!(" through {}", quote(via));

@@ -118,6 +118,9 @@ pub struct ApprovalRow {
     pub request: Approval,
     /// Whether the requested change conflicts with a later change.
     pub stale: bool,
+    /// What the requested change does: the actions of its secrets, with `remove` for a patch that only removes keys. Absent if it has expired.
+    #[api(omit_empty)]
+    pub actions: Vec<String>,
     pub is_mine: bool,
     pub can_approve: bool,
     /// Why the caller cannot approve a pending request.

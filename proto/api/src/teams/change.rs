@@ -1,4 +1,6 @@
-//! Changes of the secrets of one environment.
+//! Changes of the secrets of a project's environments.
+
+use std::collections::BTreeMap;
 
 use conclave_proto::harm::Harm;
 use conclave_schema::{Choice, Deferred, Object, OneOf, Request, Response, Value};
@@ -12,14 +14,18 @@ pub const WARNING_LEFT_ALONE: &str = "The promotion leaves alone ";
 #[derive(Default, Request)]
 #[api(client)]
 pub struct ChangeRequest<'a> {
-    /// The environment whose secrets change.
-    #[api(required)]
+    /// The environment whose secrets change. Required without `environments`.
     pub environment: String,
     /// For each secret: `secret`, `base_version`, and an `action`. `patch` and `put` take `set`, `remove`,
-    /// `references` and `replace_references`; `promote` takes `keys` and `from_version`; `rollback` takes `version` and `keys`; `rename` takes `key` and `to`;
-    /// `destroy` takes `version`; `delete`, `rotate` and `confirm-rotation` take nothing.
+    /// `references` and `replace_references`; `promote` takes `keys` and `from_version`; `rollback` takes `version`, `keys` and `follow_renames`; `rename` takes `key` and `to`;
+    /// `destroy` takes `version`; `delete`, `rotate` and `confirm-rotation` take nothing. With `seen_version` (0 for no secret) and that version's
+    /// `seen_time`, or a promotion's `seen_from_version`, the change is refused only if one of its own keys has changed since.
     #[api(kind = Objects)]
     pub changes: Option<&'a Value>,
+    /// For one transaction over several environments: the `environment`, `changes`, `from` and `missing_only` of each. One with
+    /// `direct` is written without a request, in spite of `propose` or `emergency`.
+    #[api(kind = Objects)]
+    pub environments: Option<&'a Value>,
     /// The environment to promote. Without `changes`, all of it is promoted.
     pub from: String,
     /// With `true`, a promotion only adds the keys that the environment lacks. With `false`, it also replaces values.
@@ -28,6 +34,8 @@ pub struct ChangeRequest<'a> {
     /// Report the diff, and change nothing.
     #[api(default = false)]
     pub dry_run: bool,
+    /// In a dry run, also return the values that promotions would write.
+    pub with_values: bool,
     /// Ask for approval instead of writing.
     pub propose: Deferred<bool>,
     /// Write without approval, and raise an alert. Such a change cannot destroy versions.
@@ -62,6 +70,21 @@ pub struct ChangeResult {
     pub outcome: OneOf<ChangeOutcome>,
     pub needs_approval: bool,
     pub changes: Vec<ChangeRow>,
+    /// The result for each item of the request's `environments`.
+    #[api(omit_empty)]
+    pub environments: Vec<EnvironmentChange>,
+    /// In a dry run, the keys that have changed since the version that the author saw. If there is any, a write is refused.
+    #[api(omit_empty)]
+    pub overtaken: Vec<KeyChange>,
+    /// In a dry run, the changes that a rollback discards, the newest first.
+    #[api(omit_empty)]
+    pub discarded: Vec<KeyChange>,
+    /// In a dry run, why a write would be refused, apart from harms and overtaken keys.
+    #[api(omit_empty)]
+    pub refusals: Vec<String>,
+    /// With `with_values`: the promoted keys and values, by the paths of the secrets that get them.
+    #[api(omit_empty)]
+    pub values: BTreeMap<String, Object>,
     /// The other secrets and the shares that are updated to follow a renamed key.
     #[api(omit_empty)]
     pub updated: Vec<String>,
@@ -70,8 +93,32 @@ pub struct ChangeResult {
     /// The texts of `harms`.
     #[api(omit_empty)]
     pub lockouts: Vec<String>,
-    /// The request for approval. Null unless the change was proposed, or written in an emergency.
+    /// The request for approval. Null unless the change was proposed, or written in an emergency. With `environments`, each has its own.
     pub request: Option<ApprovalDetails>,
+}
+
+/// One environment's part of a change.
+#[derive(Response)]
+pub struct EnvironmentChange {
+    pub environment: String,
+    pub outcome: OneOf<ChangeOutcome>,
+    pub needs_approval: bool,
+    pub changes: Vec<ChangeRow>,
+    pub request: Option<ApprovalDetails>,
+}
+
+/// A past change of one key.
+#[derive(Response)]
+pub struct KeyChange {
+    /// The secret's path, with its mount.
+    pub path: String,
+    pub key: String,
+    /// The version that changed the key. Null, like `time` and `by`, if it is not known.
+    pub version: Option<u64>,
+    pub time: Option<String>,
+    pub by: Option<String>,
+    /// The secret's current version, or 0 if it is deleted. A change with this `seen_version` replaces the key's value on purpose.
+    pub current_version: u64,
 }
 
 /// What the dry run of any change of secrets, objects or projects adds to its response.

@@ -5,16 +5,15 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow::Continue;
 
 use conclave_access::policy::Caller;
-use conclave_api::kv::ChangedFields;
-use conclave_kernel::{Context, Error, Mount, Operation};
+use conclave_api::kv::{ChangedFields, RenamedField};
+use conclave_kernel::{Context, Error, Mount};
 use serde_json::{Map, Value};
 
-use crate::envelope;
+use crate::key_changes::{self, Versions};
 use crate::reference_syntax::{self, ALL_KEYS};
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
-use crate::v2::{Meta, value_authors};
-use crate::wiped::WipedValue;
+use crate::v2::Meta;
 use crate::{path_to_change, trashed};
 
 /// A secret with versions, which exists or is in the trash.
@@ -38,6 +37,7 @@ pub enum SecretEvent {
 /// How a version differs from the one before it.
 pub struct Comparison {
     pub keys: ChangedFields,
+    pub renamed: Option<RenamedField>,
     /// Whether all readers get the same from both versions.
     pub is_same: bool,
 }
@@ -131,16 +131,15 @@ impl SecretHistory<'_> {
         caller: &Caller,
         number: u64,
     ) -> Result<Option<Comparison>, Error> {
-        let Some(meta) = &self.secret.meta else { return Ok(None) };
-        if self.trash_entry.is_some() || !self.may_compare(caller) {
+        let place = Place::from(&self.secret);
+        let Some(versions) = Versions::at(place) else { return Ok(None) };
+        if self.trash_entry.is_some() || !key_changes::may_compare(caller, place) {
             return Ok(None);
         }
-
-        let old = match number {
-            Meta::FIRST => Some(WipedValue(Map::new().into())),
-            _ => self.fields(ctx, meta, number - 1)?,
+        let (Some(old), Some(new)) = (versions.fields(ctx, number - 1)?, versions.fields(ctx, number)?)
+        else {
+            return Ok(None);
         };
-        let (Some(old), Some(new)) = (old, self.fields(ctx, meta, number)?) else { return Ok(None) };
 
         let names = [&old, &new].into_iter().filter_map(|fields| fields.0.as_object()).flat_map(Map::keys);
         let inherits = reference_syntax::parent(&new.0).is_some();
@@ -158,36 +157,7 @@ impl SecretHistory<'_> {
 
         // Equal fields do not prove that nothing changed for the clouds' clients. They may get the value in another
         // form, such as bytes instead of text, or may have pinned another version.
-        let is_same = number != Meta::FIRST && old.0 == new.0 && !meta.is_used_by_clouds();
-        Ok(Some(Comparison { keys, is_same }))
-    }
-
-    /// Whether the caller may learn which keys a version has changed. A caller who may write but not read must not:
-    /// they could write a guess, and see whether the key counts as changed.
-    fn may_compare(&self, caller: &Caller) -> bool {
-        let place = Place::from(&self.secret);
-        let may = |operation| place.holds(caller, &place.right(operation, "data"), "data");
-        rights::may_read(caller, place, "data")
-            || (rights::may_read(caller, place, "subkeys")
-                && !may(Operation::Write)
-                && !may(Operation::Patch))
-    }
-
-    /// Returns a version's fields, with text that looks like a reference escaped. Returns `None` if the
-    /// version is not readable, or a client has encrypted it.
-    fn fields(&self, ctx: &Context<'_>, meta: &Meta, number: u64) -> Result<Option<WipedValue>, Error> {
-        if !meta.is_readable(number, ctx.now_ms) {
-            return Ok(None);
-        }
-
-        // No value reaches the caller, so this must not count as a read under time-limited access.
-        let mut fields = value_authors::peek(ctx, self.secret.mount, &self.secret.path, number)?;
-        if !fields.0.is_object() || envelope::has_marks(&fields.0) {
-            return Ok(None);
-        }
-        if !meta.has_references(number) {
-            reference_syntax::escape(&mut fields.0);
-        }
-        Ok(Some(fields))
+        let is_same = number != Meta::FIRST && old.0 == new.0 && !versions.meta.is_used_by_clouds();
+        Ok(Some(Comparison { keys, renamed: key_changes::find_rename(&old.0, &new.0), is_same }))
     }
 }

@@ -13,6 +13,7 @@ use conclave_proto::wire::WARNING_NOT_COMPARED;
 use conclave_schema::Choice as _;
 use serde_json::{Map, Value};
 
+use crate::key_changes::Versions;
 use crate::reference_syntax;
 use crate::references::Rights;
 use crate::rights::{self, Place};
@@ -274,6 +275,7 @@ fn compare(
             from,
             to,
             fields: Some(fields),
+            renamed: None,
             forms,
             name: shows_all.then(|| name.to_owned()),
             same: shows_all.then_some(is_same),
@@ -321,7 +323,7 @@ fn expand(
     Ok(Some(values))
 }
 
-/// Adds a row for each version that changed the key. Returns whether some versions could not be read.
+/// Adds a row for each version that changed or renamed the key, under its present name or a former one. Returns whether some versions could not be read.
 fn key_history(
     ctx: &Context<'_>,
     caller: &Caller,
@@ -332,6 +334,7 @@ fn key_history(
     crate::approval::require_versions(secret.mount)?;
     let meta = secret.meta.as_ref().ok_or(Error::NotFound)?;
     let details = secret.details()?;
+    let renames = Versions { mount: secret.mount, path: &secret.path, meta }.renames_after(ctx, 0)?;
 
     let mut earlier = WipedValue(Value::Null);
     let mut earlier_number = 0;
@@ -340,17 +343,22 @@ fn key_history(
         let value = secret.value(ctx, &details, version.number)?;
         ctx.view.spend(value.json.len() / BYTES_PER_STEP)?;
         let later = value.fields(true)?;
-        if earlier.0.get(key) != later.0.get(key) {
+        let name = renames.name_in(version.number, &later.0, key);
+        let old = earlier.0.get(renames.name_in(earlier_number, &earlier.0, key));
+        let new = later.0.get(name);
+        let renamed =
+            renames.made_by(version.number).filter(|rename| rename.from == name || rename.to == name);
+        if old != new || renamed.is_some() {
             let mut fields = ChangedFields::default();
             // In a secret that inherits, null hides the key.
-            let is_hidden = later.0[key].is_null() && reference_syntax::parent(&later.0).is_some();
-            let list = match (earlier.0.get(key), later.0.get(key)) {
+            let is_hidden = later.0[name].is_null() && reference_syntax::parent(&later.0).is_some();
+            let list = match (earlier.0.get(name), new) {
                 _ if is_hidden => &mut fields.removed,
                 (None, _) => &mut fields.added,
                 (_, None) => &mut fields.removed,
                 _ => &mut fields.changed,
             };
-            list.push(key.to_owned());
+            list.push(name.to_owned());
 
             // If versions between the two are missing, one of those may have made the change. So its author and time
             // are unknown.
@@ -372,6 +380,7 @@ fn key_history(
                 },
                 to,
                 fields: Some(fields),
+                renamed: renamed.cloned(),
                 ..SecretDifference::default()
             });
         }

@@ -14,6 +14,7 @@ pub mod folder;
 pub mod gcp;
 pub mod import;
 pub mod inheritance;
+mod key_changes;
 pub mod key_names;
 pub mod last_read;
 #[cfg(test)]

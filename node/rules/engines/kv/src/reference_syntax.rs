@@ -36,6 +36,17 @@ pub(crate) fn references(value: &Json) -> Vec<Reference<'_>> {
     }
 }
 
+/// Whether a value has text that begins like a reference, even if that is escaped. The recursion is bounded by the depth
+/// that a request's body may have.
+pub(crate) fn has_opening(value: &Json) -> bool {
+    match value {
+        Json::String(text) => next_opening(text).is_some(),
+        Json::Array(items) => items.iter().any(has_opening),
+        Json::Object(members) => members.values().any(has_opening),
+        _ => false,
+    }
+}
+
 /// Formats a reference's target as `PATH#FIELD`.
 pub(crate) fn format_target(reference: Reference<'_>) -> String {
     [reference.path, reference.field].join("#")

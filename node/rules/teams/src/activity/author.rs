@@ -8,7 +8,7 @@ use crate::project::member::{display_name, is_for_programs};
 
 /// The author of a change, as stored with that change. A field is empty if it was not recorded.
 #[derive(Clone, Default)]
-pub(super) struct Author {
+pub(crate) struct Author {
     /// The display name of the author's token, such as `userpass-ann`.
     pub name: String,
     pub entity_id: String,

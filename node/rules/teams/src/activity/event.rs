@@ -72,6 +72,11 @@ pub(super) enum Event<'a> {
         event: SecretEvent,
     },
     Settings(ObjectChange<'a>),
+    /// A change of another project's environments, which may have got or lost a share of this project's secrets.
+    Receiver {
+        project: Rc<Project>,
+        change: ObjectChange<'a>,
+    },
     /// The changes to the groups of the project's roles in one millisecond. They are one event, because a change
     /// of a member's role writes two groups.
     Roles(Vec<(Role, ObjectChange<'a>)>),
@@ -179,6 +184,8 @@ pub(super) fn entry(at_ms: u64, kind: ActivityKind, action: ActivityAction, name
         path: None,
         version: None,
         keys: None,
+        renamed: None,
+        shared_with: None,
         role: None,
         via: None,
         settings: Vec::new(),

@@ -4,7 +4,7 @@
 //! The work has two steps. The first finds *events*, which have only a time and an ID, in the lists of
 //! versions. The second opens the versions of those events that are shown, and makes entries of them.
 
-mod author;
+pub(crate) mod author;
 pub mod comparison;
 mod event;
 pub mod hooks;
@@ -14,6 +14,7 @@ mod progress;
 mod secrets;
 mod services;
 mod settings;
+mod shares;
 mod sources;
 
 use conclave_access::policy::{Caller, Right};
@@ -65,6 +66,7 @@ pub fn read(
         })?;
     }
     reader.add_other_events(ctx, &mut events)?;
+    reader.add_share_events(ctx, &mut events)?;
 
     // A page ends between two events, so it can have a few more entries than the limit.
     let mut page = ProjectActivity { entries: Vec::new(), next: None };

@@ -43,6 +43,8 @@ impl<'a> Reader<'a> {
             SecretEvent::Deleted(_) | SecretEvent::Trashed => None,
         };
 
+        let renamed = comparison.as_ref().and_then(|comparison| comparison.renamed.clone());
+
         // A version can differ in more than its keys, for example in its parent. It must not look unchanged.
         let keys = comparison.and_then(|comparison| {
             let keys = comparison.keys;
@@ -55,6 +57,7 @@ impl<'a> Reader<'a> {
             path: Some(history.path()),
             version,
             keys,
+            renamed,
             ..entry(at_ms, ActivityKind::Secret, action, &history.name)
         })
     }

@@ -9,7 +9,7 @@ use super::event::{Event, Events, ObjectChange, Reader, entry};
 use crate::project::{Environment, Project};
 
 /// The setting whose changes are broken down into entries of single environments.
-const ENVIRONMENTS: &str = "environments";
+pub(super) const ENVIRONMENTS: &str = "environments";
 
 impl<'a> Reader<'a> {
     pub fn add_settings_events(&self, ctx: &Context<'_>, events: &mut Events<'a>) -> Result<(), Error> {
@@ -87,17 +87,9 @@ impl<'a> Reader<'a> {
         let mut changed = self.environment_entry(at_ms, Changed, new);
         let mut entries = Vec::new();
 
-        // Shares are compared by their IDs, because a rename of a shared secret is no change of this project.
-        let present = self.project.fixed_environment(new.fixed_name());
-        for (action, holder, other) in [(Added, new, old), (Removed, old, new)] {
-            for share in holder.shared.all().filter(|share| other.shared.by_id(&share.id).is_none()) {
-                let shared = match present.and_then(|present| present.shared.by_id(&share.id)) {
-                    Some(held) => held.shared,
-                    None => share.shared.moved(self.mounts).unwrap_or(share.shared),
-                };
-                let entry = entry(at_ms, ActivityKind::Share, action, &shared.shown());
-                entries.push(ActivityEntry { environment: changed.environment.clone(), ..entry });
-            }
+        for (action, shared) in self.changed_shares(self.project, old, new) {
+            let entry = entry(at_ms, ActivityKind::Share, action, &shared.shown());
+            entries.push(ActivityEntry { environment: changed.environment.clone(), ..entry });
         }
 
         if old.name != new.name {

@@ -30,6 +30,9 @@ impl<'a> Reader<'a> {
                 )
             }
             Event::Settings(change) => (self.settings_entries(ctx, change)?, change.author()),
+            Event::Receiver { project, change } => {
+                (self.share_entries(ctx, project, change)?, change.author())
+            }
             Event::Roles(changes) => {
                 let author = changes.first().map(|(_, change)| change.author());
                 (self.role_entries(ctx, at_ms, changes)?, author.unwrap_or_default())

@@ -29,7 +29,7 @@ const POLICY_STEPS: usize = 20;
 type Place<'a> = (&'a Project, &'a Environment);
 
 /// The project and the environment that contain a secret.
-pub(super) struct Home {
+pub struct Home {
     pub project: Project,
     pub environment: Environment,
 }

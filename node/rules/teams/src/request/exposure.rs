@@ -6,6 +6,7 @@ use serde_json::{Map, Value};
 
 use crate::project::Project;
 use crate::project::audience::Destination;
+use crate::wanted_part::WantedPart;
 
 /// Returns whether a request decrypts values only for the names of their keys, which all members may see, or to
 /// find the targets of their references. `pattern` is the pattern of the request's route.
@@ -38,13 +39,16 @@ impl<'a> Copying<'a> {
         match self {
             Self::CopyOrMove => Ok(Some(Destination::parse(body)?.to).filter(|target| !target.is_empty())),
             Self::Change { project } => {
-                let change = ChangeRequest::parse(body)?;
-                if change.from.is_empty() {
+                let Some(project) = Project::find(ctx, project)?.map(|found| found.value) else {
                     return Ok(None);
+                };
+                let mut folders = Vec::new();
+                for part in WantedPart::all(&ChangeRequest::parse(body)?)? {
+                    if !part.from.is_empty() {
+                        folders.push(format!("{}{}/", project.mount, project.folder(&part.environment)));
+                    }
                 }
-                let project = Project::find(ctx, project)?.map(|found| found.value);
-                Ok(project
-                    .map(|project| format!("{}{}/", project.mount, project.folder(&change.environment))))
+                Ok(Some(folders.join(" and ")).filter(|target| !target.is_empty()))
             }
         }
     }

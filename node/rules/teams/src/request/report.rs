@@ -138,8 +138,11 @@ fn row(
     state: ApprovalState,
 ) -> Result<ApprovalRow, Error> {
     let is_pending = state == ApprovalState::Pending;
-    let proposal = if is_pending && request.is_change() { request.proposal(ctx)? } else { None };
-    let is_stale = proposal.map_or(Ok(false), |proposal| proposal.is_stale(ctx, actor.mounts))?;
+    let proposal = if request.is_change() { request.proposal(ctx)? } else { None };
+    let is_stale = match &proposal {
+        Some(proposal) if is_pending => proposal.is_stale(ctx, actor.mounts)?,
+        _ => false,
+    };
 
     let mut obstacle = None;
     if is_pending {
@@ -154,6 +157,7 @@ fn row(
     Ok(ApprovalRow {
         request: request.show(state, ctx.now_ms),
         stale: is_stale,
+        actions: proposal.as_ref().map(Proposal::actions).unwrap_or_default(),
         is_mine: request.is_of(actor),
         can_approve: is_pending && obstacle.is_none(),
         cannot_approve: obstacle,
@@ -172,6 +176,8 @@ pub(super) fn details(
 ) -> Result<ApprovalDetails, Error> {
     let is_pending = state == ApprovalState::Pending;
     let mut row = row(ctx, actor, project, request, state)?;
+    // The proposal of a new request is not stored yet.
+    row.actions = proposal.map(Proposal::actions).unwrap_or_default();
     if is_pending
         && let Subject::Share(change) = &request.subject
         && let Some(shown) = &mut row.request.share

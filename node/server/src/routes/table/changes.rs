@@ -1,4 +1,4 @@
-//! Changes of the secrets of a project, and the list of all its changes.
+//! Changes of the secrets of a project, the files that keys come from, and the list of all its changes.
 
 use conclave_api::teams::ActivityQuery;
 use conclave_kernel::Operation::{Read, Write};
@@ -6,8 +6,27 @@ use conclave_teams::{activity, change};
 
 use crate::pipeline::route::Label::Sys;
 use crate::pipeline::route::row::{Route, route};
+use crate::routes::key_files;
 
 pub(super) const ROUTES: &[Route] = &[
+    route(
+        Sys,
+        &[Write],
+        "sys/key-files/place",
+        "Say which environments of a project some files of keys belong to.",
+    )
+    .personal_with_payload(&key_files::place),
+    route(
+        Sys,
+        &[Write],
+        "sys/key-files/read",
+        "Read the keys of files as `conclave import` does, and store nothing.",
+    )
+    .personal_with_payload(&key_files::read)
+    .without_recorded_data(),
+    route(Sys, &[Write], "sys/key-files/write", "Write keys as the text of a .env file, and store nothing.")
+        .personal_with_payload(&key_files::write)
+        .without_recorded_data(),
     route(
         Sys,
         &[Read],
@@ -21,7 +40,7 @@ pub(super) const ROUTES: &[Route] = &[
         Sys,
         &[Write],
         "sys/projects/{project}/changes",
-        "Write, promote or propose secrets of an environment, all or none.",
+        "Write, promote or propose secrets of one or more environments, all or none.",
     )
     .with_payload(&|ctx, request, payload| {
         let caller = (request.rights(ctx)?, request.author());

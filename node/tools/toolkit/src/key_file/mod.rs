@@ -3,7 +3,9 @@
 //!
 //! No error message contains a value.
 
+pub mod destination;
 mod exports;
+pub mod import;
 mod stand_ins;
 mod structured;
 #[cfg(test)]
@@ -15,6 +17,11 @@ use conclave_proto::text_file;
 use serde_json::Value;
 
 use crate::env_file::{self, EnvFile};
+
+/// The limits of [`check_cost`].
+const LINES_MAX: usize = 10_000;
+const YAML_BRACKETS_MAX: usize = 4_000;
+const YAML_COPIED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A parsed file. It has no `Debug`, because it may hold passwords.
 #[derive(Default)]
@@ -37,6 +44,25 @@ impl KeyFile {
             None => structured::lines_of(&self.text, name).first().copied(),
         }
     }
+}
+
+/// Refuses a text whose parsing could take far more time or memory than its size suggests. The server calls this before it
+/// parses a file for somebody else.
+pub fn check_cost(text: &str) -> Result<(), String> {
+    let text = text_file::with_line_feeds(text);
+    if text.lines().count() > LINES_MAX {
+        return Err(format!("it has more than {LINES_MAX} lines"));
+    }
+    if structured::is_structured(&text) && !structured::is_json(&text) {
+        // YAML's parser takes quadratic time for nested brackets, and copies a value for each of its aliases.
+        let aliases = if text.contains('&') { text.matches('*').count() } else { 0 };
+        if text.matches(['[', '{']).count() > YAML_BRACKETS_MAX
+            || aliases * text.len() > YAML_COPIED_BYTES_MAX
+        {
+            return Err("it is YAML with too many brackets or aliases".to_owned());
+        }
+    }
+    Ok(())
 }
 
 /// Parses a file in any of the supported formats. Refuses a file that has links or ciphertexts in place of values.

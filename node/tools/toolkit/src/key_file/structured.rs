@@ -57,7 +57,7 @@ pub(super) fn is_structured(text: &str) -> bool {
     name.starts_with(['{', '[', '-', '%']) || name.contains(':')
 }
 
-fn is_json(text: &str) -> bool {
+pub(super) fn is_json(text: &str) -> bool {
     text.lines()
         .map(str::trim)
         .find(|line| !line.is_empty() && !is_json_comment(line))

@@ -18,9 +18,11 @@ use serde::Deserialize as _;
 use serde_json::{Map, Value as Json};
 use zeroize::{Zeroize as _, Zeroizing};
 
+use super::later::Seen;
 use super::{Action, BYTES_PER_STEP, Base, Edit, Proposal, key_labels};
 use crate::approval;
 use crate::envelope;
+use crate::key_changes::{self, Renames, Versions};
 use crate::reference_syntax::{self, ALL_KEYS, Reference, format_target};
 use crate::references::Rights;
 use crate::rights::{self, Place};
@@ -50,6 +52,14 @@ struct Change<'a> {
     version: Deferred<Option<u64>>,
     #[api(with = unless_null)]
     from_version: Deferred<Option<u64>>,
+    #[api(with = unless_null)]
+    seen_version: Deferred<Option<u64>>,
+    #[api(time)]
+    seen_time: Deferred<Option<u64>>,
+    #[api(with = unless_null)]
+    seen_from_version: Deferred<Option<u64>>,
+    #[api(with = unless_null)]
+    follow_renames: Deferred<Option<bool>>,
     #[api(with = unless_null)]
     references: Deferred<Option<bool>>,
     #[api(with = unless_null)]
@@ -184,12 +194,16 @@ impl Drafter<'_> {
         let base = Base::from_meta(place.meta, ctx.now_ms);
         let expected = change.base_version.get()?;
         check_version(path.as_str(), expected, base.version)?;
+        let written_ms = change.seen_time.get()?;
+        let seen = change.seen_version.get()?.map(|version| Seen { version, written_ms });
         let mut edit = Edit {
             secret: name.to_owned(),
             path: path.as_str().to_owned(),
             action,
             base,
-            names_base: expected.is_some(),
+            names_base: expected.is_some() || seen.is_some(),
+            seen,
+            seen_source: change.seen_from_version.get()?.map(|version| Seen { version, written_ms: None }),
             is_compared,
             is_partial: action == Action::Rollback && change.keys.get()?.is_some(),
             ..Edit::default()
@@ -237,7 +251,8 @@ impl Drafter<'_> {
                 edit.version = Some(version);
                 if action == Action::Rollback {
                     edit.is_compared &= found.is_readable(version, ctx.now_ms);
-                    edit.roll_back(&old, &read(ctx, found, version)?, change)?;
+                    let keys = self.keys_to_roll_back(ctx, place, version, change)?;
+                    edit.roll_back(&old, (version, &read(ctx, found, version)?), keys)?;
                 } else if version == base.version {
                     edit.compare(&old, &without_keys(), |_| true)?;
                 }
@@ -251,6 +266,28 @@ impl Drafter<'_> {
             edit.note_targets(self.table, &WipedValue::parse(edit.fields.as_bytes())?.0);
         }
         Ok(edit)
+    }
+
+    /// Returns the present names of the keys that a rollback names, with the renames since `version`. With
+    /// `follow_renames`, the change has the names that the keys had right after that version.
+    fn keys_to_roll_back(
+        &self,
+        ctx: &Context<'_>,
+        place: Place<'_>,
+        version: u64,
+        change: &Change<'_>,
+    ) -> Result<Option<(BTreeSet<String>, Renames)>, Error> {
+        let Some(mut keys) = change.keys.get()? else { return Ok(None) };
+        let renames = match Versions::at(place) {
+            Some(versions) if key_changes::may_compare(self.caller, place) => {
+                versions.renames_after(ctx, version)?
+            }
+            _ => Renames::default(),
+        };
+        if change.follow_renames.get()? == Some(true) {
+            keys = keys.iter().map(|key| renames.present_name(key).to_owned()).collect();
+        }
+        Ok(Some((keys, renames)))
     }
 
     fn with_inherited(
@@ -475,28 +512,6 @@ impl Edit {
         self.check_new_names()
     }
 
-    /// Fills the edit for a rollback to the value `earlier`: of all keys, or of those that the change names.
-    fn roll_back(&mut self, old: &Value, earlier: &Value, change: &Change<'_>) -> Result<(), Error> {
-        let Some(keys) = change.keys.get()? else { return self.compare(old, earlier, |_| true) };
-        if keys.is_empty() {
-            return Err(Error::invalid("name the keys to roll back, or leave out keys to roll back all"));
-        }
-        if envelope::is_envelope(&earlier.json) {
-            return Err(Error::invalid(
-                "that version is encrypted by its client as a whole: roll back all of it, without naming keys",
-            ));
-        }
-
-        let both = [old.fields(false)?, earlier.fields(false)?];
-        require_keys(&self.path, &keys, &both.iter().flat_map(entries).collect())?;
-        self.compare(old, &only(earlier, &keys)?, |key| keys.contains(key))?;
-        let own = &both[0].0;
-        if old.has_references && reference_syntax::parent(own).is_some() {
-            self.unhidden = self.removed.iter().filter(|key| own[key.as_str()].is_null()).cloned().collect();
-        }
-        Ok(())
-    }
-
     /// Fills the edit from the fields `set` and `remove` of a patch or put. `effective` is `old` with the
     /// keys that it inherits.
     fn set(
@@ -580,7 +595,12 @@ impl Edit {
 
     /// Records the keys of `new` as added or changed, and stores their values. If the values may be compared,
     /// equal ones are left out. `removes` says which of the keys that only `old` has are removed.
-    fn compare(&mut self, old: &Value, new: &Value, removes: impl Fn(&str) -> bool) -> Result<(), Error> {
+    pub(super) fn compare(
+        &mut self,
+        old: &Value,
+        new: &Value,
+        removes: impl Fn(&str) -> bool,
+    ) -> Result<(), Error> {
         let has_references = old.has_references || new.has_references;
         let old = old.fields(has_references)?;
         let new = new.fields(has_references)?;
@@ -625,13 +645,13 @@ fn parse_action(change: &Map<String, Json>) -> Result<Action, Error> {
 
     let own: &[&str] = match action {
         Action::Patch | Action::Put => &["set", "remove", "references", "replace_references"],
-        Action::Promote => &["keys", "from_version"],
+        Action::Promote => &["keys", "from_version", "seen_from_version"],
         Action::Rename => &["key", "to"],
-        Action::Rollback => &["version", "keys"],
+        Action::Rollback => &["version", "keys", "follow_renames"],
         Action::Destroy => &["version"],
         Action::Delete | Action::Rotate | Action::ConfirmRotation => &[],
     };
-    let known = [&["secret", "action", "base_version"], own].concat();
+    let known = [&["secret", "action", "base_version", "seen_version", "seen_time"], own].concat();
     if change.iter().any(|(name, value)| !value.is_null() && !known.contains(&name.as_str())) {
         return Err(Error::invalid(format!(
             "a change with this action has only the fields {}",
@@ -647,7 +667,7 @@ fn key_list(change: &Map<String, Json>, name: &str) -> Result<Deferred<Option<BT
     Ok(Deferred::Parsed(keys.map_err(|_| Invalid::new(format!("{name} must be a list of keys")))))
 }
 
-fn require_keys<'k>(
+pub(super) fn require_keys<'k>(
     path: &str,
     keys: impl IntoIterator<Item = &'k String>,
     present: &BTreeMap<&str, &Json>,
@@ -689,7 +709,7 @@ fn read_plain(ctx: &Context<'_>, secret: &Secret<'_>, number: u64) -> Result<Val
 }
 
 /// Returns a value with only the given keys.
-pub(super) fn only(value: &Value, keys: &BTreeSet<String>) -> Result<Value, Error> {
+fn only(value: &Value, keys: &BTreeSet<String>) -> Result<Value, Error> {
     let fields = value.fields(false)?;
     let mut chosen = entries(&fields);
     chosen.retain(|key, _| keys.contains(*key));

@@ -4,6 +4,7 @@ use conclave_access::policy::Right;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::shell::quoted;
 use conclave_kernel::{Context, Error, Mount, MountTable, Operation, stored};
+use conclave_proto::variable;
 use prost::Message as _;
 use serde_json::Value as Json;
 use zeroize::Zeroizing;
@@ -16,6 +17,7 @@ use crate::v2::details::VersionDetails;
 use crate::v2::reference_target::present_path;
 use crate::v2::value::Value;
 use crate::v2::{Meta, Slot, data};
+use crate::wiped::WipedValue;
 use crate::{path_to_change, reference_syntax, unguarded};
 
 impl Edit {
@@ -147,10 +149,40 @@ impl Edit {
         }
     }
 
-    /// Returns the keys and values that a rollback takes from an earlier version.
-    fn rollback_value(&self, ctx: &Context<'_>, slot: &Slot<'_>, number: u64) -> Result<Value, Error> {
-        let value = data::read_value(ctx, slot, number)?;
-        if self.is_partial { draft::only(&value, &self.keys().cloned().collect()) } else { Ok(value) }
+    /// Gives each text in `set` the type of the number or boolean that it replaces, if it is written as one. This is only
+    /// for an author who may not read the secret, and so cannot know the type.
+    pub(super) fn keep_types(&self, present: &Json, set: &mut Json) {
+        if self.is_compared || !matches!(self.action, Action::Patch | Action::Put) {
+            return;
+        }
+        for (key, value) in set.as_object_mut().into_iter().flatten() {
+            let Some(text) = value.as_str() else { continue };
+            let typed = match present.get(key) {
+                Some(Json::Number(_)) => text.parse().ok().map(Json::Number),
+                Some(Json::Bool(_)) => text.parse().ok().map(Json::Bool),
+                _ => None,
+            };
+            if let Some(typed) = typed.filter(|typed| variable::text(typed) == text) {
+                *value = typed;
+            }
+        }
+    }
+
+    /// Returns the keys whose new values have references that are expanded, and those whose new values only look so.
+    pub(super) fn expansion(&self) -> Result<(Vec<String>, Vec<String>), Error> {
+        let mut expanded = Vec::new();
+        let mut unexpanded = Vec::new();
+        if !self.fields.is_empty() {
+            let fields = WipedValue::parse(self.fields.as_bytes())?;
+            for (key, value) in draft::entries(&fields) {
+                if self.has_references && !reference_syntax::references(value).is_empty() {
+                    expanded.push(key.to_owned());
+                } else if reference_syntax::has_opening(value) {
+                    unexpanded.push(key.to_owned());
+                }
+            }
+        }
+        Ok((expanded, unexpanded))
     }
 
     /// Returns the rights that the edit needs. Each comes with the folder of KV v2's API that it is for, such as
@@ -205,7 +237,8 @@ impl Edit {
 
         let has_references = set.has_references || earlier.has_references;
         let kept = earlier.fields(has_references)?;
-        let set = set.fields(has_references)?;
+        let mut set = set.fields(has_references)?;
+        self.keep_types(&kept.0, &mut set.0);
         let mut all = draft::entries(&kept);
         for key in &self.removed {
             // A key that the secret does not have itself is inherited, and a null hides it.

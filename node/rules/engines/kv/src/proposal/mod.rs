@@ -9,7 +9,9 @@
 
 mod draft;
 mod edit;
+mod later;
 mod rename;
+mod rollback;
 #[cfg(test)]
 mod tests;
 
@@ -24,12 +26,16 @@ use conclave_kernel::plan::Requester;
 use conclave_kernel::{Consent, Context, Error, ErrorCode, Harm, Mount, MountTable, Operation, Reply};
 use conclave_proto::key_name;
 use conclave_proto::log::Txn;
+use conclave_schema::Choice as _;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use zeroize::Zeroizing;
 
 pub use self::draft::{Drafter, Retarget};
+pub use self::later::LaterChange;
+use self::later::Seen;
 pub use self::rename::{Followed, RenamedKey};
+use crate::key_changes::Versions;
 use crate::references::{self, Rights};
 use crate::rights::{self, Place};
 use crate::v2::expansion;
@@ -67,8 +73,13 @@ struct Edit {
     path: String,
     action: Action,
     base: Base,
-    /// Whether the request named the base version, which counts as check-and-set.
+    /// Whether the request named the base version or the version that its author saw. Both count as check-and-set.
     names_base: bool,
+    #[serde(skip)]
+    seen: Option<Seen>,
+    /// The version of `source` that the author saw.
+    #[serde(skip)]
+    seen_source: Option<Seen>,
     /// The secret that a promotion takes its values from.
     source: Option<TargetRead>,
     /// The authors of the promoted values. They are stored, because the source may be gone at the approval.
@@ -152,6 +163,26 @@ impl Proposal {
         self.edits.iter().map(|edit| edit.secret.clone()).collect()
     }
 
+    /// Returns the names of the edits' actions, each once. A patch that only removes keys is called `remove`.
+    pub fn actions(&self) -> Vec<String> {
+        let name = |edit: &Edit| match edit.action {
+            Action::Patch if edit.added.is_empty() && edit.changed.is_empty() => "remove",
+            action => action.name(),
+        };
+        BTreeSet::from_iter(self.edits.iter().map(name)).into_iter().map(str::to_owned).collect()
+    }
+
+    /// Returns the keys and values that a proposal promotes, by the paths of the secrets that get them. Only the caller who
+    /// has just drafted the proposal may get them, because the right to read them was checked then.
+    pub fn promoted_values(&self) -> Result<Vec<(String, WipedValue)>, Error> {
+        let promotions = self.edits.iter().filter(|edit| edit.source.is_some() && !edit.fields.is_empty());
+        promotions
+            .map(|edit| {
+                Ok(([self.mount.as_str(), &edit.path].concat(), WipedValue::parse(edit.fields.as_bytes())?))
+            })
+            .collect()
+    }
+
     /// Whether the proposal conflicts with a later change, and so cannot be written.
     pub fn is_stale(&self, ctx: &Context<'_>, table: &MountTable) -> Result<bool, Error> {
         // A list of proposals loads each one to ask this, so the proposal's size counts as work of the request.
@@ -208,6 +239,11 @@ impl Proposal {
                 Ok(mount) => edit.conflicts(ctx, mount)?,
                 Err(_) => Some(Vec::new()),
             };
+            let former_names = match self.mount(table) {
+                Ok(mount) if edit.written_version.is_none() => edit.former_names(ctx, mount)?,
+                _ => BTreeMap::new(),
+            };
+            let (expanded, unexpanded) = edit.expansion()?;
             let promoted = edit.promoted_references.iter().cloned();
             let path = format!("{}{}", self.mount, edit.path);
             let unguarded: Vec<_> = edit
@@ -230,6 +266,9 @@ impl Proposal {
                 changed: edit.changed.clone(),
                 removed: edit.removed.iter().filter(|key| !edit.unhidden.contains(key)).cloned().collect(),
                 references: edit.has_references,
+                expanded,
+                unexpanded,
+                former_names,
                 unguarded_targets: unguarded,
                 compared: edit.is_compared,
                 stale: conflicts.is_some(),
@@ -266,9 +305,19 @@ impl Proposal {
                 rights::require_read(caller, place)?;
             }
 
-            if !edit.fields.is_empty() {
-                values.0["values"][&edit.secret] = WipedValue::parse(edit.fields.as_bytes())?.0.take();
+            if edit.fields.is_empty() {
+                return Ok(());
             }
+
+            // An approver sees the types that will be written. The author must not learn them.
+            let mut fields = WipedValue::parse(edit.fields.as_bytes())?;
+            if rights::may_read(caller, place, "data")
+                && let Some(versions) = Versions::at(place)
+                && let Some(present) = versions.fields(ctx, versions.meta.current())?
+            {
+                edit.keep_types(&present.0, &mut fields.0);
+            }
+            values.0["values"][&edit.secret] = fields.0.take();
             Ok(())
         })?;
 

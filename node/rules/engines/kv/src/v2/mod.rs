@@ -75,8 +75,8 @@ fn path_to_change(request: &Request<'_>) -> Result<SecretPath, Error> {
 /// One path of a KV v2 mount, loaded for a read or a change. It has the secret's metadata if the secret
 /// exists, and the revisions that a transaction must require.
 pub(crate) struct Slot<'a> {
-    mount: &'a Mount,
-    path: &'a SecretPath,
+    pub(crate) mount: &'a Mount,
+    pub(crate) path: &'a SecretPath,
     address: Address,
     /// Revision of the metadata record, or 0 if there is no such record.
     revision: u64,

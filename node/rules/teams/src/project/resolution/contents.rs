@@ -13,6 +13,7 @@ use conclave_kv::references::{self, Rights};
 use conclave_kv::{Location, last_read};
 
 use super::digest::Digest;
+use super::overrides::Overrides;
 use crate::project::startup::{main_secret, own_services};
 use crate::project::unshared::Readers;
 use crate::project::{Environment, Project};
@@ -38,10 +39,17 @@ pub fn summary(
     let mut dependencies = BTreeSet::new();
     let root = Rights { caller: &Acl::root().into(), table };
 
-    each_current(ctx, table, project, environment, |member| {
+    let members = current_members(ctx, table, project, environment)?;
+    let overrides = Overrides::find(ctx, Some(environment), &members)?;
+    for member in &members {
         let path = member.path();
         let (fields, targets) = match member.read(ctx, &root) {
-            Ok(read) => (read.fields, read.targets),
+            Ok(mut read) => {
+                if !read.is_encrypted {
+                    overrides.remove_from_fields(member, &mut read.fields);
+                }
+                (read.fields, read.targets)
+            }
             Err(Error::Invalid(_) | Error::Refused(_)) => {
                 (member.stored(ctx)?, references::targets(ctx, table, &path)?.targets)
             }
@@ -50,8 +58,7 @@ pub fn summary(
         digest.add(&fields.0);
         dependencies.insert(path);
         dependencies.extend(targets.into_iter().map(|target| target.path));
-        Ok(())
-    })?;
+    }
     Ok(Summary { digest: digest.finish(), dependencies })
 }
 
@@ -64,10 +71,13 @@ pub(crate) fn duplicates(
 ) -> Result<BTreeMap<String, [String; 2]>, Error> {
     let root = Rights { caller: &Acl::root().into(), table };
     let mut holders = Holders::default();
-    each_current(ctx, table, project, environment, |member| {
-        holders.add(&member.path(), &member.outline(ctx, &root)?.keys);
-        Ok(())
-    })?;
+    let members = current_members(ctx, table, project, environment)?;
+    let overrides = Overrides::find(ctx, Some(environment), &members)?;
+    for member in &members {
+        let mut outline = member.outline(ctx, &root)?;
+        overrides.remove_from_outline(member, &mut outline);
+        holders.add(&member.path(), &outline.keys);
+    }
     Ok(holders.duplicates)
 }
 
@@ -96,15 +106,11 @@ pub(crate) fn secret_paths(
     environment: &Environment,
 ) -> Result<BTreeSet<String>, Error> {
     let folder = project.folder(&environment.name);
-    let mut paths = BTreeSet::new();
-    each_current(ctx, table, project, environment, |member| {
-        paths.insert(match member.name.as_str() {
-            SECRET_ITSELF => folder.clone(),
-            name => format!("{folder}/{name}"),
-        });
-        Ok(())
-    })?;
-    Ok(paths)
+    let path = |member: Member<'_>| match member.name.as_str() {
+        SECRET_ITSELF => folder.clone(),
+        name => format!("{folder}/{name}"),
+    };
+    Ok(current_members(ctx, table, project, environment)?.into_iter().map(path).collect())
 }
 
 /// Whether a service has ever resolved all values of its environment. Other services read their secrets by path, as the
@@ -143,21 +149,22 @@ pub(super) fn folder_of<'t>(
     Location::find(table, &format!("{}{}", project.mount, project.folder(&environment.name))).ok()
 }
 
-/// Visits the secrets of an environment that have a current version.
-fn each_current(
+/// Returns the secrets of an environment that have a current version.
+fn current_members<'t>(
     ctx: &Context<'_>,
-    table: &MountTable,
+    table: &'t MountTable,
     project: &Project,
     environment: &Environment,
-    mut visit: impl FnMut(&Member<'_>) -> Result<(), Error>,
-) -> Result<(), Error> {
-    let Some(folder) = folder_of(table, project, environment) else { return Ok(()) };
+) -> Result<Vec<Member<'t>>, Error> {
+    let mut members = Vec::new();
+    let Some(folder) = folder_of(table, project, environment) else { return Ok(members) };
     Member::each(ctx, &folder, |member| {
         if member.version(ctx).is_some() {
-            visit(&member)?;
+            members.push(member);
         }
         Ok(Continue(()))
-    })
+    })?;
+    Ok(members)
 }
 
 /// The rights of an environment's services. They are loaded only if a secret has references.

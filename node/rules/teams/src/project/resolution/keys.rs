@@ -9,6 +9,7 @@ use conclave_kv::member::{Member, Outline};
 use conclave_kv::references::Rights;
 
 use super::contents::{Holders, ServiceRights};
+use super::overrides::Overrides;
 use super::selection::{BYTES_MAX, Resolution, Selection, too_large};
 
 const UNRESOLVED: &str =
@@ -31,6 +32,7 @@ pub(super) fn resolve(
     }
     resolved.hidden = hidden.len();
 
+    let overrides = Overrides::find(ctx, selection.whole_environment(), known.iter().copied())?;
     let mut holders = Holders::default();
     let mut outliner = Outliner::new(selection);
     let mut bytes = 0;
@@ -41,6 +43,7 @@ pub(super) fn resolve(
         };
 
         let mut outline = outliner.describe(ctx, member)?;
+        overrides.remove_from_outline(member, &mut outline);
         if outline.problem.is_none() && outliner.locks_services_out(ctx, member, &outline)? {
             outline.problem = Some(Message::new(UNSHARED));
         }

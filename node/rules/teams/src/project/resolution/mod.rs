@@ -6,6 +6,7 @@
 mod contents;
 mod digest;
 mod keys;
+mod overrides;
 mod selection;
 mod values;
 

@@ -279,6 +279,11 @@ impl<'a> Selection<'a> {
         self.named.is_empty()
     }
 
+    /// Returns the project's environment, if all of it is selected.
+    pub fn whole_environment(&self) -> Option<&Environment> {
+        self.home.as_ref().filter(|_| self.is_whole()).map(|(_, environment)| environment)
+    }
+
     /// Returns the named secrets in their order, or else all that have a current version, by name.
     ///
     /// The main secret is included if there is no other, or if its newest version is deleted. Readers then get an

@@ -15,6 +15,7 @@ use zeroize::Zeroize as _;
 
 use super::contents::Holders;
 use super::digest::Digest;
+use super::overrides::Overrides;
 use super::selection::{BYTES_MAX, Resolution, Selection, too_large};
 
 /// Maximum size of the paths of all secrets that one request reads, in bytes. Its audit record has each path twice, and
@@ -58,6 +59,7 @@ pub(super) fn resolve(
     let mut reads = Reads::default();
     members.iter().try_for_each(|member| reads.add(member.as_target(ctx, rights.table)))?;
 
+    let overrides = Overrides::find(ctx, selection.whole_environment(), members)?;
     let mut holders = Holders::default();
     let mut total_bytes = 0;
     for member in members {
@@ -70,12 +72,20 @@ pub(super) fn resolve(
         }
         targets.into_iter().try_for_each(|target| reads.add(target))?;
 
+        let hidden =
+            if is_encrypted { Vec::new() } else { overrides.remove_from_fields(member, &mut fields) };
         if !is_encrypted && let Some(key) = &query.key {
             let only = fields.0.as_object_mut().and_then(|all| all.remove_entry(key));
             fields = WipedValue(Value::Object(Map::from_iter(only)));
         }
         digest.add(&fields.0);
-        let templates = if query.templates { member.templates(ctx, rights)? } else { None };
+        let mut templates = if query.templates { member.templates(ctx, rights)? } else { None };
+        // A client could not build a value from a key that it does not get.
+        if let Some(templates) = &mut templates {
+            templates.retain(|key, parts| {
+                !hidden.contains(key) && !parts.iter().any(|part| hidden.contains(part))
+            });
+        }
         let values = fields.0.as_object_mut().map(std::mem::take).unwrap_or_default();
         let keys = if is_encrypted { Vec::new() } else { values.keys().cloned().collect() };
         holders.add(&member.name, &keys);

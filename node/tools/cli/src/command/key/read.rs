@@ -1,7 +1,7 @@
 //! The commands that read keys: their names, a value, and its history.
 
 use clap::Args;
-use conclave_api::kv::{SecretDiff, SecretDifference, VersionedSecret};
+use conclave_api::kv::{RenamedField, SecretDiff, SecretDifference, VersionedSecret};
 use conclave_client::Request;
 use conclave_proto::key_name;
 use conclave_schema::Response as _;
@@ -148,8 +148,16 @@ async fn history_report(scope: &Scope, key: &str, show_values: bool) -> Result<R
             "written_by": written.written_by,
             "change": change,
         });
+        if let Some(RenamedField { from, to }) = &difference.renamed {
+            change = format!("renamed from {} to {}", key_name::shown(from), key_name::shown(to));
+            item["renamed"] = json!({ "from": from, "to": to });
+        }
+
+        // Before a rename, the key has its former name.
+        let names = difference.fields.iter().flat_map(|fields| fields.added.iter().chain(&fields.changed));
+        let name = names.map(String::as_str).next().unwrap_or(key);
         let request = layout.read_raw(secret).query("version", &version);
-        if show_values && let Some(value) = field(scope, request, key).await? {
+        if show_values && let Some(value) = field(scope, request, name).await? {
             change = key_name::visible(&format!("{change}: {value}"));
             item["value"] = value;
         }
@@ -166,9 +174,10 @@ async fn history_report(scope: &Scope, key: &str, show_values: bool) -> Result<R
     Ok(report)
 }
 
-/// Names what a version did to the key: "added", "removed" or "changed".
+/// Names what a version did to the key: "added", "removed", "renamed" or "changed".
 pub fn kind(difference: &SecretDifference) -> &'static str {
     match &difference.fields {
+        _ if difference.renamed.is_some() => "renamed",
         Some(fields) if !fields.added.is_empty() => "added",
         Some(fields) if !fields.removed.is_empty() => "removed",
         _ => "changed",

@@ -51,7 +51,7 @@ pub struct Unset {
 pub struct KeyRollback {
     /// The key, also one that was removed
     key: String,
-    /// A version from the key's history [default: the one before its last change]
+    /// A version from the key's history [default: the one before its last change; a rename is undone]
     #[arg(long, value_name = "NUMBER")]
     version: Option<u64>,
     #[command(flatten)]
@@ -207,11 +207,19 @@ pub async fn rollback(args: KeyRollback, session: &Session) -> Result<Report, Fa
             (layout.secret_for(&key)?, version)
         } else {
             let (secret, history) = read::changes(scope, &key).await?;
+            if version.is_none()
+                && let Some(rename) = history.differences.first().and_then(|last| last.renamed.clone())
+            {
+                let back =
+                    EditRequest { key: rename.to, to: rename.from, ..edit(EditAction::Rename, secret) };
+                return change.apply(scope, vec![back]).await;
+            }
+
             let is_new = is_present && history.differences.first().map(read::kind) == Some("added");
             if is_new && version.is_none() {
                 return Err(Failure::refused(format!(
-                    "the last change added {key} to {}, so there is no previous value. To undo it, use 'conclave unset', \
-                     or 'conclave key rename' if it was a rename. For an older value, add -version",
+                    "the last change added {key} to {}, so there is no previous value. To undo it, use 'conclave unset'. \
+                     For an older value, add -version",
                     layout.shown()
                 )));
             }

@@ -9,17 +9,21 @@ use std::path::Path;
 use clap::Args;
 use conclave_api::teams::EditRequest;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::key_file::import::{Keys, Source, check_agreement};
 use conclave_toolkit::project_file;
-use serde_json::{Map, Value};
+use serde_json::Map;
 
-use self::keys::{Keys, Source};
+use self::keys::{add_to_report, report_nothing};
 use super::Import;
-use crate::command::common::destination::Environments;
+use crate::command::common::destination;
 use crate::command::key::change::{Change, ChangeFlags};
 use crate::command::key::scope::{Scope, ScopeFlags};
 use crate::command::key::write::set_values;
 use crate::output::{Format, Report};
 use crate::session::Session;
+
+const DOUBTFUL_NAME: &str =
+    "its name fits several environments, or is that of an old copy. Choose its environment with -env=NAME";
 
 /// The flags for importing a file into a project's environment.
 #[derive(Args, Default, PartialEq)]
@@ -52,9 +56,9 @@ pub async fn run(args: Import, session: &Session) -> Result<Report, Failure> {
     if files.iter().filter(|file| *file == "-").count() > 1 {
         return Err(Failure::usage("standard input can be used only once"));
     }
-    let sources = files.iter().map(|file| Source::read(file)).collect::<Result<Vec<_>, _>>()?;
+    let sources = files.iter().map(|file| keys::read(file)).collect::<Result<Vec<_>, _>>()?;
     if !args.force && !args.without_references {
-        sources.iter().try_for_each(Source::refuse_references)?;
+        sources.iter().try_for_each(keys::refuse_references)?;
     }
 
     match path {
@@ -80,18 +84,19 @@ async fn into_environments(
         .enter(session, async |scope| {
             let resolved = &scope.layout().await?.resolved;
             let usual = &resolved.environment;
-            let environments = Environments::of_project(&scope.client, &resolved.project).await?;
+            let environments = destination::environments_of(&scope.client, &resolved.project).await?;
             let mut by_environment = BTreeMap::<String, Vec<Source>>::new();
             for source in sources {
-                let environment =
-                    if is_given { usual.clone() } else { environments.choose(&source.from, usual)? };
+                let chosen =
+                    if is_given { Some(usual.clone()) } else { environments.choose(&source.from, usual) };
+                let environment = chosen.ok_or_else(|| source.from.fault(DOUBTFUL_NAME))?;
                 if !args.force {
-                    environments.check(&source.from, &environment)?;
+                    destination::check(&environments, &source.from, &environment)?;
                 }
                 by_environment.entry(environment).or_default().push(source);
             }
 
-            by_environment.values().try_for_each(|sources| keys::check_agreement(sources))?;
+            by_environment.values().try_for_each(|sources| check_agreement(sources))?;
             if let Some(sources) = by_environment.remove(usual) {
                 reports.insert(usual.clone(), into_environment(scope, sources, args).await?);
             }
@@ -120,23 +125,14 @@ async fn into_environment(scope: &Scope, sources: Vec<Source>, args: &Import) ->
     let present = BTreeSet::from_iter(layout.keys());
     let (mut values, keys) = Keys::collect(sources, &present, !args.without_references);
     if values.is_empty() {
-        return Ok(keys.report_nothing());
+        return Ok(report_nothing(keys));
     }
 
-    // The keys of one file may belong to different secrets of the environment. A reference then needs its target's path.
-    for (name, target) in &keys.references {
-        let home = layout.secret_for(target)?;
-        if home != layout.secret_for(name)?
-            && let Some(Value::String(text)) = values.get_mut(name)
-        {
-            let path = layout.resolved.path(home);
-            *text = text.replace(&format!("${{#{target}}}"), &format!("${{{path}#{target}}}"));
-        }
-    }
+    keys.link_secrets(&mut values, |key| Ok(layout.resolved.path(layout.secret_for(key)?)))?;
 
     let options = EditRequest { references: Some(keys.has_references()), ..EditRequest::default() };
     let change = Change { flags: args.environment.change.clone(), dry_run: args.dry_run };
-    Ok(keys.add_to(set_values(scope, values, options, change).await?))
+    Ok(add_to_report(keys, set_values(scope, values, options, change).await?))
 }
 
 /// Joins the reports of several environments. In JSON, each is a member with its environment's name.

@@ -7,12 +7,13 @@ use conclave_proto::key_name;
 use conclave_proto::reference::escape;
 use conclave_proto::variable::is_blank;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::key_file::import::{Keys, Source, check_agreement};
 use conclave_toolkit::mount::{Kind, Location, Version};
 use serde_json::{Map, Value};
 
-use super::keys::{Keys, Source, check_agreement};
+use super::keys::{add_to_report, report_nothing};
 use crate::command::common::change;
-use crate::command::common::destination::Environments;
+use crate::command::common::destination;
 use crate::command::key::scope::encrypted;
 use crate::command::kv::references::{has_references, keep_unchanged, marked, read_raw, with_inherited};
 use crate::command::kv::{object, versioned_body, written};
@@ -46,15 +47,15 @@ pub async fn import(
     })?;
     let location = location.with_key()?;
     if !args.force {
-        let (environments, own) = Environments::around(client, &location.shown()).await?;
-        sources.iter().try_for_each(|source| environments.check(&source.from, &own))?;
+        let (environments, own) = destination::environments_around(client, &location.shown()).await?;
+        sources.iter().try_for_each(|source| destination::check(&environments, &source.from, &own))?;
     }
 
     let mut stored = read(client, &location).await?;
     let present = BTreeSet::from_iter(stored.all_fields.keys().map(String::as_str));
     let (mut values, keys) = Keys::collect(sources, &present, !args.without_references);
     if values.is_empty() {
-        return Ok(keys.report_nothing());
+        return Ok(report_nothing(keys));
     }
     if keys.has_references() && location.version() == Version::One {
         return Err(Failure::usage(format!(
@@ -94,7 +95,7 @@ pub async fn import(
         }
     };
     warnings.into_iter().for_each(|warning| report.warn(warning));
-    Ok(keys.add_to(report))
+    Ok(add_to_report(keys, report))
 }
 
 async fn read(client: &Client, location: &Location) -> Result<Stored, Failure> {
