@@ -164,7 +164,10 @@ export async function startDevWithTls(name: string, ...more: string[]): Promise<
 }
 
 export async function startCluster(): Promise<void> {
+  // The shared cluster allows stale reads, so that the console can be tried without a majority. Other clusters keep the default.
+  process.env.CONCLAVE_STALE_MAX_S = "3600";
   const { nodes, administrator } = await startDev("cluster", "--nodes", options.nodes, "--base-port", String(options.basePort));
+  delete process.env.CONCLAVE_STALE_MAX_S;
   Object.assign(cluster, { nodes, administrator });
   assert(nodes[0]);
   await serveFrom(nodes[0]);

@@ -6,7 +6,7 @@ import type { RestoredPart } from "../lib/api-types.ts";
 import { call } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { refreshSession } from "../lib/session.ts";
-import { Button, Notice, Warnings } from "../ui/basics.tsx";
+import { Button } from "../ui/basics.tsx";
 import { show } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
 import { planOf, Reviewed } from "../ui/reviewed.tsx";
@@ -15,17 +15,6 @@ export const PART = "sys/storage/raft/snapshot-part";
 
 const described = ({ to, mount, secrets, objects }: RestoredPart) =>
   `${mount ? "the mount" : secrets > 0 ? counted(secrets, "secret") : counted(objects, "object")} at ${to}`;
-
-/** For a dialog's end: a warning must stay until it is read. */
-export function outcomeOf(text: string, warnings: string[] | null | undefined) {
-  if (!warnings?.length) return text;
-  return (
-    <>
-      <Notice tone="good">{text}</Notice>
-      <Warnings texts={warnings} />
-    </>
-  );
-}
 
 function Part() {
   const [file, setFile] = useState<File>();

@@ -213,7 +213,7 @@ function Actions({ place, known, asked }: { place: Place; known: Known; asked: n
   const { may, metadata } = known;
   const mayRead = may(place.api("data"), "read");
   const mayEdit = may(place.api("data"), "update") || (mayRead && place.isVersioned && may(place.api("data"), "patch"));
-  const proposes = !cutOff.value && !metadata?.replica_of && !!proposalTarget(place, mayEdit);
+  const proposes = !metadata?.replica_of && !!proposalTarget(place, mayEdit);
   const mayDelete = !proposes && may(place.api("metadata"), "delete");
   const mayDeleteNewest = may(place.api("data"), "delete");
   const mayCreate = me().rules.some(
@@ -276,7 +276,7 @@ export function Secret({ place, query }: { place: Place; query: URLSearchParams 
       beside={beside}
       tabs={tabs}
       tab={tab}
-      actions={known && view && <Actions place={place} known={known} asked={asked} />}
+      actions={known && view && !cutOff.value && <Actions place={place} known={known} asked={asked} />}
     >
       <EnvironmentBand path={place.path} offersAccess={!isEditing} />
       {isEditing ? (
