@@ -28,7 +28,7 @@ async function whatHasChanged(): Promise<void> {
   assert.ok(!(await page.content()).includes(CANARY));
   await inspect(page, "activity");
 
-  await press(page, "Older");
+  await press(page, "Next");
   await see(page, "project ledgers");
   await field(page, "Environment").selectOption("dev");
   await press(page, "Roll back TIMEOUT in dev to version 1");

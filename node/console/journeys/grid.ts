@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
+import { parseEnv } from "node:util";
 import type { Page } from "playwright-core";
-import { fromEnv } from "../app/lib/fields.ts";
 import { button, CANARY, choose, field, follow, inspect, type Journey, press, see, submit, turnTo, visit } from "./browser.ts";
 import { api, cluster, put, stored } from "./cluster.ts";
 import { cell, closed } from "./keys.ts";
@@ -90,7 +90,7 @@ async function column(page: Page): Promise<void> {
   await inspect(page, "download");
   await field(page, "dev/app").uncheck();
   const [name, text] = await downloaded(page);
-  assert.deepEqual([name, Object.fromEntries(fromEnv(text))], ["atlas.dev.env", await stored("atlas/dev/worker")]);
+  assert.deepEqual([name, { ...parseEnv(text) }], ["atlas.dev.env", await stored("atlas/dev/worker")]);
 
   await choose(page, "the environment prod", "Download…");
   await field(page, "Format").selectOption("JSON");

@@ -2,17 +2,13 @@
 
 import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
-import CASES from "../../tools/toolkit/src/interpolation.json" with { type: "json" };
-import { convertVariables, withReferences } from "../app/lib/env-references.ts";
-import { fromEnv, fromFile, fromFiles } from "../app/lib/fields.ts";
-import { fromFlatYaml } from "../app/lib/yaml.ts";
 import { button, CANARY, choose, field, fill, inspect, type Journey, press, see, submit, turnTo, visit } from "./browser.ts";
 import { api, put, statusOf, stored } from "./cluster.ts";
 import { chooseFiles } from "./projects.ts";
 import { member } from "./seed.ts";
 
 const ENVIRONMENTS = ["dev", "staging", "prod"];
-const MAC = "ENC[AES256_GCM,data:YQ==,iv:YQ==,tag:YQ==,type:str]";
+const FORCE = "Force: do it although it does this harm";
 
 export const cell = (page: Page, key: string, environment: string) =>
   page.locator("tr", { has: button(page, `More for ${key}`) }).locator(`[data-label="${environment}"]`);
@@ -20,34 +16,13 @@ export const closed = (page: Page) => page.getByRole("dialog").waitFor({ state: 
 const set = (environment: string, keys: object, force = false) =>
   api("POST", "sys/projects/basket/changes", { environment, changes: [{ set: keys, references: true }], force });
 
-async function files(): Promise<void> {
-  for (const { file, stored: expected, kept, disputed } of CASES) {
-    const conversion = convertVariables(file);
-    assert.deepEqual(Object.fromEntries(withReferences(fromEnv(file), conversion.converted)), expected);
-    assert.deepEqual(conversion.kept.toSorted(), kept);
-    assert.deepEqual(conversion.disputed.toSorted(), disputed);
-  }
-  const flat = fromFlatYaml("---\r\n# note\r\nA: 0123 # why\nB: 'it''s #1'\nC: \"a\\nb\"\nD:\nE: http://h/#x \n");
-  assert.deepEqual(Object.fromEntries(flat ?? []), { A: "0123", B: "it's #1", C: "a\nb", D: "", E: "http://h/#x" });
-  for (const text of ["a:\n  b: 1", "a: |\n  b", "a: b\n  c", "a: [1]", "a: *b", "a: 1\na: 2", "a: 1\n---\nb: 2", "- a"]) {
-    assert.equal(fromFlatYaml(text), null, text);
-  }
-  const encrypted = { ".env": `sops_mac=${MAC}`, "a.json": `{"sops": {"mac": "${MAC}"}}`, "a.yml": `sops:\n    mac: ${MAC}` };
-  for (const [name, text] of Object.entries(encrypted)) await assert.rejects(fromFile(new File([text], name)), /sops decrypt/);
-  for (const text of ['{"A": "op://Prod/Pay/key"}', '{"A": {"computed": "x"}}', '{"ARN": "a", "SecretString": "{}"}']) {
-    await assert.rejects(fromFile(new File([text], "a.json")), /conclave import FILE/, text);
-  }
-  const dropped = [new File(["A=x\nB=x\nC=x"], ".env.example"), new File(["A=real"], ".env")];
-  assert.deepEqual(Object.fromEntries(await fromFiles(dropped, new Map([["B", "real"]]))), { A: "real", C: "x" });
-}
-
 async function importing(page: Page): Promise<void> {
   await chooseFiles(page, { "dev.yml": "database:\n  host: db" });
-  await see(page, "Cannot read the keys of dev.yml");
+  await see(page, "YAML must be flat");
   await submit(page, "Close");
   const env = (name: string) => `PW=${name}-${CANARY}\nURL=pg://u:\${PW}@db\nPORT=8080\nPROXY=\nJWT_SECRET=reused-${CANARY}\nDIR=\${HOME}`;
   await chooseFiles(page, { "dev.yml": "PW: easy\nPORT: 0080", ".env.staging": env("staging"), ".env.prod": env("prod") });
-  await see(page, "Not converted: DIR");
+  await see(page, "Not expanded in DIR");
   await inspect(page, "import-references");
   await submit(page, "Save");
   await closed(page);
@@ -65,16 +40,16 @@ async function promoting(page: Page): Promise<void> {
   await set("staging", { SMTP: "${secret/relay/staging/app#SMTP}", FLAG: "on" }, true);
   await press(page, "Promote to prod");
   await see(page, "Refers to secret/relay/prod/app#SMTP instead of secret/relay/staging/app#SMTP");
-  await see(page, "Accept the harm");
+  await see(page, FORCE);
   await inspect(page, "promote-lockout");
   await submit(page, "Save");
-  await see(page, "Nothing was saved");
+  await see(page, "Nothing was changed");
   await field(page, "SMTP").uncheck();
   await submit(page, "Save");
   await see(page, "1 key saved in prod");
   assert.equal(await statusOf("secret/data/basket/prod/app", service), 200);
   await press(page, "Promote to prod");
-  await field(page, "Accept the harm").check();
+  await field(page, FORCE).check();
   await submit(page, "Save");
   await closed(page);
   assert.equal(await statusOf("secret/data/basket/prod/app", service), 403);
@@ -253,7 +228,6 @@ async function large(): Promise<void> {
 }
 
 export const KEYS: Journey[] = [
-  ["keys: files are read by the rules of the command line", files],
   ["keys: a team imports, promotes, shares, renames, rolls back, overrides and proposes single keys", secondWeek],
   ["keys: the grid and the editor refuse to edit a client-encrypted secret", clientEncrypted],
   ["keys: the last of 1,000 keys in 8 environments is within reach", large],

@@ -34,7 +34,7 @@ export function parse(text: string): Json {
 }
 
 /** A name that one object of a valid JSON text has twice: parsing keeps only its last value. */
-export function repeatedName(text: string): string | undefined {
+function repeatedName(text: string): string | undefined {
   const open: Set<string>[] = [];
   for (const [token, quoted, colon] of text.matchAll(STRING_OR_BRACE)) {
     if (token === "{") open.push(new Set());
@@ -45,6 +45,14 @@ export function repeatedName(text: string): string | undefined {
     open.at(-1)?.add(name);
   }
   return undefined;
+}
+
+/** Like `parse`, for what people type: refuses an object that has a name twice. */
+export function parseStrict(text: string): Json {
+  const value = parse(text);
+  const repeated = repeatedName(text);
+  if (repeated !== undefined) throw new Error(`One object has the name “${repeated}” twice.`);
+  return value;
 }
 
 export function stringify(value: unknown, indent?: number): string {

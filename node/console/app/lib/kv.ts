@@ -14,7 +14,7 @@ import { me, type Mount } from "./session.ts";
 /** A secret, or a folder if `path` ends in a slash. `api` gives its path at one of the engine's endpoints. */
 export type Place = { path: string; mount: string; name: string; isVersioned: boolean; api: (endpoint: string) => string };
 /** `version` is for check-and-set: 0 if the secret is new, and missing if it is not known. */
-export type Snapshot = { fields: Fields; version: number | undefined; references?: boolean };
+export type Snapshot = { fields: Fields; version: number | undefined; references?: boolean; writtenAt?: string | undefined };
 /** `version` is the new one, if the engine has versions. */
 export type Written = { version: number | undefined; warnings: string[] };
 
@@ -46,6 +46,7 @@ const snapshotOf = (stored: VersionedSecret | undefined): Snapshot => ({
   fields: new Map(Object.entries(stored?.data ?? {})),
   version: stored?.metadata.version ?? 0,
   references: stored?.metadata.references ?? false,
+  writtenAt: stored?.metadata.created_time,
 });
 
 async function readVersion(place: Place, query: Query): Promise<Snapshot> {

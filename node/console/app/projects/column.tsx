@@ -1,10 +1,11 @@
 //! The menu of an environment's column: showing all its values, and downloading them. Each takes one request.
 
 import { useState } from "preact/hooks";
-import { outcomeOf } from "../history/part.tsx";
 import type { ResolvedSecret } from "../lib/api-types.ts";
-import { envWarnings, type Fields, toEnv, toJson } from "../lib/fields.ts";
+import { type Fields, toJson } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
+import { writeEnv } from "../lib/key-files.ts";
+import { notify } from "../lib/notices.ts";
 import type { Project } from "../lib/projects.ts";
 import { download } from "../lib/transfer.ts";
 import { Menu, Notice } from "../ui/basics.tsx";
@@ -45,10 +46,12 @@ function Download({ project, environment, column, isWhole }: Props) {
     if (chosen.length === 0) throw new Error("Choose at least one secret.");
     const fields = await readAll(project, environment, isAll ? undefined : readable.filter((held) => chosen.includes(nameOf(held))));
     const isJson = format === "JSON";
+    const { text, warnings } = isJson ? { text: `${toJson(fields)}\n`, warnings: [] } : await writeEnv(fields);
     // With any other type, browsers add an extension to the name.
-    const content = new Blob([isJson ? `${toJson(fields)}\n` : toEnv(fields)], { type: "application/octet-stream" });
+    const content = new Blob([text], { type: "application/octet-stream" });
     download(`${project.name}.${environment}.${isJson ? "json" : "env"}`, content);
-    return outcomeOf(`Downloaded ${counted(fields.size, "key")}`, isJson ? [] : envWarnings(fields));
+    notify(warnings);
+    return `Downloaded ${counted(fields.size, "key")}`;
   };
 
   const hint = "To get exactly what Docker, Compose or a shell reads, use a command such as: conclave env -for=docker";

@@ -1,22 +1,19 @@
-//! Changing the grid by typing keys, or by promoting an environment.
+//! Changing the grid by typing keys.
 
-import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 import { useDraft } from "../lib/drafts.ts";
-import { changes, type Fields } from "../lib/fields.ts";
-import { plain } from "../lib/json.ts";
-import { readNewest } from "../lib/kv.ts";
+import type { Fields } from "../lib/fields.ts";
+import { readNewest, type Snapshot } from "../lib/kv.ts";
 import type { Project } from "../lib/projects.ts";
-import { draftOf, fieldsOf } from "../secrets/draft.ts";
-import { DraftInput } from "../secrets/editor.tsx";
+import { type Draft, draftAs, draftOf, fieldsOf } from "../secrets/draft.ts";
+import { DraftInput } from "../secrets/draft-input.tsx";
 import { Button, Card, Choice, complain, Notice, PRIVATE } from "../ui/basics.tsx";
 import { closeDialog, show } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
+import { type Batch, editOf, type SeenAt } from "./batches.ts";
 import { type Held, overrides, parentName, type Spot } from "./keys.ts";
 import { Named, PickEnvironments } from "./parts.tsx";
-import { type Batch, Review } from "./review.tsx";
-
-const showEditor = (title: string, content: VNode) => show(title, content, "wide");
+import { Review } from "./review.tsx";
 
 export function SecretName({ value, onChange }: { value: string; onChange: (value: string) => void }) {
   return (
@@ -32,19 +29,19 @@ export function SecretName({ value, onChange }: { value: string; onChange: (valu
   );
 }
 
-function AddKeys({ project, first }: { project: Project; first: string }) {
+function AddKeys({ project, first, seenAt }: { project: Project; first: string; seenAt: SeenAt }) {
   const [draft, setDraft] = useState(() => draftOf(new Map(), "Fields"));
   const [secret, setSecret] = useState(first);
   const [environments, choose] = useState(project.environments.slice(0, 1).map(({ name }) => name));
   const [batches, setBatches] = useState<Batch[] | null>(null);
   useDraft(draft.rows.some((row) => row.text !== ""));
-  const submit = () => {
-    const fields = fieldsOf(draft);
+  const submit = async () => {
+    const fields = await fieldsOf(draft);
     if (fields.size === 0 || environments.length === 0) throw new Error("Give at least one key, and choose at least one environment.");
     const change = { secret: secret.trim(), set: Object.fromEntries(fields), references: false };
     setBatches(environments.map((environment) => ({ environment, changes: [change] })));
   };
-  if (batches) return <Review project={project} batches={batches} back={() => setBatches(null)} />;
+  if (batches) return <Review project={project} batches={batches} seenAt={seenAt} back={() => setBatches(null)} />;
   return (
     <Form verb="Review" submit={submit} beside={<Button onClick={closeDialog}>Cancel</Button>}>
       <p class="muted">You can paste lines of NAME=value into a name.</p>
@@ -57,12 +54,22 @@ function AddKeys({ project, first }: { project: Project; first: string }) {
   );
 }
 
-export const addKeys = (project: Project, secret: string): void => showEditor("Add keys", <AddKeys project={project} first={secret} />);
+export function addKeys(project: Project, secret: string, seenAt: SeenAt): void {
+  show("Add keys", <AddKeys project={project} first={secret} seenAt={seenAt} />, "wide");
+}
 
-/** Only this key, as it was written. Empty if it is missing or inherited, or the caller may not read it. */
-async function present({ held, name }: Spot): Promise<Fields> {
-  if (!held.mayRead || !held.keys?.has(name)) return new Map();
-  return new Map([...(await readNewest(held.place)).fields].filter(([one]) => one === name));
+/** Says that the user has seen this version of the secret that `held` is. */
+function seenOf({ place }: Held, { fields, version = 0, writtenAt }: Snapshot): SeenAt {
+  const seen = fields.size > 0 ? { version, time: writtenAt } : { version: 0 };
+  return (path) => (path === place.path ? seen : undefined);
+}
+
+/** Returns the keys of `start` whose names were typed over, and are gone from the draft. */
+function renamedIn(first: Draft, { mode, rows }: Draft, start: Fields): string[] {
+  if (mode !== "Fields") return [];
+  const isRenamed = ({ id, name }: Draft["rows"][number]) =>
+    start.has(name) && rows.some((row) => row.id === id && row.name !== "") && rows.every((row) => row.name !== name);
+  return first.rows.filter(isRenamed).map(({ name }) => name);
 }
 
 /** The other environments to take the key from. Production's values are not offered for one that developers read. */
@@ -73,35 +80,30 @@ function sourcesOf({ secret, name, held }: Spot): string[] {
     .map(({ environment }) => environment.name);
 }
 
-function EditKey({ spot, start }: { spot: Spot; start: Fields }) {
+/** `stored` is the secret as it was written, if the caller may read the key. */
+function EditKey({ spot, stored }: { spot: Spot; stored: Snapshot | null }) {
   const { project, name, held } = spot;
   const secret = spot.secret.name;
   const environment = held.environment.name;
   const exists = held.keys?.has(name);
-  const [first] = useState(() => draftOf(start.size > 0 ? start : new Map([[name, ""]]), "Fields"));
+  const value = stored?.fields.get(name);
+  const start: Fields = new Map(exists ? [[name, value === undefined ? "" : value]] : []);
+  const [first] = useState(() => draftOf(exists ? start : new Map([[name, ""]]), "Fields"));
   const [draft, setDraft] = useState(first);
   const [batch, setBatch] = useState<Batch | null>(null);
-  const [isOvertaken, setOvertaken] = useState(false);
   useDraft(draft !== first);
+
   const submit = async () => {
-    const fields = fieldsOf(draft);
-    if (exists && !held.mayRead && [...fields.values()].includes("")) throw new Error("Type the new value: it replaces the current one.");
-    setOvertaken(changes(start, await present(spot)).length > 0);
-    // The editor shows stored references and escapes as they are written, so such a value keeps its meaning.
-    const isLiteral = !plain([...start.values()]).includes("${");
-    const remove = exists && !fields.has(name) ? [name] : [];
-    const change = { secret, set: Object.fromEntries(fields), remove, ...(isLiteral && { references: false }) };
-    // The user has seen the reference or the inheritance, so a value replaces it even if the two are equal.
-    setBatch({ environment, changes: [isLiteral && !held.inherited.has(name) ? change : { ...change, replace_references: true }] });
+    const fields = await fieldsOf(draft);
+    if (exists && value === undefined && fields.get(name) === "") throw new Error("Type the new value: it replaces the current one.");
+    const edit = editOf(secret, start, fields, renamedIn(first, draft, start));
+    // The user has seen the inheritance, so a value replaces it even if the two are equal.
+    setBatch({ environment, changes: [edit.set && held.inherited.has(name) ? { ...edit, replace_references: true } : edit] });
   };
   const take = (from: string) => setBatch({ environment, from, changes: [{ secret, action: "promote", keys: [name] }] });
-  if (batch)
-    return (
-      <div class="form">
-        {isOvertaken && <Notice tone="warn">Somebody else has changed {name} while you typed. Saving replaces their value.</Notice>}
-        <Review project={project} batches={[batch]} back={() => setBatch(null)} />
-      </div>
-    );
+  // The value that is taken from another environment is first seen in the review.
+  const seenAt: SeenAt = stored ? seenOf(held, stored) : (path) => (path === held.place.path ? spot.seenAt(path) : undefined);
+  if (batch) return <Review project={project} batches={[batch]} seenAt={seenAt} back={() => setBatch(null)} />;
   return (
     <Form verb="Review" submit={submit} beside={<Button onClick={closeDialog}>Cancel</Button>}>
       <div class="spread">
@@ -133,55 +135,27 @@ function EditKey({ spot, start }: { spot: Spot; start: Fields }) {
 }
 
 export async function editKey(spot: Spot): Promise<void> {
-  showEditor(spot.name, <EditKey spot={spot} start={await present(spot)} />);
+  const { held, name } = spot;
+  const stored = held.mayRead && held.keys?.has(name) ? await readNewest(held.place) : null;
+  show(name, <EditKey spot={spot} stored={stored} />, "wide");
   requestAnimationFrame(() => document.querySelector<HTMLElement>("dialog textarea")?.focus());
 }
 
-/** The keys of a secret as they were written, without those that a preview inherits or hides. */
-async function ownKeys({ place, parent }: Held): Promise<Fields> {
-  const { fields } = await readNewest(place);
-  return parent ? new Map([...fields].filter(([name, value]) => name !== "*" && value !== null)) : fields;
-}
-
-function EditAll({ project, secret, held, start }: { project: Project; secret: string; held: Held; start: Fields }) {
+function EditAll({ project, secret, held, stored }: { project: Project; secret: string; held: Held; stored: Snapshot }) {
   const environment = held.environment.name;
+  // The keys that a preview inherits or hides are left out.
+  const start = held.parent ? new Map([...stored.fields].filter(([name, value]) => name !== "*" && value !== null)) : stored.fields;
   const [first] = useState(() => draftOf(start, "Fields"));
   const [draft, setDraft] = useState(first);
   const [batch, setBatch] = useState<Batch | null>(null);
-  const [overtaken, setOvertaken] = useState<string[]>([]);
   useDraft(draft !== first);
 
-  const switchTo = (form: "Keys" | ".env") => {
-    try {
-      setDraft(draftOf(fieldsOf(draft), form === "Keys" ? "Fields" : form));
-    } catch (error) {
-      complain(error);
-    }
-  };
-
-  // Only the keys that differ are sent, so that a colleague's changes of other keys stay.
+  const switchTo = (form: "Keys" | ".env") => void draftAs(draft, form === "Keys" ? "Fields" : form).then(setDraft, complain);
   const submit = async () => {
-    const mine = changes(start, fieldsOf(draft));
-    if (mine.length === 0) throw new Error("Nothing was changed.");
-    const theirs = changes(start, await ownKeys(held)).map(({ name }) => name);
-    setOvertaken(mine.map(({ name }) => name).filter((name) => theirs.includes(name)));
-
-    const set = Object.fromEntries(mine.flatMap(({ name, after }) => (after === undefined ? [] : [[name, after]])));
-    const remove = mine.flatMap(({ name, after }) => (after === undefined ? name : []));
-    // The editor shows stored references and escapes as they are written, so such a value keeps its meaning.
-    const isLiteral = !plain(mine.map(({ before }) => before ?? "")).includes("${");
-    setBatch({ environment, changes: [{ secret, set, remove, ...(isLiteral ? { references: false } : { replace_references: true }) }] });
+    setBatch({ environment, changes: [editOf(secret, start, await fieldsOf(draft), renamedIn(first, draft, start))] });
   };
 
-  if (batch)
-    return (
-      <div class="form">
-        {overtaken.length > 0 && (
-          <Notice tone="warn">Somebody else has changed {overtaken.join(", ")} while you typed. Saving replaces that.</Notice>
-        )}
-        <Review project={project} batches={[batch]} back={() => setBatch(null)} />
-      </div>
-    );
+  if (batch) return <Review project={project} batches={[batch]} seenAt={seenOf(held, stored)} back={() => setBatch(null)} />;
   return (
     <Form verb="Review" submit={submit} beside={<Button onClick={closeDialog}>Cancel</Button>}>
       <div class="spread">
@@ -199,16 +173,5 @@ function EditAll({ project, secret, held, start }: { project: Project; secret: s
 }
 
 export async function editAll(project: Project, secret: string, held: Held): Promise<void> {
-  showEditor("Edit all keys", <EditAll project={project} secret={secret} held={held} start={await ownKeys(held)} />);
-}
-
-export function promote(project: Project, from: string, environment: string): void {
-  show(
-    `Promote ${from} to ${environment}`,
-    <div class="form">
-      <p>The ticked keys are copied. Ticking a changed key overwrites its value in {environment}.</p>
-      <Review project={project} batches={[{ environment, from }]} />
-    </div>,
-    "wide",
-  );
+  show("Edit all keys", <EditAll project={project} secret={secret} held={held} stored={await readNewest(held.place)} />, "wide");
 }

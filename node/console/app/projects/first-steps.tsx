@@ -16,7 +16,6 @@ import { Icon } from "../ui/icon.tsx";
 import { post } from "./api.ts";
 import { newProjects } from "./create.tsx";
 import { invitations, invite, makeOwnAccount } from "./invitations.tsx";
-import { done } from "./parts.tsx";
 import { addService } from "./services.tsx";
 
 /** `isDone` is `null` if the caller may not find out. `run` is missing while an earlier step is needed. */
@@ -30,7 +29,10 @@ function enableAudit(): void {
   prompt("Turn on the audit log", {
     text: "Each node records every request in the file audit.jsonl of its audit folder, without values, and keeps about 1 GB. A node that cannot write the file stops answering.",
     verb: "Turn on",
-    submit: async () => done("The audit log is on", await post("sys/audit/file", { type: "file", options })),
+    submit: async () => {
+      await post("sys/audit/file", { type: "file", options });
+      return "The audit log is on";
+    },
   });
 }
 

@@ -16,11 +16,12 @@ import { EnvironmentBadge } from "../ui/environment.tsx";
 import { Icon } from "../ui/icon.tsx";
 import type { Details } from "./api.ts";
 import { ColumnMenu } from "./column.tsx";
-import { addKeys, promote } from "./edit.tsx";
+import { addKeys } from "./edit.tsx";
 import { importFiles } from "./import.tsx";
 import { hasHistory, showHistory } from "./key-history.tsx";
 import { type Cache, DEFAULT_SECRET, forget, isMissing, type Keys, loadKeys, mayChange, noteOf, type Secret } from "./keys.ts";
-import { type Revealed, useRevealed } from "./revealed.ts";
+import { promote } from "./promote.tsx";
+import { type Revealed, useRevealedValues } from "./revealed.ts";
 import { Rows } from "./rows.tsx";
 
 /** `project.environments` are the columns of the table, and `readable` says for each whether the caller may read it. */
@@ -83,8 +84,8 @@ function KeyTable({ project, keys, readable }: TableProps) {
   const [filter, setFilter] = useState("");
   const [hasOnlyGaps, setOnlyGaps] = useState(false);
   const [hasOnlyReused, setOnlyReused] = useState(false);
-  const { names, secrets } = keys;
-  const revealed = useRevealed(secrets);
+  const { names, secrets, seenAt } = keys;
+  const revealed = useRevealedValues(secrets);
   const usual = names.includes("") && !names.includes(DEFAULT_SECRET) ? "" : DEFAULT_SECRET;
   const sought = filter.trim().toLowerCase();
   const hasReused = secrets.some(({ held }) => held.some(({ sameAs }) => sameAs.size > 0));
@@ -101,8 +102,8 @@ function KeyTable({ project, keys, readable }: TableProps) {
   const receiver = previews.length > 0 ? { ...project, environments: previews } : project;
   const actions = mayChange(project) && (
     <div class="actions">
-      <ChooseFiles take={(files) => importFiles(receiver, usual, files)}>Import files</ChooseFiles>
-      <Button kind="primary" icon="plus" onClick={() => addKeys(receiver, usual)}>
+      <ChooseFiles take={(files) => importFiles({ project: receiver, files, usual, seenAt })}>Import files</ChooseFiles>
+      <Button kind="primary" icon="plus" onClick={() => addKeys(receiver, usual, seenAt)}>
         Add keys
       </Button>
     </div>
@@ -110,7 +111,7 @@ function KeyTable({ project, keys, readable }: TableProps) {
   // A key that was removed everywhere has no row to open its history from.
   const usualSecret = secrets.find((secret) => secret.name === usual && hasHistory(secret));
   const history = usualSecret && sought && (
-    <Button onClick={() => showHistory({ project, secret: usualSecret, name: filter.trim() })}>Look in the history</Button>
+    <Button onClick={() => showHistory({ project, secret: usualSecret, name: filter.trim(), seenAt })}>Look in the history</Button>
   );
   if (names.length === 0)
     return (
@@ -140,7 +141,7 @@ function KeyTable({ project, keys, readable }: TableProps) {
         <table class={sought ? "keys filtered" : "keys"}>
           <Heads project={project} keys={keys} readable={readable} revealed={revealed} />
           {shown.map((secret) => (
-            <Rows key={secret.name} project={project} secret={secret} isEager={isEager} revealed={revealed} />
+            <Rows key={secret.name} project={project} secret={secret} seenAt={seenAt} isEager={isEager} revealed={revealed} />
           ))}
         </table>
       </div>

@@ -1,92 +1,49 @@
-//! Importing files into the environments of a project.
+//! Importing files into the environments of a project. The server reads them, and says where each may go.
 
 import { useState } from "preact/hooks";
-import { messageOf } from "../lib/advice.ts";
-import { disputeWarning } from "../lib/env-dialects.ts";
-import { type Conversion, convertVariables, withReferences } from "../lib/env-references.ts";
-import { type Fields, fromFiles, hasReference, isEnvFile, textOf } from "../lib/fields.ts";
-import { environmentsOfFiles, isTemplate, misfitOf } from "../lib/file-names.ts";
+import type { KeyFilePlace } from "../lib/api-types.ts";
+import { placeFiles, readFiles } from "../lib/key-files.ts";
 import { useLoad, useSettled } from "../lib/load.ts";
-import type { Project } from "../lib/projects.ts";
-import { Await, Check, Notice } from "../ui/basics.tsx";
+import { environmentPath, type Project } from "../lib/projects.ts";
+import { Await, Check, Notice, Warnings } from "../ui/basics.tsx";
 import { show } from "../ui/dialog.tsx";
+import { resolve } from "./api.ts";
+import type { Batch, SeenAt } from "./batches.ts";
 import { SecretName } from "./edit.tsx";
-import { type Batch, Review } from "./review.tsx";
+import { Review } from "./review.tsx";
 
-/** What the files for one environment hold. */
-type Imported = Conversion & { environment: string; fields: Fields };
+/** `project.environments` are those that the files may go to. `usual` is the secret that gets new keys. */
+type Props = { project: Project; files: File[]; usual: string; seenAt: SeenAt };
+type Choices = { secret: string; isNarrowed: boolean; converts: boolean };
 
-/** Files of settings, which nobody wants as the value of one key. */
-const SETTINGS = /\.(ya?ml|toml|ini|properties|tfvars)$/i;
+/** Reads the files for one environment. Unless the user has named a secret, a key stays in the secret that has it. */
+async function read(project: Project, environment: string, files: File[], { secret, isNarrowed, converts }: Choices) {
+  const folder = environmentPath(project, environment);
+  const path = folder + (secret && `/${secret}`);
+  const { secrets } = await resolve("keys", project, environment);
+  const holders = secrets.filter((one) => !isNarrowed || one.path === path);
+  const homes = new Map(holders.flatMap((one) => one.keys.map((key) => [key, one.path])));
 
-async function readFiles(project: Project, environment: string, files: File[]): Promise<Imported> {
-  const names = files.map(({ name }) => name).join(", ");
-  const fields = await fromFiles(files).catch((error: unknown) => {
-    throw files.some(({ name }) => String(error).includes(name)) ? error : new Error(`${names}: ${messageOf(error)}`, { cause: error });
-  });
-  if (fields.size === 0) throw new Error(`There are no keys in ${names}. Choose “leave out” for it.`);
-  const isManifest = fields.has("apiVersion") && fields.has("kind");
-  if (isManifest || files.some(({ name }) => SETTINGS.test(name) && fields.has(name))) {
-    throw new Error(
-      `Cannot read the keys of ${names}. The console imports .env, JSON, and YAML with one NAME: value on each line. ` +
-        `For multi-line YAML values or a Kubernetes Secret, run: conclave import -project=${project.name} -env=${environment} FILE`,
-    );
-  }
-  const conversions = (await Promise.all(files.filter(isEnvFile).map(textOf))).map(convertVariables);
-  const converted = new Map(conversions.flatMap((one) => Array.from(one.converted)));
-  // A file with nothing to convert may have Conclave's own references, which the review offers to expand.
-  const kept = conversions.flatMap((one) => one.kept).filter((name) => converted.size > 0 || !hasReference(fields.get(name) ?? ""));
-  return { environment, fields, converted, kept, disputed: conversions.flatMap((one) => one.disputed) };
+  const into = { path, present: homes.keys(), homes: Object.fromEntries(homes), references: converts };
+  const { fields, references, warnings } = await readFiles(files, into);
+  const bySecret = Map.groupBy(fields, ([key]) => (homes.get(key) ?? path).slice(folder.length + 1));
+  const changes = [...bySecret].map(([name, entries]) => ({ secret: name, set: Object.fromEntries(entries), references }));
+  return { batch: { environment, changes } satisfies Batch, references, warnings };
 }
 
-type ReviewProps = { project: Project; secret: string; imports: Imported[]; converts: boolean; setConverts: (isOn: boolean) => void };
-
-function ReviewImport({ project, secret, imports, converts, setConverts }: ReviewProps) {
-  const convertible = [...new Set(imports.flatMap(({ converted }) => Array.from(converted.keys())))];
-  const kept = [...new Set(imports.flatMap((one) => one.kept))];
-  const disputed = [...new Set(imports.flatMap((one) => one.disputed))];
-  const batchOf = ({ environment, fields, converted }: Imported): Batch => {
-    if (!converts || converted.size === 0)
-      return { environment, changes: [{ secret, set: Object.fromEntries(fields), references: false }] };
-    return { environment, changes: [{ secret, set: Object.fromEntries(withReferences(fields, converted)), references: true }] };
-  };
-  return (
-    <>
-      {convertible.length > 0 && (
-        <div>
-          <Check checked={converts} onChange={setConverts}>
-            {"Convert ${OTHER} to references"}
-          </Check>
-          <small>
-            For {convertible.join(", ")}, programs get{" "}
-            {converts ? "the expanded value, as from a dotenv library." : "the text ${OTHER} itself."}
-          </small>
-        </div>
-      )}
-      {kept.length > 0 && (
-        <Notice tone="warn">
-          Not converted: {kept.join(", ")}. {"Only ${OTHER} outside single quotes is converted, and OTHER must be set on an earlier line."}
-        </Notice>
-      )}
-      {disputed.length > 0 && <Notice tone="warn">{disputeWarning(disputed)}</Notice>}
-      <Review project={project} batches={imports.map(batchOf)} />
-    </>
-  );
-}
-
-function ImportFiles({ project, files, first }: { project: Project; files: File[]; first: string }) {
-  const [targets, setTargets] = useState(() =>
-    environmentsOfFiles(
-      files.map(({ name }) => name),
-      project.environments,
-    ),
-  );
+function ImportFiles({ project, files, usual, seenAt, places }: Props & { places: KeyFilePlace[] }) {
+  const offered = project.environments.map(({ name }) => name);
+  const [targets, setTargets] = useState(places.map(({ environment }) => offered.find((name) => name === environment) ?? ""));
   const [converts, setConverts] = useState(true);
-  const [typed, setTyped] = useState(first);
+  const [typed, setTyped] = useState(usual);
   const secret = useSettled(typed.trim(), 300);
+
+  const used = offered.filter((name) => targets.includes(name));
   const filesFor = (environment: string) => files.filter((_, at) => targets[at] === environment);
-  const used = project.environments.flatMap(({ name }) => (targets.includes(name) ? name : []));
-  const loaded = useLoad(targets, () => Promise.all(used.map((name) => readFiles(project, name, filesFor(name)))), { once: true });
+  const choices = { secret, isNarrowed: secret !== usual, converts };
+  const load = () => Promise.all(used.map((name) => read(project, name, filesFor(name), choices)));
+  const loaded = useLoad([targets, choices], load, { once: true });
+  const leftOut = files.flatMap(({ name }, at) => (targets[at] || places[at]?.problem ? [] : name));
   return (
     <div class="form">
       <div class="columns">
@@ -95,13 +52,9 @@ function ImportFiles({ project, files, first }: { project: Project; files: File[
             <span>{file.name}</span>
             <select value={targets[at]} onChange={(event) => setTargets(targets.with(at, event.currentTarget.value))}>
               <option value="">leave out</option>
-              {project.environments.map((one) => (
-                <option
-                  key={one.name}
-                  value={one.name}
-                  disabled={isTemplate(file.name) || !!misfitOf(file.name, one, project.environments)}
-                >
-                  to {one.name}
+              {offered.map((name) => (
+                <option key={name} value={name} disabled={!places[at]?.fitting.includes(name)}>
+                  to {name}
                 </option>
               ))}
             </select>
@@ -109,21 +62,52 @@ function ImportFiles({ project, files, first }: { project: Project; files: File[
         ))}
         <SecretName value={typed} onChange={setTyped} />
       </div>
-      {targets.includes("") && (
+      {places.map(
+        ({ problem }, at) =>
+          problem && (
+            <Notice key={at} tone="bad">
+              Cannot import {problem}
+            </Notice>
+          ),
+      )}
+      {leftOut.length > 0 && (
         <Notice tone="warn">
-          Left out, unless you choose an environment: {files.flatMap(({ name }, at) => (targets[at] ? [] : name)).join(", ")}. Templates are
-          always left out, and no file goes from production to a test environment or the other way.
+          Left out, unless you choose an environment: {leftOut.join(", ")}. No template goes to production, and no file goes from production
+          to a test environment or the other way.
         </Notice>
       )}
       {used.length > 0 && secret === typed.trim() && (
         <Await of={loaded}>
-          {(imports) => <ReviewImport project={project} secret={secret} imports={imports} converts={converts} setConverts={setConverts} />}
+          {(imports) => {
+            const batches = imports.map(({ batch }) => batch).filter(({ changes }) => changes.length > 0);
+            return (
+              <>
+                {(!converts || imports.some(({ references }) => references)) && (
+                  <Check checked={converts} onChange={setConverts}>
+                    {"Convert ${OTHER} to references"}
+                  </Check>
+                )}
+                <Warnings texts={[...new Set(imports.flatMap(({ warnings }) => warnings))]} />
+                {batches.length > 0 ? (
+                  <Review project={project} batches={batches} seenAt={seenAt} />
+                ) : (
+                  <Notice>There is no value to import.</Notice>
+                )}
+              </>
+            );
+          }}
         </Await>
       )}
     </div>
   );
 }
 
-export function importFiles(project: Project, secret: string, files: File[]): void {
-  show(`Import into ${project.name}`, <ImportFiles project={project} files={files} first={secret} />, "wide");
+function PlaceFiles(props: Props) {
+  const { project, files } = props;
+  // Several files without an environment in their names are rarely meant for the same one.
+  const usual = files.length === 1 ? project.environments.find(({ production }) => !production)?.name : undefined;
+  const loaded = useLoad(null, () => placeFiles(files, project.name, usual), { once: true });
+  return <Await of={loaded}>{(places) => <ImportFiles {...props} places={places} />}</Await>;
 }
+
+export const importFiles = (props: Props): void => show(`Import into ${props.project.name}`, <PlaceFiles {...props} />, "wide");

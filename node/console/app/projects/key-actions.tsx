@@ -11,10 +11,11 @@ import { closeDialog, DialogForm, prompt, show } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
 import { Select } from "../ui/select.tsx";
 import { projectPath } from "./api.ts";
+import type { Batch } from "./batches.ts";
 import { hasHistory, showHistory } from "./key-history.tsx";
 import { type Held, type Key, labelOf, mayChange, noteLabel, noteOf, onlyIn, onlyLabel, showsPreview } from "./keys.ts";
 import { changeShare, PickSome } from "./parts.tsx";
-import { type Batch, Review } from "./review.tsx";
+import { Review } from "./review.tsx";
 
 const namesOf = (held: Held[]) => held.map(({ environment }) => environment.name);
 
@@ -61,7 +62,7 @@ function Remove(key: Key) {
     if (chosen.length === 0) throw new Error("Choose at least one environment.");
     setBatches(chosen.map((environment) => ({ environment, changes: [{ secret: secret.name, remove: [name] }] })));
   };
-  if (batches) return <Review project={project} batches={batches} back={() => setBatches(null)} />;
+  if (batches) return <Review project={project} batches={batches} seenAt={key.seenAt} back={() => setBatches(null)} />;
   return (
     <Form verb="Review" submit={submit} beside={<Button onClick={closeDialog}>Cancel</Button>}>
       <p>The key stays in the history, from which you can bring it back. A preview that overrides it keeps its own value.</p>

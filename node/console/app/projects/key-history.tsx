@@ -1,9 +1,11 @@
-//! The changes of one key in an environment, and the rollback of that key alone.
+//! The changes of one key in an environment, under its present name and its former ones, and the rollback of that key alone.
 
 import { useState } from "preact/hooks";
-import type { SecretDifference } from "../lib/api-types.ts";
+import { useRevealed } from "../lib/access-end.ts";
+import type { RenamedField, SecretDifference } from "../lib/api-types.ts";
 import { read } from "../lib/api.ts";
 import type { Json } from "../lib/json.ts";
+import { shownName } from "../lib/key-name.ts";
 import { type Place, readRaw } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
 import { TONES, Value } from "../secrets/changes.tsx";
@@ -12,6 +14,7 @@ import { Await, Badge, Button, Card, Empty, Notice, Time } from "../ui/basics.ts
 import { show } from "../ui/dialog.tsx";
 import { Select } from "../ui/select.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
+import type { Edit } from "./batches.ts";
 import { type Key, mayChange, parentName, type Secret } from "./keys.ts";
 import { Review } from "./review.tsx";
 
@@ -22,12 +25,15 @@ const kindOf = ({ added, removed }: SecretDifference): keyof typeof TONES =>
 
 async function loadHistory({ path }: Place, key: string) {
   const history = await read<History>(`sys/secrets/diff/${path}`, { key, limit: 5000 });
-  const rows = history.differences.flatMap((row) => (row.to?.version ? { ...row.to, version: row.to.version, kind: kindOf(row) } : []));
+  const rows = history.differences.flatMap((row) => {
+    const name = row.added?.[0] ?? row.changed?.[0] ?? key;
+    return row.to?.version ? { ...row.to, version: row.to.version, kind: kindOf(row), name, renamed: row.renamed } : [];
+  });
   return { rows, isIncomplete: !!history.incomplete };
 }
 
 function PastValue({ place, name, version }: { place: Place; name: string; version: number }) {
-  const [value, setValue] = useState<Json | undefined>(undefined);
+  const [value, setValue] = useRevealed<Json | undefined>(undefined);
   const isShown = value !== undefined;
   const toggle = async () => setValue(isShown ? undefined : (await readRaw(place, version)).fields.get(name));
   return (
@@ -38,7 +44,10 @@ function PastValue({ place, name, version }: { place: Place; name: string; versi
   );
 }
 
-function Versions({ place, name, rollBack }: { place: Place; name: string; rollBack: ((version: number) => void) | null }) {
+/** With `undone`, the rollback is that of this rename. */
+type RollBack = (version: number, undone?: RenamedField) => void;
+
+function Versions({ place, name, rollBack }: { place: Place; name: string; rollBack: RollBack | null }) {
   const loaded = useLoad(place.path, () => loadHistory(place, name), { once: true });
   return (
     <Await of={loaded}>
@@ -52,9 +61,10 @@ function Versions({ place, name, rollBack }: { place: Place; name: string; rollB
               columns={[
                 [
                   "Version",
-                  ({ version, kind }) => (
+                  ({ version, kind, renamed }) => (
                     <>
-                      v{version} <Badge tone={TONES[kind]}>{kind}</Badge>
+                      v{version} <Badge tone={renamed ? "warn" : TONES[kind]}>{renamed ? "renamed" : kind}</Badge>
+                      {renamed && <small>{`${shownName(renamed.from)} → ${shownName(renamed.to)}`}</small>}
                     </>
                   ),
                 ],
@@ -71,19 +81,25 @@ function Versions({ place, name, rollBack }: { place: Place; name: string; rollB
                     </>
                   ),
                 ],
-                ["Value", ({ version, kind }) => kind !== "removed" && <PastValue place={place} name={name} version={version} />],
+                [
+                  "Value",
+                  ({ version, kind, name: then }) => kind !== "removed" && <PastValue place={place} name={then} version={version} />,
+                ],
                 [
                   ACTIONS,
-                  ({ version }) =>
-                    version === rows[0]?.version ? (
-                      <Badge>current</Badge>
-                    ) : (
+                  ({ version, renamed }) => {
+                    const isCurrent = version === rows[0]?.version;
+                    if (isCurrent && renamed && rollBack)
+                      return <Button onClick={() => rollBack(version, renamed)}>Undo the rename</Button>;
+                    if (isCurrent) return <Badge>current</Badge>;
+                    return (
                       rollBack && (
                         <Button label={`Roll back to version ${version}`} onClick={() => rollBack(version)}>
                           Roll back
                         </Button>
                       )
-                    ),
+                    );
+                  },
                 ],
               ]}
             />
@@ -100,27 +116,32 @@ const readableOf = ({ held }: Secret) => held.filter(({ mayRead, keys }) => mayR
 function KeyHistory({ project, secret, name }: Key) {
   const readable = readableOf(secret);
   const [held, setHeld] = useState(readable.find(({ keys }) => keys?.has(name)) ?? readable[0]);
-  const [version, setVersion] = useState<number | null>(null);
+  const [edit, setEdit] = useState<Edit | null>(null);
   if (!held) return null;
   const environment = held.environment.name;
   const names = readable.map((one) => one.environment.name);
-  if (version !== null)
+  const rollBack: RollBack = (version, undone) =>
+    setEdit(
+      undone
+        ? { secret: secret.name, action: "rename", key: undone.to, to: undone.from }
+        : { secret: secret.name, action: "rollback", version, keys: [name] },
+    );
+  if (edit)
     return (
       <div class="form">
-        <p>
-          This rolls {name} back to version {version}. All other keys keep their values.
-        </p>
-        <Review
-          project={project}
-          batches={[{ environment, changes: [{ secret: secret.name, action: "rollback", version, keys: [name] }] }]}
-        />
+        {edit.version && (
+          <p>
+            This rolls {name} back to version {edit.version}. All other keys keep their values.
+          </p>
+        )}
+        <Review project={project} batches={[{ environment, changes: [edit] }]} />
       </div>
     );
   return (
     <div class="form">
       <Select label="Environment" options={names} value={environment} onChange={(chosen) => setHeld(readable[names.indexOf(chosen)])} />
       {held.inherited.has(name) && <Notice>This key is inherited. Its changes are in the history of {parentName(held)}.</Notice>}
-      <Versions place={held.place} name={name} rollBack={mayChange(project) ? setVersion : null} />
+      <Versions place={held.place} name={name} rollBack={mayChange(project) ? rollBack : null} />
     </div>
   );
 }

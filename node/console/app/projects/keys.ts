@@ -10,6 +10,7 @@ import { streaming } from "../lib/live.ts";
 import { environmentOf, environmentPath, manages, type Project } from "../lib/projects.ts";
 import { rightsOn } from "../lib/rights.ts";
 import { type Details, resolve } from "./api.ts";
+import type { SeenAt } from "./batches.ts";
 
 /** A secret in one environment. */
 export type Held = {
@@ -34,10 +35,10 @@ export type Held = {
 };
 /** `name` is empty for the secret at the environment's own path. */
 export type Secret = { name: string; keys: string[]; held: Held[] };
-/** `secrets` are the first of `names`. */
-export type Keys = { names: string[]; secrets: Secret[]; warnings: string[] };
+/** `secrets` are the first of `names`. `seenAt` has the versions of all secrets of the project, which are never newer than their keys. */
+export type Keys = { names: string[]; secrets: Secret[]; seenAt: SeenAt; warnings: string[] };
 /** A row of the grid. */
-export type Key = { project: Details; secret: Secret; name: string };
+export type Key = { project: Details; secret: Secret; name: string; seenAt: SeenAt };
 /** A cell of the grid. */
 export type Spot = Key & { held: Held };
 /** The answers of the last load, by the stamps of their secrets: the grid is polled, and seldom changes. */
@@ -206,5 +207,10 @@ export async function loadKeys(project: Project, environments: ProjectEnvironmen
     `Production was not compared with the other environments: ${messageOf(error)}`,
   ]);
   for (const key of unused) cache.delete(key);
-  return { names, secrets, warnings: [...warnings, ...uncompared] };
+  const seenAt: SeenAt = (path) => {
+    const report = reports.get(path);
+    if (!report) return rows.length === total ? { version: 0 } : undefined;
+    return report.deleted ? { version: 0 } : { version: report.version ?? 0, time: report.written_time };
+  };
+  return { names, secrets, seenAt, warnings: [...warnings, ...uncompared] };
 }

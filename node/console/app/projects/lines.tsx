@@ -3,10 +3,10 @@
 import { useState } from "preact/hooks";
 import type { ServiceSetup } from "../lib/api-types.ts";
 import type { Answer } from "../lib/api.ts";
+import { useDraft } from "../lib/drafts.ts";
 import { download } from "../lib/transfer.ts";
-import { Button, Check, Choice, CopyButton, Facts, Notice, Warnings } from "../ui/basics.tsx";
+import { Button, Check, Choice, CopyButton, Facts, Notice } from "../ui/basics.tsx";
 import type { Service } from "./api.ts";
-import { warningsOf } from "./parts.tsx";
 
 export type Setup = Service & ServiceSetup;
 
@@ -15,6 +15,7 @@ export function Lines({ project, answers }: { project: string; answers: Answer<S
   const [environment, setEnvironment] = useState(all[0]?.environment ?? "");
   const [isShown, setShown] = useState(false);
   const { name, secret_id: secret, instructions = [] } = all.find((one) => one.environment === environment) ?? {};
+  useDraft(!!secret, "secret");
   const save = () => {
     const parts = all.flatMap((one) => one.instructions.map(({ title, text }) => `# ${project}/${one.environment}: ${title}\n${text}\n`));
     download(`${project}-${name}.txt`, new Blob([parts.join("\n")], { type: "text/plain" }));
@@ -34,7 +35,6 @@ export function Lines({ project, answers }: { project: string; answers: Answer<S
           git.
         </Notice>
       )}
-      <Warnings texts={warningsOf(answers)} />
       <div class="spread">
         <Choice label="Environment" options={all.map((one) => one.environment)} value={environment} onChange={setEnvironment} />
         {secret && (

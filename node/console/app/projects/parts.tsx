@@ -1,9 +1,7 @@
 //! What the dialogs of projects share.
 
 import type { VNode } from "preact";
-import { outcomeOf } from "../history/part.tsx";
 import type { ProposedShare, SharedPaths } from "../lib/api-types.ts";
-import type { Answer } from "../lib/api.ts";
 import type { Project } from "../lib/projects.ts";
 import { refreshSession } from "../lib/session.ts";
 import type { Grounds } from "../requests/ask.ts";
@@ -12,13 +10,6 @@ import { EnvironmentBadge } from "../ui/environment.tsx";
 import { post, projectPath } from "./api.ts";
 
 type PickProps = { label: string; names: string[]; chosen: string[]; choose: (names: string[]) => void; show?: (name: string) => VNode };
-
-/** The names in a text that has spaces, commas or line breaks between them. */
-export const namesIn = (text: string): string[] => [...new Set(text.split(/[\s,;]+/).filter(Boolean))];
-
-export const warningsOf = (answers: Answer<unknown>[]): string[] => [...new Set(answers.flatMap(({ warnings }) => warnings ?? []))];
-/** The outcome of a dialog that has made these requests. */
-export const done = (text: string, ...answers: Answer<unknown>[]): string | VNode => outcomeOf(text, warningsOf(answers));
 
 export function Named({ project, environment }: { project: Project; environment: string }) {
   return (
@@ -51,9 +42,9 @@ export function PickEnvironments({ project, ...props }: { project: Project } & P
 }
 
 export async function updateProject(project: string, body: object) {
-  const answer = await post(projectPath(project), { mode: "update", ...body });
+  await post(projectPath(project), { mode: "update", ...body });
   await refreshSession();
-  return done("Saved", answer);
+  return "Saved";
 }
 
 export async function changeShare(route: string, body: object, { reason, when }: Grounds) {
@@ -61,5 +52,5 @@ export async function changeShare(route: string, body: object, { reason, when }:
     ...body,
     ...(reason && { reason, emergency: when === "emergency" }),
   });
-  return done(answer.data?.id ? `Proposed as ${answer.data.id}` : "Saved", answer);
+  return answer.data?.id ? `Proposed as ${answer.data.id}` : "Saved";
 }

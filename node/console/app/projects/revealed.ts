@@ -1,6 +1,7 @@
-//! The values that the grid shows. They are fetched only when somebody asks for them, and hidden when their secret changes.
+//! The values that the grid shows. They are fetched only when somebody asks for them, and hidden when their secret changes or access ends.
 
-import { useLayoutEffect, useState } from "preact/hooks";
+import { useLayoutEffect } from "preact/hooks";
+import { useRevealed } from "../lib/access-end.ts";
 import type { Fields } from "../lib/fields.ts";
 import type { Json } from "../lib/json.ts";
 import { changed } from "../lib/live.ts";
@@ -15,10 +16,15 @@ export type Revealed = {
 type Entry = { path: string; stamp: string; fields: Fields };
 
 const NONE: Fields = new Map();
+const NO_ENTRIES: Entry[] = [];
 
-export function useRevealed(secrets: Secret[]): Revealed {
-  const [entries, setEntries] = useState<Entry[]>([]);
-  const keep = (isKept: (entry: Entry) => boolean) => setEntries((old) => (old.every(isKept) ? old : old.filter(isKept)));
+export function useRevealedValues(secrets: Secret[]): Revealed {
+  const [entries, setEntries] = useRevealed(NO_ENTRIES);
+  const keep = (isKept: (entry: Entry) => boolean) =>
+    setEntries((old) => {
+      if (!old.some(isKept)) return NO_ENTRIES;
+      return old.every(isKept) ? old : old.filter(isKept);
+    });
 
   const stamps = new Set(secrets.flatMap(({ held }) => held.map(({ stamp }) => stamp)));
   useLayoutEffect(() => keep(({ stamp }) => stamps.has(stamp)), [secrets, entries]);

@@ -5,14 +5,13 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { secretLink } from "../lib/kv.ts";
 import { KeyName } from "../secrets/changes.tsx";
 import { Button } from "../ui/basics.tsx";
-import type { Details } from "./api.ts";
 import { Cell } from "./cell.tsx";
 import { editAll } from "./edit.tsx";
 import { KeyMenu } from "./key-actions.tsx";
-import { type Held, type Key, labelOf, mayChange, noteOf, onlyIn, type Secret } from "./keys.ts";
+import { type Held, type Key, labelOf, mayChange, noteOf, onlyIn } from "./keys.ts";
 import type { Revealed } from "./revealed.ts";
 
-type RowsProps = { project: Details; secret: Secret; isEager: boolean; revealed: Revealed };
+type RowsProps = Omit<Key, "name"> & { isEager: boolean; revealed: Revealed };
 type BlockProps = { names: string[]; environments: number; isEager: boolean; row: (name: string) => VNode };
 
 const ROWS_IN_BLOCK = 5;
@@ -79,7 +78,7 @@ function Block({ names, environments, isEager, row }: BlockProps) {
 }
 
 /** Heads the keys of a secret in one environment. */
-function SecretCell({ project, secret, held }: Omit<Key, "name"> & { held: Held }) {
+function SecretCell({ project, secret, held }: Pick<Key, "project" | "secret"> & { held: Held }) {
   if (!held.closed && !held.keys?.size) return null;
   const label = `${labelOf(secret.name, "Edit all keys")} in ${held.environment.name}`;
   return (
@@ -97,8 +96,8 @@ function SecretCell({ project, secret, held }: Omit<Key, "name"> & { held: Held 
   );
 }
 
-export function Rows({ project, secret, isEager, revealed }: RowsProps) {
-  const row = (name: string) => <KeyRow key={name} project={project} secret={secret} name={name} revealed={revealed} />;
+export function Rows({ project, secret, seenAt, isEager, revealed }: RowsProps) {
+  const row = (name: string) => <KeyRow key={name} project={project} secret={secret} name={name} seenAt={seenAt} revealed={revealed} />;
   const blocks = [];
   for (let at = 0; at < secret.keys.length; at += ROWS_IN_BLOCK) {
     const names = secret.keys.slice(at, at + ROWS_IN_BLOCK);

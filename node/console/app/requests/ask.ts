@@ -1,7 +1,7 @@
 //! Asking for access to an environment, or for a change in it.
 
 import type { ChangeResult } from "../lib/api-types.ts";
-import { call, cutOff } from "../lib/api.ts";
+import { call } from "../lib/api.ts";
 import type { JsonObject } from "../lib/json.ts";
 import type { Place } from "../lib/kv.ts";
 import { environmentOf, environmentPath, manages, type Project } from "../lib/projects.ts";
@@ -19,6 +19,7 @@ export type Proposed = {
   remove?: string[];
   version?: number;
   base_version?: number | undefined;
+  seen_version?: number | undefined;
   references?: boolean | undefined;
 };
 /** What was typed into `reasonInputs`. */
@@ -64,23 +65,22 @@ export function askForAccess(project: Project, environment: string): void {
 
 /** Where a change of this secret must be proposed. `null`: it is written directly, if at all. */
 export function proposalTarget({ path, isVersioned }: Place, mayWrite = true): Target | null {
-  const found = isVersioned && !cutOff.value && environmentOf(path);
+  const found = isVersioned && environmentOf(path);
   if (!found || !found.project.role || (mayWrite && !found.environment.approve_changes)) return null;
   const [project, environment] = [found.project, found.environment.name];
   return { project, environment, secret: path.slice(environmentPath(project, environment).length + 1) };
 }
 
-/** Makes one request for all changes, and opens its page. Returns the server's warnings. */
+/** Makes one request for all changes, and opens its page. */
 export async function propose(
   { project, environment }: Omit<Target, "secret">,
   changes: Proposed[],
   { reason, when }: Grounds,
-): Promise<string[]> {
+): Promise<void> {
   const body = { environment, changes, reason, [when === "emergency" ? "emergency" : "propose"]: true };
-  const { data, warnings } = await call<ChangeResult & { request: Request | null }>("POST", `sys/projects/${project.name}/changes`, {
+  const { data } = await call<ChangeResult & { request: Request | null }>("POST", `sys/projects/${project.name}/changes`, {
     body,
   });
   if (!data.request) throw new Error("This would change nothing, so no request was made.");
   go(requestLink(data.request.id));
-  return warnings ?? [];
 }

@@ -1,16 +1,28 @@
 //! The keys that a change adds, replaces or removes in one secret: for its author's review, and for its approver.
 
+import type { ChangeRow } from "../lib/api-types.ts";
 import type { Fields } from "../lib/fields.ts";
 import { shownName, visibleText } from "../lib/key-name.ts";
 import { ChangeEntry } from "../secrets/changes.tsx";
 import { Badge } from "../ui/basics.tsx";
-import type { ChangedSecret } from "./api.ts";
 
 /** A side is missing if it was not fetched, or cannot be read. */
 export type Sides = { before?: Fields | undefined; after?: Fields | undefined };
-type Props = Sides & { row: ChangedSecret; isShown: boolean; pick?: (key: string) => { checked: boolean; onChange: () => void } };
+type Props = Sides & {
+  row: ChangeRow;
+  isShown: boolean;
+  /** The change is not decided yet. Only then does the server say which of its keys are expanded. */
+  isPlanned: boolean;
+  pick?: ((key: string) => { checked: boolean; onChange: () => void }) | undefined;
+};
 
 export const KINDS = ["added", "changed", "removed"] as const;
+
+/** Returns the fields of the version that a rollback goes back to, with the keys that were renamed since under their present names. */
+export function underPresentNames(fields: Fields | undefined, { former_names: names = {} }: ChangeRow): Fields | undefined {
+  const renamed = Object.entries(names).map(([name, former]) => [name, fields?.get(former) ?? null] as const);
+  return fields && new Map([...fields, ...renamed]);
+}
 
 function Promoted({ from, to }: { from: string; to: string }) {
   if (from === to)
@@ -26,7 +38,7 @@ function Promoted({ from, to }: { from: string; to: string }) {
   );
 }
 
-export function Entries({ row, before, after, isShown, pick }: Props) {
+export function Entries({ row, before, after, isShown, isPlanned, pick }: Props) {
   if (row.action === "rename")
     return (
       <ul>
@@ -43,8 +55,9 @@ export function Entries({ row, before, after, isShown, pick }: Props) {
   const entries = KINDS.flatMap((kind) =>
     row[kind].map((name) => {
       const change = { name, before: before?.get(name), after: after?.get(name) };
+      const expands = isPlanned && row.action !== "rollback" ? !!row.expanded?.includes(name) : undefined;
       return (
-        <ChangeEntry key={name} kind={kind} change={change} isShown={isShown} expands={row.references} pick={pick?.(name)}>
+        <ChangeEntry key={name} kind={kind} change={change} isShown={isShown} expands={expands} pick={pick?.(name)}>
           {row.promoted_references
             ?.filter(({ key }) => key === name)
             .map(({ from, to }) => (

@@ -1,7 +1,7 @@
 //! The requests that wait for the caller, those that are open, and the earlier ones.
 
 import { cutOff } from "../lib/api.ts";
-import { counted } from "../lib/format.ts";
+import { duration } from "../lib/format.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { manages, type Project } from "../lib/projects.ts";
@@ -9,9 +9,9 @@ import { me } from "../lib/session.ts";
 import { Await, Button, Card, Empty, Notice, Time } from "../ui/basics.tsx";
 import { Page } from "../ui/page.tsx";
 import { Table } from "../ui/table.tsx";
-import { listRequests, type Request, requestLink } from "./api.ts";
+import { describeChange, listRequests, type Request, requestLink } from "./api.ts";
 import { askForAccess } from "./ask.ts";
-import { exactDuration, StateBadge, Where } from "./request.tsx";
+import { StateBadge, Where } from "./request.tsx";
 import { Webhook } from "./webhook.tsx";
 
 const COUNT_MS = 30_000;
@@ -23,10 +23,11 @@ export function useWaiting(): number {
   return dataOf(useLoad(isApprover, load, { ...POLLED, everyMs: COUNT_MS }))?.filter((one) => one.can_approve).length ?? 0;
 }
 
-function subjectOf({ kind, ttl, secrets, share }: Request): string {
+function subjectOf(request: Request): string {
+  const { kind, ttl, share } = request;
   if (share) return `${share.remove ? "Stop sharing" : "Share"} ${share.path}`;
-  if (kind === "access") return `Access for ${exactDuration(ttl ?? 0)}`;
-  return `Change of ${(secrets.length === 1 && secrets[0]) || counted(secrets.length, "secret")}`;
+  if (kind === "access") return `Access for ${duration(ttl ?? 0)}`;
+  return describeChange(request).replace(/^./, (first) => first.toUpperCase());
 }
 
 function groupOf({ state, can_approve }: Request): string {

@@ -1,6 +1,6 @@
 //! What a request would change, or has changed. Values are fetched only when somebody asks for them.
 
-import { useState } from "preact/hooks";
+import { useRevealed } from "../lib/access-end.ts";
 import type { ProposedValues } from "../lib/api-types.ts";
 import { read } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
@@ -8,7 +8,7 @@ import { findPlace, placeOf, readWithInherited, secretLink } from "../lib/kv.ts"
 import { useRights } from "../lib/load.ts";
 import { Badge, Button, Card, Notice, Warnings } from "../ui/basics.tsx";
 import { type ChangedSecret, type Request, requestPath } from "./api.ts";
-import { Entries, type Sides } from "./entries.tsx";
+import { Entries, type Sides, underPresentNames } from "./entries.tsx";
 
 async function fetchSides({ id, state, changes = [] }: Request, mayRead: boolean): Promise<Sides[]> {
   const proposed = state === "pending" ? (await read<ProposedValues>(`${requestPath(id)}/values`)).values : {};
@@ -19,7 +19,7 @@ async function fetchSides({ id, state, changes = [] }: Request, mayRead: boolean
     const stored = one.written_version ?? (one.action === "rollback" && one.version);
     return {
       before: old ? await at(old) : undefined,
-      after: stored ? await at(stored) : new Map(Object.entries(proposed[one.secret] ?? {})),
+      after: stored ? underPresentNames(await at(stored), one) : new Map(Object.entries(proposed[one.secret] ?? {})),
     };
   };
   return Promise.all(changes.map(sides));
@@ -34,7 +34,7 @@ function summaryOf({ action, from, version, base_version: base }: ChangedSecret)
   return `${base ? `Based on version ${base}` : "A new secret"}${from ? `, with values of ${from}` : ""}.`;
 }
 
-function Secret({ of, sides }: { of: ChangedSecret; sides: Sides | undefined }) {
+function Secret({ of, sides, isPending }: { of: ChangedSecret; sides: Sides | undefined; isPending: boolean }) {
   return (
     <section class="changes padded">
       <div>
@@ -42,7 +42,6 @@ function Secret({ of, sides }: { of: ChangedSecret; sides: Sides | undefined }) 
           <a href={secretLink(of.path)}>{of.path}</a>
           <small>
             {summaryOf(of)} {!!of.written_version && `Written as version ${of.written_version}. `}
-            {of.references && "Its references are expanded for readers. "}
             {!of.compared && of.changed.length > 0 && "The author could not read the old values."}
           </small>
         </div>
@@ -52,7 +51,7 @@ function Secret({ of, sides }: { of: ChangedSecret; sides: Sides | undefined }) 
           ["delete", "destroy"].includes(of.action) && <Badge tone="bad">{of.action}</Badge>
         )}
       </div>
-      <Entries row={of} {...sides} isShown={!!sides} />
+      <Entries row={of} {...sides} isShown={!!sides} isPlanned={isPending} />
       <Warnings texts={of.warnings} />
       {of.unguarded_targets.length > 0 && (
         <Notice tone="warn">The secret will refer to {of.unguarded_targets.join(", ")}, whose changes need no approval.</Notice>
@@ -62,7 +61,7 @@ function Secret({ of, sides }: { of: ChangedSecret; sides: Sides | undefined }) 
 }
 
 export function Proposal({ of }: { of: Request }) {
-  const [sides, setSides] = useState<Sides[] | null>(null);
+  const [sides, setSides] = useRevealed<Sides[] | null>(null);
   const changes = of.changes ?? [];
   const paths = changes.map(({ path }) => findPlace(path)?.api("data") ?? path);
   const may = useRights(...paths);
@@ -87,7 +86,7 @@ export function Proposal({ of }: { of: Request }) {
       actions={toggle}
     >
       {changes.map((one, at) => (
-        <Secret key={one.path} of={one} sides={sides?.[at]} />
+        <Secret key={one.path} of={one} sides={sides?.[at]} isPending={of.state === "pending"} />
       ))}
     </Card>
   );

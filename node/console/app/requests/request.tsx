@@ -3,9 +3,10 @@
 import { useState } from "preact/hooks";
 import { useAction } from "../lib/action.ts";
 import { messageOf } from "../lib/advice.ts";
-import { call, read } from "../lib/api.ts";
-import { isHarm } from "../lib/errors.ts";
-import { counted } from "../lib/format.ts";
+import { read, write } from "../lib/api.ts";
+import { useDraft } from "../lib/drafts.ts";
+import { harmsOf } from "../lib/errors.ts";
+import { duration } from "../lib/format.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { secretLink } from "../lib/kv.ts";
 import { changed } from "../lib/live.ts";
@@ -13,26 +14,18 @@ import { useLoad } from "../lib/load.ts";
 import { projectLink } from "../lib/projects.ts";
 import { link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
-import { report } from "../secrets/changes.tsx";
-import { Await, Badge, Button, Card, CopyButton, Empty, Facts, Failure, Notice, PRIVATE, Time, type Tone } from "../ui/basics.tsx";
+import { Await, Badge, Button, Card, CopyButton, Empty, Facts, Failure, Notice, PRIVATE, tell, Time, type Tone } from "../ui/basics.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
+import { Harms } from "../ui/harms.tsx";
 import { Page } from "../ui/page.tsx";
 import { Table } from "../ui/table.tsx";
-import { type Request, requestLink, requestPath, type State } from "./api.ts";
+import { describeChange, type Request, requestLink, requestPath, type State } from "./api.ts";
 import { Proposal } from "./proposal.tsx";
 
 type Of = { of: Request };
 
 const REFRESH_MS = 5000;
 const TONES: Partial<Record<State, Tone>> = { pending: "warn", active: "accent", applied: "good", refused: "bad" };
-
-/** Not rounded: this is what an approver grants. */
-export function exactDuration(seconds: number): string {
-  const parts = { hour: Math.floor(seconds / 3600), minute: Math.floor(seconds / 60) % 60, second: seconds % 60 };
-  return Object.entries(parts)
-    .flatMap(([unit, count]) => (count > 0 ? counted(count, unit) : []))
-    .join(" ");
-}
 
 export const StateBadge = ({ of }: Of) => (
   <span class="badges">
@@ -95,19 +88,20 @@ function Standing({ of }: Of) {
 function Decision({ of }: Of) {
   const [comment, setComment] = useState("");
   const action = useAction("Decide");
-  const decide = (verb: string, force?: true) => () =>
+  useDraft(comment !== "" && of.state === "pending");
+  const harms = harmsOf(action.error);
+  const decide = (verb: string, accepted?: string[]) => () =>
     action.run(async () => {
-      // Also after a failure: somebody else may have been faster, or only the answer was lost.
-      const answer = await call<Request>("POST", `${requestPath(of.id)}/${verb}`, { body: { comment, force } }).finally(() =>
-        changed.set(null),
-      );
+      // Also after a failure: somebody else may have been faster.
+      const { state } = await write<Request>(`${requestPath(of.id)}/${verb}`, { comment }).finally(() => changed.set(null));
       setComment("");
-      report(`The request is ${answer.data.state}`, answer.warnings ?? []);
-    });
+      tell(`The request is ${state}`);
+    }, accepted);
   const decides = of.state === "pending" && of.can_refuse && !of.is_mine;
   return (
     <>
-      <Failure error={action.error} />
+      <Failure error={harms.length > 0 ? null : action.error} />
+      <Harms of={harms.map((text) => ({ text }))} />
       {decides && (
         <div class="decision">
           <input
@@ -125,8 +119,8 @@ function Decision({ of }: Of) {
               {of.kind === "change" ? "Approve and write" : "Approve"}
             </Button>
           )}
-          {isHarm(action.error) && (
-            <Button kind="danger" onClick={decide("approve", true)}>
+          {harms.length > 0 && (
+            <Button kind="danger" onClick={decide("approve", harms)}>
               Approve despite the harm
             </Button>
           )}
@@ -191,10 +185,10 @@ function Course({ of }: Of) {
 function Details({ of }: Of) {
   const wish =
     of.kind === "access"
-      ? `read all secrets of ${of.environment} for ${exactDuration(of.ttl ?? 0)}`
+      ? `to read all secrets of ${of.environment} for ${duration(of.ttl ?? 0)}`
       : of.share
-        ? `${of.share.remove ? "stop sharing" : "share"} ${of.share.path} with ${of.environment}`
-        : `change ${counted(of.secrets.length, "secret")}`;
+        ? `to ${of.share.remove ? "stop sharing" : "share"} ${of.share.path} with ${of.environment}`
+        : `for the ${describeChange(of)}`;
   return (
     <>
       {of.emergency && <Notice tone="warn">This was an emergency: it took effect without an approval, and raised an alert.</Notice>}
@@ -202,7 +196,7 @@ function Details({ of }: Of) {
       <div class="split">
         <div class="stack">
           <div class="card padded">
-            <strong>{of.requester}</strong> {of.state === "pending" ? "asks" : "asked"} to {wish}:
+            <strong>{of.requester}</strong> {of.state === "pending" ? "asks" : "asked"} {wish}:
             <blockquote class="reason">{of.reason}</blockquote>
           </div>
           {of.share?.warning && <Notice tone="warn">{of.share.warning}.</Notice>}
