@@ -5,7 +5,7 @@
 //! here, ordered by the time of its first failure. Entries can be counted without decrypting them.
 //!
 //! Alerts follow these lists, so work enters them only once it keeps failing. Until then, a failed revocation is in a list
-//! of its own ([`newly_failed_revocations`]), because whoever has revoked a credential must see that it still works.
+//! of its own ([`newly_failed_revocations`]), because an operator who has revoked a credential must see that it still works.
 
 use std::ops::ControlFlow;
 

@@ -2,7 +2,7 @@
 
 use conclave_schema::{Object, Request, Response};
 
-use crate::review::PrincipalName;
+use super::PrincipalName;
 
 #[derive(Default, Request)]
 #[api(client)]

@@ -9,8 +9,8 @@ mod tokens;
 
 pub use self::access::{
     AccessDifferences, AccessVerdict, CitedRule, PagePosition, PathAccess, PolicyDryRun, PolicyDryRunRequest,
-    PrincipalAccess, PrincipalChanges, PrincipalKind, PrincipalName, PrincipalReach, ReachReport,
-    ReachRequest, ReachedPath, ReadableSecrets, RightsChange, SharedSecret,
+    PrincipalAccess, PrincipalChanges, PrincipalReach, ReachReport, ReachRequest, ReachedPath,
+    ReadableSecrets, RightsChange, SharedSecret,
 };
 pub use self::credentials::{CredentialCounts, CredentialMaker, CredentialSummary, CredentialTally};
 pub use self::leak::{LeakActivity, LeakReport, LeakRequest, LeakStatus, LeakedCredential};
@@ -18,3 +18,4 @@ pub use self::offboard::{
     Belongings, Exposure, ExposureReads, OffboardReport, OffboardRequest, PersonSummary,
 };
 pub use self::tokens::{MatchingToken, MatchingTokens, RevokeMatchingRequest, RevokedTokens, TokenFilter};
+pub use crate::policy::{PrincipalKind, PrincipalName};
