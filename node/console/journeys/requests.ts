@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import type { Page } from "playwright-core";
 import { button, CANARY, field, fill, follow, inspect, type Journey, press, see, submit, turnTo, visit } from "./browser.ts";
 import { api, put, statusOf, stored } from "./cluster.ts";
+import { loseAnswers } from "./faults.ts";
 import { addUser, logIn } from "./seed.ts";
 
 const SECRET = "/ui/secrets/secret/ledger/prod/app";
@@ -89,8 +90,9 @@ async function change(): Promise<void> {
   await see(approver.locator("ins"), `new-${CANARY}`);
   await inspect(approver, "request-change");
   // The approval arrives and its answer is lost, as when the node dies.
-  await approver.route("**/approve", (route) => route.fetch().then(() => route.abort()));
+  await loseAnswers(approver, "sys/projects/ledger/requests/*/approve", 1);
   await press(approver, "Approve and write");
+  await see(approver, "The request is applied");
   await see(approver, "Written as version 2");
   assert.deepEqual(await stored("ledger/prod/app"), { DATABASE_URL: FIRST.DATABASE_URL, STRIPE_KEY: `new-${CANARY}` });
 

@@ -202,7 +202,7 @@ function Details({ of }: Of) {
           {of.share?.warning && <Notice tone="warn">{of.share.warning}.</Notice>}
           {of.kind === "change" && !of.share && <Proposal key={of.state} of={of} />}
           {(of.state === "active" || of.state === "ended") && <Reads of={of} />}
-          <Decision of={of} />
+          <Decision key={`decision when ${of.state}`} of={of} />
         </div>
         <Course of={of} />
       </div>
