@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
@@ -14,6 +14,7 @@ import { options } from "./options.ts";
 import { addUser, PASSWORD } from "./seed.ts";
 
 const REPOSITORY = join(import.meta.dirname, "../../..");
+const NGINX_LOG = join(folder, "nginx.log");
 /** Starts the wire tests' slapd, which ends with this script's standard input. */
 const SLAPD = `
 import json, sys, directories
@@ -100,7 +101,7 @@ async function startNginx(addresses: string[], caFile: string): Promise<string> 
     join(folder, "nginx.conf"),
     `daemon off; master_process off; pid nginx.pid; events {}\nhttp { access_log off; ${temporary}\n${shipped}}`,
   );
-  launch(join(options.venv, "bin/nginx"), ["-p", `${folder}/`, "-c", "nginx.conf", "-e", "nginx.log"]);
+  launch(join(options.venv, "bin/nginx"), ["-p", `${folder}/`, "-c", "nginx.conf", "-e", NGINX_LOG]);
   await eventually(async () => {
     const socket = connect(port, "127.0.0.1");
     await once(socket, "connect");
@@ -117,7 +118,8 @@ async function behindNginx(): Promise<void> {
     const [first, , last] = nodes;
     assert(first && last && caFile);
     Object.assign(cluster, { nodes, node: last, administrator });
-    await api("POST", "sys/policies/acl/all-secrets", { policy: 'path "secret/*" { capabilities = ["read", "update", "list"] }' });
+    const policy = ["secret/*", "sys/events/subscribe/*"].map((path) => `path "${path}" { capabilities = ["read", "update", "list"] }`);
+    await api("POST", "sys/policies/acl/all-secrets", { policy: policy.join("\n") });
     await addUser("tess", "all-secrets");
     await put("behind", { a: "1" });
 
@@ -129,9 +131,9 @@ async function behindNginx(): Promise<void> {
     await press(page, "Password");
     await fill(page, { Username: "tess", Password: PASSWORD });
     await press(page, "Log in");
-    await see(page, /version 1/i);
+    await see(page, /^v1$/);
     await put("behind", { a: "2" });
-    await see(page, /version 2/i);
+    await see(page, /^v2$/);
 
     await follow(page, "Edit");
     await fill(page, { "Value of a": CANARY });
@@ -141,6 +143,9 @@ async function behindNginx(): Promise<void> {
     assert.deepEqual(await stored("behind"), { a: CANARY });
     await press(page, "Log out");
     await see(page, "Login method's path");
+  } catch (error) {
+    if (existsSync(NGINX_LOG)) console.log(`  nginx has logged: ${readFileSync(NGINX_LOG, "utf8")}`);
+    throw error;
   } finally {
     Object.assign(cluster, shared);
     stop();

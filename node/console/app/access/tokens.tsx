@@ -25,7 +25,7 @@ async function create(): Promise<void> {
     inputs: {
       name: { label: "Name", hint: "The name appears in the audit log." },
       policies: { ...input, optional: false },
-      ttl: { label: "Valid for", value: "24h" },
+      ttl: { label: "Valid for", value: "1h" },
       route: { label: "When your session ends", options, hint: "For a service, prefer a role, so that the service can log in again." },
     },
     verb: "Create",

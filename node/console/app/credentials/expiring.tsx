@@ -81,8 +81,8 @@ export function Timeline({ mount }: { mount: string }) {
     <>
       <div class="toolbar">
         <Choice label="Expiring within" options={Object.keys(SPANS) as Span[]} value={span} onChange={setSpan} />
-        <span class="muted">Certificates that were renewed with the same names are left out.</span>
       </div>
+      <p class="padded muted">Certificates that were renewed with the same names are left out.</p>
       <PagedTable
         of={pages}
         keyOf={(row) => row.serial_number}

@@ -25,12 +25,12 @@ const toBase64 = (text: string) => btoa(Array.from(new TextEncoder().encode(text
 function Plaintext({ base64 }: { base64: string }) {
   try {
     const text = new TextDecoder("utf-8", { fatal: true }).decode(Uint8Array.from(atob(base64), (sign) => sign.charCodeAt(0)));
-    return <Copyable secret name="plaintext" text={text} />;
+    return <Copyable secret once={false} name="plaintext" text={text} />;
   } catch {
     return (
       <>
         <p>The result is binary, so it is shown in Base64.</p>
-        <Copyable secret name="plaintext" text={base64} />
+        <Copyable secret once={false} name="plaintext" text={base64} />
       </>
     );
   }
