@@ -73,6 +73,14 @@ test("only the harms that were accepted are forced", async () => {
   assert.deepEqual(more.forces(), [false]);
 });
 
+test("an accepted harm stays accepted while only its counts and times change", async () => {
+  const inUse = (name: string, count: number, time: string) => `${name} has valid tokens (${count}) until 2027-01-10T${time}Z, or longer`;
+  const intention = new Intention();
+  await intention.run(() => null, [inUse("api-1", 4, "12:00:00.1")]);
+  assert.equal(intention.accepts([inUse("api-1", 15, "12:02:39.398")]), true);
+  assert.equal(intention.accepts([inUse("api-2", 4, "12:00:00.1")]), false);
+});
+
 test("abandoned work neither gets its late answer nor sends another write", async () => {
   const intention = new Intention();
   const answer = Promise.withResolvers<void>();

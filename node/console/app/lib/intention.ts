@@ -16,6 +16,9 @@ export const currentIntention = (): Intention | undefined => running.at(-1);
 /** `crypto.randomUUID` is missing in pages that come over plain HTTP. */
 export const newTicket = (): Ticket => ({ key: crypto.getRandomValues(new Uint32Array(4)).join("-"), isUncertain: false });
 
+/** A harm stays the same while its counts and times move on, as those of a busy service do. Digits in a name are kept. */
+const withoutFigures = (harm: string): string => harm.replaceAll(/(?<=^|[ (])\d+(-\d\d-\d\dT[\d:.]+Z)?(?=$|[ ),.])/g, "#");
+
 export class Intention {
   /** The tickets of the last run, by request, if that run left a write uncertain. */
   #earlier = new Map<string, Ticket>();
@@ -41,7 +44,7 @@ export class Intention {
 
   /** Runs `work`. `accepted` has the texts of the harms that the user has seen and accepted. */
   async run<T>(work: () => T, accepted: string[] = []): Promise<Awaited<T>> {
-    this.#accepted = accepted.flatMap((text) => text.split("\n"));
+    this.#accepted = accepted.flatMap((text) => text.split("\n")).map(withoutFigures);
     this.#abandonment = new AbortController();
     this.#tickets = new Map();
     running.push(this);
@@ -86,7 +89,7 @@ export class Intention {
   }
 
   accepts(harms: string[]): boolean {
-    return harms.length > 0 && harms.every((text) => this.#accepted.includes(text));
+    return harms.length > 0 && harms.every((text) => this.#accepted.includes(withoutFigures(text)));
   }
 
   abandon(): void {
