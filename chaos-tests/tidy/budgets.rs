@@ -10,7 +10,7 @@ const GENERATED: &str = "<!-- Generated";
 
 #[test]
 fn pages_keep_their_budgets() {
-    let is_page = |name: &str| name.ends_with(".md") && name != ARCHITECTURE && name != "CHANGELOG.md";
+    let is_page = |name: &str| name.ends_with(".md") && name != ARCHITECTURE;
     check(is_page, |page| over_budget(page, PAGE_WORDS_MAX));
     check(|name| name == ARCHITECTURE, |page| over_budget(page, ARCHITECTURE_WORDS_MAX));
 }
