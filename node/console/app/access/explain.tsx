@@ -45,8 +45,15 @@ function Explanation({ verdict }: { verdict: Explanation }) {
 
 type Asked = { path: string; operation: string; name: string };
 
-function Answer({ asked: { name, ...request } }: { asked: Asked }) {
-  const loaded = useLoad([name, request], () => write<Explanation>("sys/policies/explain", { ...request, ...(name && { name }) }));
+async function explain({ name, ...request }: Asked): Promise<Explanation> {
+  const verdict = await write<Explanation>("sys/policies/explain", { ...request, ...(name && { name }) });
+  // A node of release 0.6.0 ignores the name, and explains the caller's own token.
+  if (name && !verdict.principal) throw new Error("The node that has answered runs an earlier release, which cannot explain for a name.");
+  return verdict;
+}
+
+function Answer({ asked }: { asked: Asked }) {
+  const loaded = useLoad(asked, () => explain(asked));
   return <Await of={loaded}>{(verdict) => <Explanation verdict={verdict} />}</Await>;
 }
 
