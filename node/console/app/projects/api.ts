@@ -38,6 +38,10 @@ export const resolve = (part: "keys" | "values", project: Project, environment: 
 
 export const post = <T>(path: string, body: object = {}): Promise<Answer<T>> => call<T>("POST", path, { body });
 
+/** For a field that limits the change, such as `dry_run`. A leader of release 0.6.0 would otherwise ignore it, and make the whole change. */
+export const postExactly = <T>(path: string, body: object): Promise<Answer<T>> =>
+  call<T>("POST", path, { body, headers: { "X-Conclave-Refuse": "unknown-fields" } });
+
 /** For requests that revoke in batches, and answer 202 while more remains. */
 export function finished<T>(answer: Answer<T>): Answer<T> {
   if (answer.status === 202) throw new Error("Not all tokens have been revoked yet. Press the button again.");

@@ -8,7 +8,7 @@ import { teamInput, teamLink } from "../teams/api.ts";
 import { Badge, Button, Card, Empty, Menu } from "../ui/basics.tsx";
 import { confirmThen, prompt } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { type Details, post, projectPath } from "./api.ts";
+import { type Details, post, postExactly, projectPath } from "./api.ts";
 import { Invitations } from "./invitations.tsx";
 import { addRole, changeRole, ROLE_INPUT, roleBadge, roleItems, teamGrantee } from "./roles.tsx";
 
@@ -51,7 +51,7 @@ function mapGroup(project: string): void {
     },
     verb: "Save",
     submit: async ({ name, mount, role }) => {
-      const answer = await post<ProjectGroup>(projectPath(project, "groups"), {
+      const answer = await postExactly<ProjectGroup>(projectPath(project, "groups"), {
         name: name.trim(),
         mount: mount.trim(),
         role,

@@ -15,7 +15,7 @@ import { type Input, optionsOf } from "../ui/form.tsx";
 import { Reviewed } from "../ui/reviewed.tsx";
 import { Select } from "../ui/select.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { type Details, finished, post } from "./api.ts";
+import { type Details, finished, postExactly } from "./api.ts";
 import { Grid } from "./grid.tsx";
 import { Named } from "./parts.tsx";
 import { trial } from "./trial.ts";
@@ -25,7 +25,7 @@ const TTLS = [1, 3, 7, 14, 30, 90].map((days): [string, string] => [`${days}d`, 
 const TTL: Input = { label: "Expires in", value: "7d", options: TTLS };
 
 async function send(path: string, body: object, outcome: string) {
-  finished(await post(path, body));
+  finished(await postExactly(path, body));
   await refreshSession();
   return outcome;
 }

@@ -12,7 +12,7 @@ import { confirmThen, DialogForm, show } from "../ui/dialog.tsx";
 import type { Input } from "../ui/form.tsx";
 import { Reviewed } from "../ui/reviewed.tsx";
 import { Select } from "../ui/select.tsx";
-import { post, projectPath, ROLES } from "./api.ts";
+import { post, postExactly, projectPath, ROLES } from "./api.ts";
 import { PickSome } from "./parts.tsx";
 import { trial } from "./trial.ts";
 
@@ -28,7 +28,7 @@ const grantPath = (project: string, { kind, id }: Grantee) => `${projectPath(pro
 
 /** The server keeps a higher role, and answers with the one that counts. */
 export async function addRole(project: string, grantee: Grantee, role: string): Promise<string> {
-  const { data } = await post<{ role: string }>(grantPath(project, grantee), { role, add_only: true });
+  const { data } = await postExactly<{ role: string }>(grantPath(project, grantee), { role, add_only: true });
   return `${grantee.name} has the role ${data.role}`;
 }
 
