@@ -176,7 +176,8 @@ def outages(database):
     check("database/creds/reader/" in told and "tried again" in told, f"a revocation by prefix that waits is told: {told}")
     database.start()
     eventually(lambda: not database.users(), "a user outlasts the lease that ended in an outage", 30 + time.monotonic() - began)
-    check("Nothing keeps failing" in conclave("lease", "failing", node=2), "what keeps failing")
+    # The lease of the read that failed has no user, and is tried again at its own time.
+    eventually(lambda: "Nothing keeps failing" in conclave("lease", "failing", node=2), "what keeps failing", 30 + time.monotonic() - began)
 
 
 def roots(database):
