@@ -11,6 +11,7 @@ use conclave_kernel::{Context, Error, MountTable, Operation, Plan, PlanOutcome};
 use conclave_schema::Payload;
 use serde_json::{Map, Value, json};
 
+use crate::METHODS;
 use crate::testing::World;
 
 fn write_policy(world: &mut World, name: &str, text: &str) {
@@ -46,7 +47,8 @@ fn explained(
         equivalent: &|_, _, _| Err(Error::Unsupported),
         scope: &|_, path, _, _| Ok(Scope::from_path(path)),
     };
-    Ok(rights::explain(ctx, caller.identity.plain_caller(), Payload::new(body), paths)?.erase_type().into())
+    let reply = rights::explain(ctx, caller.identity.plain_caller(), Payload::new(body), paths, METHODS)?;
+    Ok(reply.erase_type().into())
 }
 
 fn explain(world: &mut World, token: &str, body: Value) -> Result<Value, Error> {
