@@ -125,8 +125,7 @@ fn ci_runs_the_one_door_and_nothing_else() {
                 && !line.starts_with("cd ")
         })
         .collect();
-    let build_folder =
-        "export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/conclave-ci}";
+    let build_folder = "export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-/var/cache/conclave-ci}";
     assert_eq!(commands, [build_folder, "exec make --keep-going test-setup verify docs test test-external"]);
 }
 
