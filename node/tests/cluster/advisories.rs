@@ -129,6 +129,8 @@ async fn no_route_does_anything_for_a_client_without_the_right_to_it() {
         // Any token may list its own projects, requests and teams.
         let is_personal = ["sys/environment", "sys/projects", "sys/requests", "sys/teams"]
             .contains(&path.trim_end_matches('/'));
+        // Any token may have its own files converted.
+        let is_conversion = path.starts_with("sys/key-files/");
         for token in ["", "s.wrong", "b.wrong", &service, &batch, &elsewhere] {
             let headers = [("X-Vault-Token", token)];
             let answer = cluster.try_call(0, method, &path, json!({}), &headers).await.unwrap();
@@ -138,6 +140,8 @@ async fn no_route_does_anything_for_a_client_without_the_right_to_it() {
                 assert!((400..=403).contains(&answer.status), "{told}");
             } else if is_personal && is_valid {
                 assert!([200, 404].contains(&answer.status) && !answer.text.contains("orders"), "{told}");
+            } else if is_conversion && is_valid {
+                assert_eq!(answer.status, 400, "{told}");
             } else if is_help && is_valid {
                 assert_eq!(answer.status, 404, "{told}");
             } else {
@@ -146,6 +150,12 @@ async fn no_route_does_anything_for_a_client_without_the_right_to_it() {
         }
     }
     assert_eq!(cluster.health(0).await, Some(200), "nothing was done");
+
+    let file = json!({ "project": "orders", "files": [{ "name": ".env.production", "content": "QT0x" }] });
+    for (token, may_know) in [(member, true), (&service, false)] {
+        let places = cluster.call_as(0, token, "POST", "sys/key-files/place", file.clone()).await.expect(200);
+        assert_eq!(places.text.contains(r#""prod""#), may_know, "{}", places.text);
+    }
 }
 
 /// A login, and the request that completes one, need no token: the client must prove its identity otherwise.

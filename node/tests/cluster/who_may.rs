@@ -189,7 +189,11 @@ async fn who(cluster: &Cluster, path: &str) -> BTreeMap<(String, String), Value>
 
 /// Writes the paths that `access of` has listed as the policy `replay`.
 async fn replay(cluster: &Cluster, reach: &Value) {
-    let [principal] = reach["principals"].as_array().unwrap().as_slice() else { panic!("{reach}") };
+    let [principal, tokens @ ..] = reach["principals"].as_array().unwrap().as_slice() else {
+        panic!("{reach}")
+    };
+    // An entity is followed by its token, which has the policy of its token role too.
+    assert!(tokens.iter().all(|token| token["kind"] == "token"), "{reach}");
     let grants = principal["paths"].as_array().unwrap().iter().filter(|_| principal["disabled"] == false);
     // A denial is also listed with a folder of KV v2 inserted. The replayed one gets that spelling by itself.
     let depth = |path: &Value| text(path).matches('/').count();
