@@ -11,7 +11,7 @@ const set = (token: string, environment: string, change: object) =>
 async function whatHasChanged(): Promise<void> {
   await api("POST", "sys/projects/ledgers", {});
   for (let count = 0; count < 45; count++) await put(`ledgers/staging/old-${count}`, { KEY: CANARY });
-  const [maintainer, developer] = [await member("ledgers", "kim", "maintainer"), await member("ledgers", "kai", "developer")];
+  const [maintainer, developer] = [await member("ledgers", "kit", "maintainer"), await member("ledgers", "kai", "developer")];
   await set(maintainer, "prod", { set: { STRIPE_KEY: `live-${CANARY}` } });
   await api("POST", "sys/projects/ledgers/services/prod/web", {}, maintainer);
   await set(developer, "dev", { set: { TIMEOUT: `30-${CANARY}`, DEBUG: CANARY } });
@@ -20,7 +20,7 @@ async function whatHasChanged(): Promise<void> {
 
   const page = await visit("/ui/projects/ledgers", developer);
   await follow(page, "Activity");
-  await see(page.locator("tbody tr").first(), "kim");
+  await see(page.locator("tbody tr").first(), "kit");
   await see(page.locator("tbody tr").first(), "STRIPE_KEY");
   await see(page, "member kai as developer");
   await see(page, "service web");
