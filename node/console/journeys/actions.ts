@@ -83,9 +83,9 @@ async function policies(): Promise<void> {
   await submit(page, "Cancel");
 
   await api("POST", "sys/teams/rowers", {});
-  await api("POST", "sys/invitations", { names: "remy", teams: "rowers" });
+  await api("POST", "sys/invitations", { names: "rosa", teams: "rowers" });
   await turnTo(page, "/ui/teams/rowers");
-  await see(page.getByRole("row", { name: "remy" }), "team rowers");
+  await see(page.getByRole("row", { name: "rosa" }), "team rowers");
   await inspect(page, "team-invitations");
 }
 

@@ -39,31 +39,31 @@ async function team(project: string, keys: object): Promise<[Page, Page]> {
 }
 
 async function sameKey(): Promise<void> {
-  const [lead, developer] = await team("kiosk", { PORT: 1 });
-  await change("kiosk", "dev", { set: { NEW: "dev", OTHER: "dev" } });
+  const [lead, developer] = await team("florist", { PORT: 1 });
+  await change("florist", "dev", { set: { NEW: "dev", OTHER: "dev" } });
   for (const page of [lead, developer]) await press(page, "missing: set NEW in staging");
   await submit(lead, "Review", { "Value of NEW": `lead-${CANARY}` });
   await submit(developer, "Review", { "Value of NEW": `developer-${CANARY}` });
   await see(developer, "1 key differs");
 
-  await change("kiosk", "staging", { set: { PORT: 2 } });
+  await change("florist", "staging", { set: { PORT: 2 } });
   await submit(lead, "Save");
   await closed(lead);
   await submit(developer, "Save");
-  await see(developer.getByRole("listitem"), "kiosk-lead has changed NEW in staging/app");
+  await see(developer.getByRole("listitem"), "florist-lead has changed NEW in staging/app");
   await inspect(developer, "key-conflict");
   await submit(developer, "Save");
   await see(developer, "Nothing was saved");
-  assert.equal((await stored("kiosk/staging/app")).NEW, `lead-${CANARY}`);
+  assert.equal((await stored("florist/staging/app")).NEW, `lead-${CANARY}`);
   await field(developer, GO_AHEAD).check();
   await submit(developer, "Save");
   await closed(developer);
-  assert.deepEqual(await stored("kiosk/staging/app"), { PORT: 2, NEW: `developer-${CANARY}` });
+  assert.deepEqual(await stored("florist/staging/app"), { PORT: 2, NEW: `developer-${CANARY}` });
 
   await press(lead, "Add keys");
   await press(developer, "missing: set OTHER in staging");
-  await change("kiosk", "staging", { set: { OTHER: "first" } });
-  await change("kiosk", "dev", { set: { LATE: "first" } });
+  await change("florist", "staging", { set: { OTHER: "first" } });
+  await change("florist", "dev", { set: { LATE: "first" } });
   await submit(developer, "Take from dev");
   await submit(lead, "Review", { "Name of field 1": "LATE", "Value of LATE": "second" });
   for (const page of [lead, developer]) await see(page, "Somebody else has changed this key meanwhile");

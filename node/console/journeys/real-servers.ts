@@ -28,14 +28,14 @@ async function ldap(): Promise<void> {
     const { value: line } = await createInterface(directory.stdout)[Symbol.asyncIterator]().next();
     assert(line, "slapd has not started");
     const [settings, password] = JSON.parse(line);
-    await api("POST", "sys/auth/directory", { type: "ldap" });
-    await api("POST", "auth/directory/config", settings);
+    await api("POST", "sys/auth/slapd", { type: "ldap" });
+    await api("POST", "auth/slapd/config", settings);
     await api("POST", "sys/projects/canal", {});
-    await api("POST", "sys/projects/canal/groups", { mount: "directory", name: "developers", role: "developer" });
+    await api("POST", "sys/projects/canal/groups", { mount: "slapd", name: "developers", role: "developer" });
 
     const page = await visit("/ui/projects/canal");
     await press(page, "LDAP");
-    await fill(page, { Username: "ann", Password: "wrong", "Login method's path": "directory" });
+    await fill(page, { Username: "ann", Password: "wrong", "Login method's path": "slapd" });
     await press(page, "Log in");
     await page.getByRole("alert").waitFor();
     await fill(page, { Password: password });
@@ -43,7 +43,7 @@ async function ldap(): Promise<void> {
     await see(page, /^developer$/);
     await press(page, "Log out");
     await see(page, "Login method's path");
-    await api("DELETE", "sys/auth/directory");
+    await api("DELETE", "sys/auth/slapd");
   } finally {
     directory.stdin.end();
   }
