@@ -34,7 +34,7 @@ def change(body):
     """Changes the schedule, and waits for the backup that this starts."""
     before = status()["last_snapshot_url"]
     ask(NODES[0], "POST", CONFIG, body, 204)
-    eventually(lambda: status()["last_snapshot_url"] not in ("", before), f"no backup follows: {status()}")
+    eventually(lambda: status()["last_snapshot_url"] not in ("", before), "no backup follows")
 
 
 class Faulty(http.server.BaseHTTPRequestHandler):
@@ -120,7 +120,7 @@ def in_parts() -> None:
     schedule = {"interval": "1h", "storage_type": "aws-s3", "aws_s3_bucket": BUCKET, "aws_s3_disable_tls": True,
                 "aws_s3_endpoint": f"http://127.0.0.1:{server.server_port}", "aws_access_key_id": "a", "aws_secret_access_key": "b"}
     ask(NODES[0], "POST", CONFIG, schedule, 204)
-    eventually(lambda: status()["last_snapshot_url"] or status()["consecutive_errors"], "a backup in parts ends", 90)
+    eventually(lambda: status()["last_snapshot_url"] or status()["consecutive_errors"], "a backup in parts ends")
     equal((status()["last_snapshot_error"], len(Strict.completions)), ("", 3), "its error, and the attempts to complete it")
     ask(NODES[0], "DELETE", CONFIG, status=204)
     server.shutdown()

@@ -7,6 +7,8 @@ import sys
 import time
 
 TIMEOUT_S = 30
+# For what must happen, but within no promised time. Only a failing test waits so long, and a busy machine needs it.
+PATIENCE_S = 120
 # Above the ports that Linux gives to connections and for port 0, which are above those of `conclave dev`. Only every other one, since a
 # server takes the next for its cluster.
 PORTS = range(61_000, 65_535, 2)
@@ -21,7 +23,7 @@ def equal(found, expected, what):
     check(found == expected, f"{what}: expected {expected!r}, found {found!r}")
 
 
-def eventually(ask, message, timeout_s=TIMEOUT_S):
+def eventually(ask, message, timeout_s=PATIENCE_S):
     """Waits until `ask` returns true: a change of leaders may make it false for a moment."""
     deadline = time.monotonic() + timeout_s
     while not ask():
