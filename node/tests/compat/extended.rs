@@ -13,6 +13,16 @@ fn a_client_that_is_generated_from_the_description_works() {
 }
 
 #[test]
+fn the_sdks_of_providers_use_guarded_keys_also_on_an_old_node() {
+    Extended.run_on_one_node(&["run_guarded_sdks.py"]);
+}
+
+#[test]
+fn the_sdks_of_providers_accept_the_stand_ins_that_keys_are_rotated_at() {
+    Extended.run_alone_with("databases/provider-venv/bin/python", "key_provider_sdks.py");
+}
+
+#[test]
 fn vault_gives_the_same_logins_by_ldap_and_github() {
     Extended.run_on_one_node(&["ldap_logins.py vault"]);
 }

@@ -23,6 +23,16 @@ fn an_interrupted_creation_is_finished_by_repeating_it() {
 }
 
 #[test]
+fn nobody_reads_a_guarded_key_and_no_copy_or_restore_widens_its_use() {
+    Basic.run_on_one_node(&["guarded_keys.py"]);
+}
+
+#[test]
+fn a_leaked_value_never_comes_back_and_the_list_of_a_leaver_ends() {
+    Basic.run_on_one_node(&["leaked_values.py"]);
+}
+
+#[test]
 fn nodes_keep_backups_by_themselves_and_no_restore_loses_the_present() {
     Basic.run_alone("local_backups.py");
 }
@@ -65,6 +75,28 @@ fn an_earlier_service_keeps_its_variables_and_project_files_work_with_openbao() 
 #[test]
 fn a_deploy_hook_is_called_exactly_when_values_change() {
     Basic.run_alone("deploy_hooks.py");
+}
+
+#[test]
+fn a_sync_delivers_its_keys_and_touches_no_other() {
+    Basic.run_alone(
+        "syncs.py every_platform refusals unreadable_is_not_empty deployments approvals_and_leavers",
+    );
+}
+
+#[test]
+fn foreign_keys_survive_rate_limits_partial_failures_and_restores() {
+    Basic.run_alone("syncs.py pages_limits_and_partial_failures restores_and_copies leaks");
+}
+
+#[test]
+fn foreign_keys_survive_a_leader_that_is_killed_at_each_call_of_a_sync() {
+    Basic.run_alone("syncs.py killed_leaders");
+}
+
+#[test]
+fn a_provider_gets_a_guarded_key_once_and_never_shows_it() {
+    External.run(&["relay.py"]);
 }
 
 #[test]
@@ -309,6 +341,22 @@ fn secrets_are_rotated_through_webhooks_without_a_failed_request() {
 }
 
 #[test]
+fn keys_are_rotated_and_old_ones_revoked_only_when_unused() {
+    Basic
+        .run_alone("key_rotation.py every_rotator old_keys_wait_until_they_are_unused refusals_and_failures");
+}
+
+#[test]
+fn the_rotation_of_a_key_survives_renames_guards_and_restores() {
+    Basic.run_alone("key_rotation.py renames_approvals_and_deletions guarded_keys restores");
+}
+
+#[test]
+fn no_key_is_orphaned_by_a_leader_that_is_killed_at_each_step_of_its_rotation() {
+    Basic.run_alone("key_rotation.py killed_leaders");
+}
+
+#[test]
 fn key_shares_and_root_tokens_are_encrypted_to_keys_of_gpg() {
     Basic.run(&["pgp.py"]);
 }
@@ -492,4 +540,9 @@ fn run_selects_keys_gives_files_and_masks_what_real_encoders_print() {
 #[test]
 fn replicas_behind_nginx_serve_every_request_through_a_good_and_a_bad_change() {
     External.run(&["replicas.py"]);
+}
+
+#[test]
+fn commands_use_guarded_keys_through_the_proxy_of_run() {
+    Basic.run_on_one_node(&["run_guarded.py"]);
 }

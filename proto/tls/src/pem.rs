@@ -57,8 +57,18 @@ impl Roots {
         Self { is_system: true, ..Self::default() }
     }
 
+    /// Returns these certificates together with the operating system's, if it has any.
+    #[must_use]
+    pub fn with_system(&self) -> Self {
+        let system = Self::system();
+        Self {
+            listed: [&self.listed[..], system.certificates().unwrap_or_default()].concat().into(),
+            is_system: false,
+        }
+    }
+
     /// Whether these are the operating system's own certificates, and no variable has put others in their place.
-    pub(crate) fn is_systems_own(&self) -> bool {
+    pub fn is_systems_own(&self) -> bool {
         self.is_system
             && ["SSL_CERT_FILE", "SSL_CERT_DIR"].iter().all(|name| std::env::var_os(name).is_none())
     }

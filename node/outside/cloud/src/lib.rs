@@ -128,6 +128,15 @@ impl Variables {
         }))
     }
 
+    /// Returns these variables with `pairs`, which take precedence.
+    #[must_use]
+    pub fn with(self, pairs: Vec<(String, String)>) -> Self {
+        Self(Arc::new(move |wanted| {
+            let own = pairs.iter().find(|(name, _)| name == wanted);
+            own.map(|(_, value)| value.clone()).or_else(|| self.0(wanted))
+        }))
+    }
+
     pub fn get(&self, name: &str) -> Option<String> {
         Some(self.0(name)?.trim().to_owned()).filter(|value| !value.is_empty())
     }

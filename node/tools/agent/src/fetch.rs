@@ -17,6 +17,7 @@ use serde_json::{Value as Json, json};
 
 use crate::cache::{self, Answer, Caller, Cause, Fault, Lease, REFRESH_MIN, Refresh, Revocable, Status};
 use crate::certificate::Certificate;
+use crate::guarded::Key;
 use crate::template::{Query, TemplateData, secret};
 
 /// The segments that can follow the mount in an API path of KV version 2.
@@ -59,10 +60,7 @@ impl Fetched {
         let VersionedSecret { metadata, .. } = lenient(&self.response["data"]);
         let mut versions = Vec::from_iter(self.version(query, metadata.version));
 
-        // Only KV version 2 has real metadata. In version 1, any writer could forge it with a field called
-        // `metadata`.
-        let is_kv2_data = self.secret_path.path.ends_with(&format!("/data/{}", self.secret_path.key));
-        if !is_kv2_data {
+        if !self.has_metadata() {
             return versions;
         }
 
@@ -74,6 +72,20 @@ impl Fetched {
             }
         }
         versions
+    }
+
+    /// Returns the guarded keys whose placeholders are in the secret.
+    pub fn guarded(&self) -> Vec<Key> {
+        if !self.has_metadata() {
+            return Vec::new();
+        }
+        Key::from_listed(lenient::<VersionedSecret>(&self.response["data"]).metadata.guarded)
+    }
+
+    /// Whether the secret is of KV version 2. In version 1, any writer could forge metadata with a field called
+    /// `metadata`.
+    fn has_metadata(&self) -> bool {
+        self.secret_path.path.ends_with(&format!("/data/{}", self.secret_path.key))
     }
 
     /// Returns the usage report path and the version of a KV secret or a static role. `kv_version` is 0 if

@@ -21,7 +21,9 @@ mod cache;
 mod certificate;
 mod disk_cache;
 mod environment;
+mod guarded;
 mod login;
+mod private_folder;
 mod run;
 
 // The modules above also serve `conclave run`. The modules below serve only the agent, which exists only on Unix.

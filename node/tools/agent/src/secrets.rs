@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use crate::cache::{Access, Cache, CacheHit, FALLBACK_DELAY, Persistence, Settings, Upstream};
 use crate::fetch::Fetched;
+use crate::guarded::Key;
 use crate::template::{Query, SecretMap};
 use crate::usage::UsageReports;
 
@@ -19,6 +20,7 @@ struct Origin {
     counts_down: bool,
     /// For rotated secrets: the paths for usage reports, and their versions.
     versions: Vec<(String, u64)>,
+    guarded: Vec<Key>,
 }
 
 /// All fields of a secret, as strings.
@@ -95,7 +97,18 @@ impl Secrets {
         }
         let fetched = Fetched::decode(&body);
         Arc::make_mut(&mut self.known).insert(query.clone(), Some(fetched.template_data(query)));
-        self.origins.insert(query.clone(), Origin { body, counts_down, versions: fetched.versions(query) });
+        let origin =
+            Origin { body, counts_down, versions: fetched.versions(query), guarded: fetched.guarded() };
+        self.origins.insert(query.clone(), origin);
+    }
+
+    /// Returns the guarded keys of all known secrets.
+    pub fn guarded(&self) -> impl Iterator<Item = &Key> {
+        self.origins.values().flat_map(|origin| &origin.guarded)
+    }
+
+    pub fn upstream(&self) -> &Upstream {
+        &self.upstream
     }
 
     /// Replaces the known secrets with the cache's current answers. Secrets that may no longer be used are

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use conclave_toolkit::failure::Failure;
 
+use crate::cache::Upstream;
 use crate::config::Content;
+use crate::guarded::Key;
 use crate::secrets::{Fields, Secrets};
 use crate::template::{self, RenderResult, Rendering};
 use crate::usage::UsageReports;
@@ -57,6 +59,15 @@ impl<'s> Source<'s> {
     /// Returns all fields of a secret as strings.
     pub async fn fields(&mut self, path: &str) -> Result<Fields, Failure> {
         self.secrets.fields(path).await
+    }
+
+    /// Returns the guarded keys of the secrets that the templates have read.
+    pub fn guarded(&self) -> Vec<Key> {
+        self.secrets.guarded().cloned().collect()
+    }
+
+    pub fn upstream(&self) -> &Upstream {
+        self.secrets.upstream()
     }
 
     /// Reports that the rendered versions are in use. Call this when all templates are delivered.

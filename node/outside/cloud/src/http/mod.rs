@@ -21,7 +21,7 @@ pub use url::Url;
 
 pub use self::answer::{Answer, code};
 pub use self::client::{Client, Settings, USER_AGENT};
-pub use self::proxy::{disable_proxies, is_proxied};
+pub use self::proxy::{Proxies, disable_proxies, is_excepted, is_proxied};
 pub use self::request::{DOCUMENT_BYTES_MAX, RETRIES, Request};
 pub use self::retry::Backoff;
 pub use self::tls::Tls;

@@ -53,6 +53,18 @@ impl Proxies {
         }
     }
 
+    /// Reads the proxies of another program, whose connections this process opens for it. That program may understand an
+    /// `ALL_PROXY` that this one does not, so such a proxy is an error here.
+    pub fn strict(variables: &Variables) -> Result<Self, Error> {
+        let mut proxies = Self::new(variables);
+        let all = variables.get("ALL_PROXY").or_else(|| variables.get("all_proxy"));
+        let all = all.map(|text| parse("ALL_PROXY", &text));
+        proxies.http = proxies.http.or(all.clone());
+        proxies.https = proxies.https.or(all);
+        proxies.https.clone().transpose()?;
+        Ok(proxies)
+    }
+
     pub(super) fn new(variables: &Variables) -> Self {
         let variable = |name: &str| variables.get(name).or_else(|| variables.get(&name.to_lowercase()));
         let proxy = |name: &str| variable(name).map(|text| parse(name, &text));
@@ -70,10 +82,10 @@ impl Proxies {
 
     /// Returns the proxy for a URL, or `None` for a direct connection. An invalid proxy is an error, so that
     /// no request bypasses it.
-    pub(super) fn select(&self, url: &Url) -> Result<Option<Url>, Error> {
+    pub fn select(&self, url: &Url) -> Result<Option<Url>, Error> {
         let proxy = if url.scheme() == "https" { &self.https } else { &self.http };
         let Some(proxy) = proxy else { return Ok(None) };
-        if self.exceptions.split([',', ' ']).any(|entry| matches(entry.trim(), url)) {
+        if self.exceptions.split([',', ' ']).any(|entry| is_excepted(entry.trim(), url)) {
             return Ok(None);
         }
         proxy.clone().map(Some)
@@ -92,8 +104,8 @@ fn parse(variable: &str, text: &str) -> Result<Url, Error> {
     })
 }
 
-/// Whether one entry of `NO_PROXY` matches the URL.
-fn matches(entry: &str, url: &Url) -> bool {
+/// Whether one entry of `NO_PROXY`, in lower case, matches the URL.
+pub fn is_excepted(entry: &str, url: &Url) -> bool {
     let host = without_brackets(url.host_str().unwrap_or_default()).trim_end_matches('.');
     let network = |text: &str| {
         text.parse::<IpNet>().ok().or_else(|| without_brackets(text).parse::<IpAddr>().ok().map(IpNet::from))

@@ -56,6 +56,7 @@ async fn write(
 
         let fields = fields.map_err(|failure| DeliveryError::Render(RenderError::Unavailable(failure)))?;
         for (key, value) in fields.values {
+            delivery.warn_of_placeholders(name, &value);
             values.insert(key, value.into_bytes());
         }
         if fields.counts_down {

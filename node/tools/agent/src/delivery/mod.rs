@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::cache::{Access, Upstream};
 use crate::config::{Config, Content};
+use crate::guarded::Notices;
 use crate::kubernetes::sync::SecretSync;
 use crate::retries::{READ_PAUSE_MAX, Retries, WRITE_PAUSE_MAX};
 use crate::secrets::Secrets;
@@ -56,8 +57,13 @@ pub async fn deliver(
         }
 
         let source = Source::new(secrets, reports);
-        let mut delivery =
-            Delivery { config, source, retries: Retries::new(undelivered), included: BTreeMap::new() };
+        let mut delivery = Delivery {
+            config,
+            source,
+            retries: Retries::new(undelivered),
+            included: BTreeMap::new(),
+            notices: Notices::default(),
+        };
         match &config.process {
             Some(process) => process::run(&mut delivery, process).await,
             None => files::keep(&mut delivery, sync, exits).await.map(|()| 0),
@@ -89,6 +95,7 @@ struct Delivery<'d> {
     retries: Retries,
     /// The files that each template includes, by the template's name.
     included: BTreeMap<String, Vec<Included>>,
+    notices: Notices,
 }
 
 impl Delivery<'_> {
@@ -99,7 +106,22 @@ impl Delivery<'_> {
         if !rendering.included.is_empty() {
             self.included.insert(name.to_owned(), std::mem::take(&mut rendering.included));
         }
+        if self.config.process.is_none() {
+            self.warn_of_placeholders(name, &String::from_utf8_lossy(&rendering.content));
+        }
         Ok(rendering)
+    }
+
+    /// Warns once of each guarded key in `text`, which goes to a file or a Kubernetes Secret.
+    fn warn_of_placeholders(&self, name: &str, text: &str) {
+        for key in self.source.guarded().iter().filter(|key| text.contains(&key.placeholder)) {
+            let message = format!(
+                "{name} gets only the placeholder of the guarded key {}. That works in a program that 'conclave run' or \
+                 the agent's exec starts",
+                key.name
+            );
+            self.notices.print_once(&message, &message);
+        }
     }
 
     /// Schedules a retry. Returns the failure instead if `may_end` is set and the configuration makes the

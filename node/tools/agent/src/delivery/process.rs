@@ -9,6 +9,7 @@ use conclave_toolkit::platform::Child;
 use super::{Delivery, DeliveryError};
 use crate::config::{Content, Process};
 use crate::environment;
+use crate::guarded::{self, Proxy};
 use crate::source::RenderError;
 
 type Variables = Vec<(String, String)>;
@@ -24,7 +25,9 @@ pub async fn run(delivery: &mut Delivery<'_>, process: &Process) -> Result<i32, 
     };
 
     loop {
-        let mut child = Child::start(&mut command, &variables, None)
+        let (mut given, keys) = guarded::detach(&variables);
+        let _proxy = Proxy::start(keys, delivery.source.upstream(), command.get_program(), &mut given)?;
+        let mut child = Child::start(&mut command, &given, None)
             .map_err(|error| Failure::local(format!("cannot run {}: {error}", process.command[0])))?;
         child.withhold_hangup();
         variables = tokio::select! {
@@ -93,6 +96,7 @@ async fn render_all(
     }
 
     let is_complete = variables.len() == process.variables.len();
+    guarded::attach(&mut variables, delivery.source.guarded());
     Ok(is_complete.then_some(variables))
 }
 

@@ -20,6 +20,7 @@ use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use conclave_client::{Client, Error, ErrorCode, Outcome, Secret};
+use conclave_proto::frames;
 use conclave_proto::wire::{BODY_BYTES_MAX, HEADER_ERROR, HEADER_REQUEST, HEADER_TOKEN};
 use conclave_toolkit::failure::Failure;
 use http_body_util::{BodyExt as _, Either, Full, Limited};
@@ -119,6 +120,13 @@ impl Proxy {
         if listener.needs_header && head.headers.get(HEADER_REQUEST).is_none_or(|value| value != "true") {
             let body = json!({ "errors": ["the header X-Vault-Request: true is missing"] });
             return error_answer(StatusCode::PRECONDITION_FAILED, ErrorCode::Invalid, &body);
+        }
+
+        // Bodies are collected here, and sent again after a failure. A guarded key's request must be a stream, and arrive once.
+        if frames::is_declared(&head.headers) {
+            let reason =
+                "an agent's proxy does not relay guarded keys. Set CONCLAVE_ADDR to the nodes' own addresses";
+            return refusal(StatusCode::BAD_REQUEST, reason);
         }
 
         let identity = match (self.own_token, client_token(&head.headers)) {

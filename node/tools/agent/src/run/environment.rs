@@ -1,6 +1,7 @@
 //! The environment of a command, which the server resolves in one request.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use conclave_api::teams::ENVIRONMENT_PATH;
@@ -13,6 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::overrides::Templates;
 use crate::cache::{Answer, CacheHit, Cause, Fault, Refresh};
+use crate::guarded::Key;
 
 /// An environment that a command follows for as long as it runs, also through renames and new credentials.
 pub struct Environment {
@@ -39,6 +41,8 @@ pub struct SecretFields {
     pub fields: Map<String, Value>,
     /// `None` if the secret has references whose templates are not known.
     pub templates: Option<Templates>,
+    #[serde(default)]
+    pub guarded: Vec<Key>,
 }
 
 /// The cached body.
@@ -47,6 +51,8 @@ struct Body {
     shown: String,
     notice: String,
     secrets: Vec<SecretFields>,
+    #[serde(default)]
+    reported_versions: BTreeMap<String, u64>,
 }
 
 impl Environment {
@@ -80,15 +86,22 @@ impl Environment {
         let secrets = environment.secrets.into_iter().map(|secret| SecretFields {
             fields: secret.values.unwrap_or_default(),
             templates: secret.templates,
+            guarded: Key::from_listed(secret.guarded),
         });
-        let body = Body { shown, notice: environment.notice, secrets: secrets.collect() };
+        let reported_versions = environment.reported_versions;
+        let body = Body { shown, notice: environment.notice, secrets: secrets.collect(), reported_versions };
         Ok(Answer::new(ENVIRONMENT_PATH, json!(body).to_string().into(), &response, at, refresh))
+    }
+
+    /// Returns the versions of the secrets with rotated keys in a cached answer, by their report paths.
+    pub fn reported_versions(hit: &CacheHit) -> BTreeMap<String, u64> {
+        serde_json::from_slice::<Body>(&hit.body).map(|body| body.reported_versions).unwrap_or_default()
     }
 
     /// Returns the secrets of a cached answer. Prints their names if they are new to the user, because a `git pull` or
     /// a colleague can change them.
     pub fn secrets(&self, hit: &CacheHit) -> Result<Vec<SecretFields>, Fault> {
-        let Body { shown, notice, secrets } = serde_json::from_slice(&hit.body).map_err(|_| {
+        let Body { shown, notice, secrets, .. } = serde_json::from_slice(&hit.body).map_err(|_| {
             Fault::new(Cause::Local, "the cached values cannot be read: delete ~/.cache/conclave")
         })?;
 

@@ -11,6 +11,7 @@ mod selection;
 mod session;
 mod switch;
 mod turns;
+mod usage;
 mod values;
 mod variables;
 mod watch;
@@ -32,10 +33,11 @@ use self::fitting::Fitting;
 use self::launcher::Launcher;
 pub use self::selection::Selection;
 pub use self::session::{Identity, RunSession};
-use self::values::Values;
+use self::values::{Fields, Values};
 use self::variables::Wishes;
 use self::watch::Source;
 use crate::cache::Purpose;
+use crate::guarded;
 
 #[derive(Args)]
 pub struct Run {
@@ -97,7 +99,7 @@ pub async fn run_command(
 ) -> Result<Infallible, Failure> {
     let template = args.env_file.as_deref().map(env_file::read).transpose()?;
     let values = Values::open(&session, paths, overrides);
-    let fields = values.first().await?;
+    let Fields { fields, guarded } = values.first().await?;
 
     let own = overrides.cloned().unwrap_or_default();
     let wishes = Wishes {
@@ -107,9 +109,10 @@ pub async fn run_command(
         files: &args.file,
     };
     let mut fitting = Fitting::new(template.as_ref());
-    let variables = wishes.variables(&fields, &mut fitting, &[])?;
+    let mut variables = wishes.variables(&fields, &mut fitting, &[])?;
     notices::name_replaced(&variables);
     wishes.name_defaults(&fields);
+    guarded::attach(&mut variables, guarded);
 
     let launcher = Launcher::new(&args, &session)?;
     if args.watch {
@@ -118,8 +121,7 @@ pub async fn run_command(
     }
 
     values.warn_of_expiry();
-    let credentials = if args.mask { launcher::credentials(&session) } else { Vec::new() };
-    // Nothing is renewed or read again, even where this process stays to wait for the command.
-    drop((values, session));
-    launcher.run_once(&variables, &credentials).await
+    // Nothing is read again, even where this process stays to wait for the command.
+    drop(values);
+    launcher.run_once(&variables, session).await
 }

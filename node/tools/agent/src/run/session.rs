@@ -40,7 +40,8 @@ pub struct RunSession {
     purpose: Purpose,
     /// The environment that the command gets, unless it is given paths.
     pub(super) environment: Option<Arc<Environment>>,
-    _renewal: Option<Task>,
+    /// Renews the token, or logs in again.
+    renewal: Option<Task>,
 }
 
 impl RunSession {
@@ -89,12 +90,24 @@ impl RunSession {
             }
         };
 
-        Self { upstream, credential, persistence, offline_max, purpose, environment: None, _renewal: renewal }
+        Self { upstream, credential, persistence, offline_max, purpose, environment: None, renewal }
     }
 
     /// Makes the command get an environment. `remark` is printed after the names of its secrets.
     pub fn read_environment(&mut self, selection: Selection, remark: String) {
         self.environment = Some(Arc::new(Environment::new(selection, remark)));
+    }
+
+    /// Returns the task that keeps the token valid for as long as possible, for a command with guarded keys.
+    pub(super) fn keep_token(self) -> Task {
+        let Self { upstream, renewal, .. } = self;
+        renewal.unwrap_or_else(|| {
+            Task::spawn(async move {
+                if let Some(problem) = login::renew_given_token(&upstream).await {
+                    info!("The token {problem}. Guarded keys stop working when it expires");
+                }
+            })
+        })
     }
 
     /// Resolves with the new credential when the service's secret ID has changed.

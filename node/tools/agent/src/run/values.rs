@@ -1,10 +1,12 @@
 //! The secrets of `conclave run`, read through the cache, which serves the last values during an outage.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use conclave_api::kv::VersionedSecret;
 use conclave_client::{Client, Request};
-use conclave_toolkit::json::variable_text;
+use conclave_toolkit::json::{lenient, variable_text};
 use conclave_toolkit::mount::{Kind, Location, Version};
 use futures::future::BoxFuture;
 use serde_json::{Map, Value, json};
@@ -14,6 +16,7 @@ use super::environment::{Environment, SecretFields};
 use super::overrides;
 use super::session::{RunSession, first};
 use crate::cache::{Answer, Cache, CacheHit, Caller, Fault, Query, Refresh, countdown, format_duration};
+use crate::guarded::Key;
 
 /// A request for some or all secrets of a command.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,7 +64,8 @@ impl Query for SecretQuery {
     }
 }
 
-/// Reads one secret. The cached body holds the decrypted fields of its newest version.
+/// Reads one secret. The cached body holds the decrypted fields of its newest version. If some are guarded, it holds
+/// a pair of the fields and the guarded keys.
 async fn fetch_secret(client: &Client, path: &str, refresh: Refresh) -> Result<Answer, Fault> {
     let at = SystemTime::now();
     let location = Location::find(client, None, path).await?.with_key()?;
@@ -72,7 +76,28 @@ async fn fetch_secret(client: &Client, path: &str, refresh: Refresh) -> Result<A
     let data = data.as_object().cloned().unwrap_or_default();
     let fields = client.decrypt_data(location.key(), &data).await;
     let fields = fields.map_err(|error| Fault::at("the transit key of this secret", error))?;
-    Ok(Answer::new(&path, Value::Object(fields).to_string().into(), &body, at, refresh))
+
+    // In version 1, any writer could forge the metadata.
+    let mut guarded = Vec::new();
+    if location.version() == Version::Two {
+        guarded = Key::from_listed(lenient::<VersionedSecret>(&body["data"]).metadata.guarded);
+    }
+    let cached = if guarded.is_empty() { Value::Object(fields) } else { json!([fields, guarded]) };
+    Ok(Answer::new(&path, cached.to_string().into(), &body, at, refresh))
+}
+
+/// Decodes the body that [`fetch_secret`] has cached.
+fn decode_secret(body: &[u8]) -> SecretFields {
+    let (fields, guarded) = serde_json::from_slice(body)
+        .unwrap_or_else(|_| (serde_json::from_slice(body).unwrap_or_default(), Vec::new()));
+    SecretFields { fields, templates: None, guarded }
+}
+
+/// The fields of all secrets of a command.
+pub struct Fields {
+    pub fields: Map<String, Value>,
+    /// The guarded keys whose placeholders may be in the fields.
+    pub guarded: Vec<Key>,
 }
 
 /// The secrets of one command, with the personal overrides that apply to them.
@@ -83,6 +108,8 @@ pub struct Values {
     updates: watch::Receiver<()>,
     /// The names and values of the fields that change by themselves, as [`Values::current`] last found them.
     countdowns: Vec<(&'static str, String)>,
+    /// The versions of the secrets with rotated keys by their report paths, as [`Values::current`] last found them.
+    pub reported_versions: BTreeMap<String, u64>,
 }
 
 impl Values {
@@ -102,7 +129,14 @@ impl Values {
         let cache = session.cache(scope);
 
         let overrides = overrides.cloned().unwrap_or_default();
-        Self { updates: cache.updates(), cache, queries, overrides, countdowns: Vec::new() }
+        Self {
+            updates: cache.updates(),
+            cache,
+            queries,
+            overrides,
+            countdowns: Vec::new(),
+            reported_versions: BTreeMap::new(),
+        }
     }
 
     /// Returns the paths of the secrets, or a text that identifies the environment.
@@ -115,7 +149,7 @@ impl Values {
     }
 
     /// Returns the fields of all secrets. Prints a notice if they are stale.
-    pub async fn first(&self) -> Result<Map<String, Value>, Fault> {
+    pub async fn first(&self) -> Result<Fields, Fault> {
         let read = self.queries.iter().map(|query| first(&self.cache, query));
         let hits = futures::future::try_join_all(read).await?;
 
@@ -130,16 +164,20 @@ impl Values {
             );
         }
 
-        let fields = self.merge(secrets);
-        let unmatched: Vec<_> =
-            self.overrides.keys().map(String::as_str).filter(|key| !fields.contains_key(*key)).collect();
+        let merged = self.merge(secrets);
+        let unmatched: Vec<_> = self
+            .overrides
+            .keys()
+            .map(String::as_str)
+            .filter(|key| !merged.fields.contains_key(*key))
+            .collect();
         if !unmatched.is_empty() {
             eprintln!(
                 "Only in your overrides: {}. If a key was renamed, rename its override too",
                 unmatched.join(", ").escape_debug()
             );
         }
-        Ok(fields)
+        Ok(merged)
     }
 
     pub fn warn_of_expiry(&self) {
@@ -163,10 +201,15 @@ impl Values {
     }
 
     /// Returns the fields of all secrets, as far as they are known now.
-    pub fn current(&mut self) -> Result<Map<String, Value>, Fault> {
+    pub fn current(&mut self) -> Result<Fields, Fault> {
         self.updates.mark_unchanged();
         let hits: Result<Vec<_>, _> = self.queries.iter().map(|query| self.cache.current(query)).collect();
         let hits = hits?;
+
+        if let ([SecretQuery { source: Source::Environment(..), .. }], [hit]) = (&self.queries[..], &hits[..])
+        {
+            self.reported_versions = Environment::reported_versions(hit);
+        }
 
         self.countdowns.clear();
         for hit in hits.iter().filter(|hit| hit.counts_down) {
@@ -194,10 +237,7 @@ impl Values {
         let mut secrets = Vec::new();
         for (query, hit) in self.queries.iter().zip(hits) {
             match &query.source {
-                Source::Path(_) => secrets.push(SecretFields {
-                    fields: serde_json::from_slice(&hit.body).unwrap_or_default(),
-                    templates: None,
-                }),
+                Source::Path(_) => secrets.push(decode_secret(&hit.body)),
                 Source::Environment(environment, _) => secrets.extend(environment.secrets(hit)?),
             }
         }
@@ -205,10 +245,12 @@ impl Values {
     }
 
     /// Merges the fields of all secrets. If several secrets have the same field, the last secret wins.
-    fn merge(&self, secrets: Vec<SecretFields>) -> Map<String, Value> {
-        let apply = |secret: SecretFields| {
-            overrides::apply(secret.fields, secret.templates.as_ref(), &self.overrides)
-        };
-        secrets.into_iter().flat_map(apply).collect()
+    fn merge(&self, secrets: Vec<SecretFields>) -> Fields {
+        let mut merged = Fields { fields: Map::new(), guarded: Vec::new() };
+        for SecretFields { fields, templates, guarded } in secrets {
+            merged.fields.extend(overrides::apply(fields, templates.as_ref(), &self.overrides));
+            merged.guarded.extend(guarded);
+        }
+        merged
     }
 }

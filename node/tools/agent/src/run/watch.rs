@@ -13,12 +13,14 @@ use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::fitting::Fitting;
-use super::launcher::{Launcher, credentials};
+use super::launcher::Launcher;
 use super::session::RunSession;
 use super::switch;
 use super::turns::{Change, Turns};
-use super::values::Values;
+use super::usage::Usage;
+use super::values::{Fields, Values};
 use super::variables::{Variables, Wishes};
+use crate::guarded;
 
 /// SIGTERM.
 const STOP_SIGNAL: i32 = 15;
@@ -66,6 +68,7 @@ struct Supervisor<'a> {
     launcher: Launcher<'a>,
     child: Child,
     turns: Turns,
+    usage: Usage,
     /// How long a restarted command must stay up.
     stay_up: Duration,
     phase: Phase,
@@ -85,10 +88,11 @@ pub async fn supervise<'a>(
     variables: Variables,
     stay_up: Duration,
 ) -> ! {
-    let started = launcher.start(&variables, &credentials(&source.session));
+    let started = launcher.start(&variables, &source.session);
     let mut supervisor = Supervisor {
         child: started.unwrap_or_else(|code| launcher.exit(code)),
         turns: Turns::new(source.session.upstream.clone()),
+        usage: Usage::default(),
         source,
         launcher,
         stay_up,
@@ -123,15 +127,26 @@ impl Supervisor<'_> {
 
         loop {
             let paths = values.paths();
+            let upstream = session.upstream.clone();
+            let is_current = self.phase == Phase::Current;
+            self.usage.report(&upstream);
+            let usage = &mut self.usage;
+            let unchanged = |values: &Values| {
+                if is_current && usage.versions != values.reported_versions {
+                    usage.versions.clone_from(&values.reported_versions);
+                    usage.report(&upstream);
+                }
+            };
             tokio::select! {
                 code = self.child.wait() => return Event::Exited(code),
-                changed = changed_variables(values, wishes, fitting, &self.latest) => return Event::Changed(changed),
+                changed = changed_variables(values, wishes, fitting, &self.latest, unchanged) => return Event::Changed(changed),
                 () = self.turns.wait(&self.change), if is_waiting => return Event::Turn,
                 () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => return Event::Turn,
                 is_up = &mut judged, if is_on_trial => return Event::Judged { is_up },
                 (next, its_values) = switch::next_session(session, &paths, *overrides) => {
                     *values = its_values;
                     self.turns.switch_to(next.upstream.clone());
+                    self.launcher.switch_to(&next.upstream);
                     std::mem::replace(session, next).forget();
                 }
             }
@@ -176,7 +191,7 @@ impl Supervisor<'_> {
     /// Restarts the command with the latest values.
     async fn restart(&mut self) {
         eprintln!("The values have changed: restarting the command");
-        if let Ok(fields) = self.source.values.current() {
+        if let Ok(Fields { fields, .. }) = self.source.values.current() {
             self.source.wishes.name_defaults(&fields);
         }
 
@@ -208,7 +223,7 @@ impl Supervisor<'_> {
             let code = self.child.wait().await;
             self.exit(code, RestartStep::Withdrawn).await;
         }
-        match self.launcher.start(variables, &credentials(&self.source.session)) {
+        match self.launcher.start(variables, &self.source.session) {
             Ok(child) => self.child = child,
             Err(code) => self.exit(code, RestartStep::Failed).await,
         }
@@ -287,24 +302,33 @@ impl Supervisor<'_> {
         if self.phase != Phase::Current {
             self.turns.leave(&self.change, step).await;
         }
+        self.usage.withdraw().await;
         self.launcher.exit(code)
     }
 }
 
-/// Waits until the variables differ from `current`.
+/// Waits until the variables differ from `current`. Calls `unchanged` for all values that give the same variables.
 async fn changed_variables(
     values: &mut Values,
     wishes: &Wishes<'_>,
     fitting: &mut Fitting<'_>,
     current: &[(String, String)],
+    mut unchanged: impl FnMut(&Values),
 ) -> Variables {
     let mut last_warning: Option<String> = None;
     loop {
         // The values are compared before the first wait, because a restart reads them too, and so takes their update.
-        let fields = values.current().map_err(Failure::from);
-        match fields.and_then(|fields| wishes.variables(&fields, fitting, current)) {
+        let variables = values.current().map_err(Failure::from).and_then(|Fields { fields, guarded }| {
+            let mut variables = wishes.variables(&fields, fitting, current)?;
+            guarded::attach(&mut variables, guarded);
+            Ok(variables)
+        });
+        match variables {
             Ok(changed) if values.differ(&changed, current) => return changed,
-            Ok(_) => last_warning = None,
+            Ok(_) => {
+                last_warning = None;
+                unchanged(values);
+            }
             Err(failure) => {
                 let message = failure.to_string();
                 if last_warning.as_ref() != Some(&message) {
