@@ -11,6 +11,7 @@
 //! - [`duration`]: durations as Go writes them;
 //! - [`environment_name`]: the words that mean production or tests;
 //! - [`error_code`]: the stable codes of errors;
+//! - [`frames`]: the bodies of requests that use a guarded key;
 //! - [`glob`]: patterns with `*`;
 //! - [`key_name`]: the names of a secret's keys, in messages;
 //! - [`path`]: the validation of names and paths;
@@ -38,6 +39,7 @@ pub mod duration;
 pub mod environment_name;
 mod epoch;
 pub mod error_code;
+pub mod frames;
 pub mod glob;
 pub mod harm;
 pub mod key_name;

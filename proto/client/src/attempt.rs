@@ -132,7 +132,7 @@ impl Attempt<'_> {
     }
 
     /// Returns the failure for a response whose body cannot be used.
-    fn invalid_answer(&self, status: u16, reason: &str) -> Failure {
+    pub fn invalid_answer(&self, status: u16, reason: &str) -> Failure {
         Failure {
             // The node has processed the request: a retry would return the same.
             ending: Ending::Status { status, retry_after: None },
@@ -157,7 +157,7 @@ impl Attempt<'_> {
     }
 
     /// Returns the failure for a request that the node may have received, and has not answered.
-    fn lost_response(&self, reason: String) -> Failure {
+    pub fn lost_response(&self, reason: String) -> Failure {
         let error = if self.changes {
             let idempotency_key = self.idempotency_key.map(str::to_owned);
             Error::Unknown { address: self.address.to_owned(), reason, idempotency_key }

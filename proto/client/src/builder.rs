@@ -26,6 +26,10 @@ pub const ADDRESS_DEFAULT: &str = "https://127.0.0.1:8200";
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for establishing a connection: after this, a node that is off the network is skipped.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How much of an unread response HTTP/2 accepts. The connection's window has room for all the streams that a node
+/// allows, so that responses which nobody reads cannot block the others.
+const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
+const STREAMS_MAX: u32 = 256;
 
 /// The staleness that a client accepts in reads, which a node then answers without asking the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -341,6 +345,8 @@ fn connector(verify: Verify, identity: Option<&Identity>, is_local: bool) -> Con
             // A redirect would send the token to another host.
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(CONNECT_TIMEOUT)
+            .http2_initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .http2_initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW_BYTES)
             .tls_backend_preconfigured(tls.clone());
         if is_local {
             // As in Go's clients: a server on this host is never behind a proxy.

@@ -43,7 +43,9 @@ impl Client {
         for name in &HOP_HEADERS {
             headers.remove(name);
         }
-        if changes && self.idempotency && !headers.contains_key(HEADER_IDEMPOTENCY_KEY) {
+        // No key keeps a provider from getting a request with a guarded key twice.
+        let takes_key = changes && self.idempotency && !conclave_proto::frames::is_declared(&headers);
+        if takes_key && !headers.contains_key(HEADER_IDEMPOTENCY_KEY) {
             let key = HeaderValue::from_str(&uuid::Uuid::new_v4().to_string()).expect("a UUID is ASCII");
             headers.insert(HeaderName::from_static(HEADER_IDEMPOTENCY_KEY), key);
         }

@@ -89,13 +89,17 @@ impl Client {
         attempt.read(response).await.map_err(|failure| failure.error)
     }
 
-    /// Chooses a node that serves, because a transfer is not repeated at another one.
     async fn address_for_transfer(&self) -> &Address {
+        &self.addresses[self.node_for_transfer().await]
+    }
+
+    /// Chooses a node that serves, because a transfer is not repeated at another one.
+    pub(crate) async fn node_for_transfer(&self) -> usize {
         if self.addresses.len() > 1 && self.interceptor.is_none() {
             // If none serves, the transfer's own error says why.
             let _found = self.find_serving_node().await;
         }
-        &self.addresses[self.preferred_node()]
+        self.preferred_node()
     }
 }
 

@@ -11,11 +11,13 @@ use conclave_schema::{Request, Response};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use url::{Host, Url};
+use zeroize::Zeroizing;
 
 use crate::context::Context;
 use crate::crypto::{Kind, plain_key};
 use crate::error::Error;
 use crate::external_call::networks::{canonical, is_public, local_range};
+use crate::external_call::{ExternalRequest, OutboundCall, Task};
 use crate::plan::{Plan, Reply};
 use crate::{stored, webhook};
 
@@ -24,7 +26,7 @@ pub const CLOSED: &str = "its address is not public. An administrator can open a
                           conclave write sys/config/outbound allowed_networks=CIDR";
 
 /// The settings. They are stored only since storage format 11.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outbound {
     allowed_networks: Vec<IpNet>,
     /// CAs that are trusted besides those of the node's system, as PEM.
@@ -33,7 +35,8 @@ pub struct Outbound {
 
 #[derive(Request)]
 pub struct OutboundRequest {
-    /// The private networks that the deploy hooks of projects may reach. Link-local addresses cannot be opened.
+    /// The private networks that deploy hooks, guarded keys, syncs and rotators may reach.
+    /// Link-local addresses cannot be opened.
     allowed_networks: Option<Vec<IpNet>>,
     /// CAs to trust besides those of the node's system, in PEM.
     ca_cert: Option<String>,
@@ -55,6 +58,17 @@ impl Outbound {
         let found = stored::load::<Self>(ctx.view, ctx.barrier, &plain_key(Kind::Outbound), 0)?;
         txn.require(plain_key(Kind::Outbound), found.as_ref().map_or(0, |found| found.revision));
         Ok(found.map(|found| found.value).unwrap_or_default())
+    }
+
+    /// Returns the task of a request that obeys these settings.
+    pub fn task(&self, method: &'static str, body: Zeroizing<Vec<u8>>) -> Task {
+        Task::Outbound(Box::new(OutboundCall { method, body, settings: self.clone() }))
+    }
+
+    /// Makes a webhook's request obey these settings.
+    pub fn restrict(&self, request: ExternalRequest) -> ExternalRequest {
+        let body = if let Task::Post(body) = request.task { body } else { Zeroizing::default() };
+        ExternalRequest { task: self.task("POST", body), ..request }
     }
 
     /// Whether a node may connect to `address`.

@@ -102,6 +102,8 @@ pub enum Failure {
     Throttled {
         requests: &'static str,
     },
+    /// The caller or the node has as many requests with guarded keys open as it may. The message says which.
+    TooManyStreams(String),
     /// No audit device took the request's record, so nothing was done.
     Unrecorded,
     /// No audit device took the response's record, so the response is withheld.
@@ -152,7 +154,10 @@ impl Failure {
             Self::TooSlow { .. } => 408,
             Self::Rule(Error::TooLarge(_)) | Self::TooLarge(_) => 413,
             Self::UnsupportedMediaType(_) => 415,
-            Self::RateLimited { .. } | Self::Throttled { .. } | Self::Rule(Error::LeaseQuota { .. }) => 429,
+            Self::RateLimited { .. }
+            | Self::Throttled { .. }
+            | Self::TooManyStreams(_)
+            | Self::Rule(Error::LeaseQuota { .. }) => 429,
 
             Self::Rule(Error::Corrupt(_) | Error::View(_) | Error::Unresolved(_)) | Self::Internal(_) => 500,
             Self::Rule(Error::Upstream(_)) => 502,
@@ -250,6 +255,7 @@ impl Failure {
             Self::TooLarge(message)
             | Self::UnsupportedMediaType(message)
             | Self::Overloaded(message)
+            | Self::TooManyStreams(message)
             | Self::Pending(message)
             | Self::Internal(message) => message.clone(),
             Self::TooSlow { waited } => {
@@ -360,7 +366,10 @@ impl Failure {
             // again.
             return Some(Duration::from_secs(retry_after.as_secs() + 1));
         }
-        if matches!(self, Self::Throttled { .. } | Self::Forwarded { status: 429, .. }) {
+        if matches!(
+            self,
+            Self::Throttled { .. } | Self::TooManyStreams(_) | Self::Forwarded { status: 429, .. }
+        ) {
             return Some(RETRY_AFTER);
         }
 

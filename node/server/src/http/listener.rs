@@ -26,7 +26,7 @@ use super::mounted::is_mounted;
 use super::request::{self, MalformedRequest};
 use super::socket::Socket;
 use super::wire_api::{Exchange, Responding};
-use super::{aws, azure, body, client, console, events, gcp, login_page, response};
+use super::{aws, azure, body, client, console, events, framed, gcp, login_page, response};
 use crate::config::listener::ListenerSettings;
 use crate::failure::StartError;
 use crate::pipeline::{Answer, AnswerBody, RejectedRequest, Service};
@@ -242,6 +242,9 @@ fn handle(
             // A preflight counts as malformed, because no route takes the method OPTIONS. Only `?help=1` is
             // accepted with any method.
             (Err(malformed), Some(CrossOrigin::Preflight(_))) => (Answer::new(200, ""), true, &malformed.id),
+            (Ok(call), _) if call.is_framed() => {
+                (Box::pin(framed::answer(service, call)).await, false, &call.request_id)
+            }
             (Ok(call), _) => {
                 let answer = match body::receive(call, session.settings.body_bytes_max, service).await {
                     Ok(()) => service.answer(call).await,

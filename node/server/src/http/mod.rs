@@ -14,6 +14,7 @@ mod connection;
 mod console;
 mod cors;
 mod events;
+mod framed;
 mod gcp;
 mod listener;
 mod login_page;

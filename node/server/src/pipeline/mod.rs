@@ -8,6 +8,7 @@
 //!               to the leader, if it changes another system or keeps conflicting (forward.rs)
 //!               to the leader, while this node is behind                 (relay.rs)
 //!   Leader:     the leader acts on the cluster itself                    (forward.rs)
+//! Service::use_key: the same limits and records, around a request to a provider (guarded.rs)
 //! ```
 //!
 //! The decision itself is pure and lives in `node/rules/`; this module brings it a view, the time and randomness, and
@@ -19,10 +20,11 @@ mod audited;
 mod body;
 mod call;
 pub(crate) mod decided;
-mod dry_run;
+pub(crate) mod dry_run;
 pub mod effects;
 pub mod envelope;
 pub(crate) mod forward;
+mod guarded;
 mod idempotency;
 pub(crate) mod in_flight;
 mod limit;
@@ -81,6 +83,7 @@ pub struct Service {
     write_locks: write_locks::KeyedLocks,
     body_budget: Arc<Budget>,
     effects: EffectRunner,
+    pub(crate) key_relay: conclave_relay::Relay,
     limits: Limits,
     pub(crate) in_flight: in_flight::InFlight,
     write_groups: write_groups::WriteGroups,
@@ -123,6 +126,7 @@ impl Service {
             write_locks: write_locks::KeyedLocks::default(),
             body_budget: Arc::default(),
             effects,
+            key_relay: Default::default(),
             limits: Limits::default(),
             in_flight: Default::default(),
             write_groups: Default::default(),

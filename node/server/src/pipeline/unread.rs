@@ -14,6 +14,7 @@ use hyper::HeaderMap;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::EXPECT;
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 /// The maximum number of bytes of an unread body that are received and discarded. `LEFT_TIMEOUT` limits the
@@ -27,12 +28,21 @@ pub struct Unread {
     body: Option<Incoming>,
     /// The client sends no body before `100 Continue`, which is sent when the body is first read.
     awaits_continue: bool,
+    /// Is dropped with the body. See [`Unread::released`].
+    release: Option<oneshot::Sender<()>>,
 }
 
 impl Unread {
     /// Wraps a request's body. `headers` are the request's headers.
     pub fn new(body: Incoming, headers: &HeaderMap) -> Self {
-        Self { body: Some(body), awaits_continue: headers.contains_key(EXPECT) }
+        Self { body: Some(body), awaits_continue: headers.contains_key(EXPECT), release: None }
+    }
+
+    /// Returns a receiver that resolves once this body's reader is done with it.
+    pub fn released(&mut self) -> oneshot::Receiver<()> {
+        let (release, released) = oneshot::channel();
+        self.release = Some(release);
+        released
     }
 }
 

@@ -8,10 +8,12 @@ use std::time::Duration;
 use conclave_runtime::dns;
 use conclave_tls::{Roots, Verify};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::header::HeaderMap;
 use reqwest::redirect::{Attempt, Policy};
-use reqwest::{Proxy, Response};
+use reqwest::{Body, Proxy, Response};
 use rustls::ClientConfig;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use url::Origin;
 
 use super::answer::Answer;
 use super::proxy::Proxies;
@@ -39,6 +41,10 @@ pub struct Settings {
     /// If not empty, the addresses to connect to. No name is looked up then, so they stay those that the caller
     /// has checked.
     pub addresses: Vec<IpAddr>,
+    /// If set, requests to any other origin are refused.
+    pub origin: Option<Origin>,
+    /// The most connections to one host that are kept for later requests.
+    pub idle_connections_max: Option<usize>,
 }
 
 /// An HTTP client with a pool of connections. It is cheap to clone.
@@ -46,6 +52,7 @@ pub struct Settings {
 pub struct Client {
     http: reqwest::Client,
     proxies: Arc<Proxies>,
+    origin: Option<Arc<Origin>>,
 }
 
 impl Client {
@@ -81,8 +88,11 @@ impl Client {
         if let Some(limit) = settings.connect_limit {
             builder = builder.connect_timeout(limit);
         }
+        if let Some(count) = settings.idle_connections_max {
+            builder = builder.pool_max_idle_per_host(count);
+        }
         let http = builder.build().map_err(|error| Error::invalid(format!("cannot set up HTTP: {error}")))?;
-        Ok(Self { http, proxies })
+        Ok(Self { http, proxies, origin: settings.origin.map(Arc::new) })
     }
 
     /// Sends the request, and repeats it after a transient failure if that is safe. A response with any
@@ -140,9 +150,18 @@ impl Client {
     }
 
     async fn open(&self, request: &Request) -> Result<Response, Error> {
+        self.stream(request, request.header_map()?, request.body.clone().into()).await
+    }
+
+    /// Sends the request once, with `headers` and `body` in place of its own, and returns the response as it begins.
+    /// Neither time nor size is limited here.
+    pub async fn stream(&self, request: &Request, headers: HeaderMap, body: Body) -> Result<Response, Error> {
+        if self.origin.as_deref().is_some_and(|origin| *origin != request.url.origin()) {
+            return Err(Error::invalid(format!("{} is at another address than was checked", request.server)));
+        }
         self.proxies.select(&request.url)?;
         let builder = self.http.request(request.method.clone(), request.url.clone());
-        let sending = builder.headers(request.header_map()?).body(request.body.clone()).send();
+        let sending = builder.headers(headers).body(body).send();
         sending.await.map_err(|error| self.failure(request, error))
     }
 

@@ -9,6 +9,7 @@
 mod observed;
 mod response;
 mod strangers;
+mod usage;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -109,6 +110,8 @@ pub struct Trace {
     seen: Mutex<Option<AuditContext>>,
     /// The secret that the request was refused, as a JSON list, if the request's path does not name it.
     refused_secret: Mutex<Option<String>>,
+    /// What the request does with a guarded key, if it uses one. It stands in both records in place of the bodies.
+    usage: Mutex<Option<Box<usage::Use>>>,
     /// The request's record for each device. Set once the devices have accepted these records.
     records: OnceLock<Vec<Record>>,
     /// Whether the request has come to a step that may change the state or another system.
@@ -136,6 +139,7 @@ impl Service {
             below_auth: lookup.as_ref().is_ok_and(|route| route.is_login_method()),
             seen: Mutex::default(),
             refused_secret: Mutex::default(),
+            usage: Mutex::default(),
             records: OnceLock::new(),
             may_have_effect: AtomicBool::new(false),
             has_strangers_room: OnceLock::new(),
@@ -199,7 +203,8 @@ impl Service {
 
         let refused_secret = if answer.status == 403 { trace.refused_secret.lock().take() } else { None };
         let targets = targets_json(&answer.headers).or(refused_secret.as_deref());
-        let response = Response::from_answer(answer, targets, trace.records_data);
+        let usage = trace.usage_json();
+        let response = Response::from_answer(answer, targets, trace.records_data).or_data(usage.as_deref());
         let error = trace.denial(call);
         let made = if earlier.is_none() { trace.request_records(call) } else { Vec::new() };
         let is_login = trace.is_login();
@@ -209,6 +214,7 @@ impl Service {
             let seen = trace.seen.lock();
             let mount = seen.as_ref().and_then(|seen| seen.mounts.as_ref()?.resolve_shown(&call.path));
             let plain = mount.map_or(&[][..], |mount| mount.audit_plain_response_keys());
+            let plain = if usage.is_some() { &usage::PLAIN_KEYS[..] } else { plain };
 
             let mut records = Records::default();
             if earlier.is_none() {
@@ -330,6 +336,19 @@ impl Service {
         }
     }
 
+    /// Writes the audit records of a run of the sync at `path`, which is about to send values of the secrets `reads`.
+    /// Returns whether they were accepted.
+    pub async fn record_sync(&self, path: &str, reads: &[TargetRead]) -> bool {
+        self.adopt_audit_devices().await;
+
+        let id = &uuid::Uuid::new_v4().to_string();
+        let asked =
+            AuditedRequest { id, operation: "update", path, task: Some("sync"), ..AuditedRequest::default() };
+        let mut reply: conclave_kernel::Reply = conclave_kernel::Reply::no_content();
+        conclave_kernel::backend::read_rights::report(&mut reply, reads);
+        self.record_both(&asked, &Answer::from_reply(reply, Shape::Envelope, None)).await
+    }
+
     /// Writes the request's and the response's record together, for a request without a caller. Returns whether they
     /// were accepted, or `true` if there is no audit device.
     async fn record_both(&self, asked: &AuditedRequest<'_>, answer: &Answer) -> bool {
@@ -337,13 +356,13 @@ impl Service {
         let salts = self.salts(&devices);
         let salt = |device: usize| salts.as_ref().map(|salts| &salts.list()[device]);
         let now_ns = wall_clock_ns();
-        let response = Response::from_answer(answer, None, true);
+        let response = Response::from_answer(answer, targets_json(&answer.headers), true);
 
         let offered = self.offer(&devices, asked.path, None, |device| {
             let record = asked.write(salt(device));
             let mut records = Records::of(|out| record.request(now_ns, None, out));
             records.add(|out| response.record(&record, salt(device), &[], false, out));
-            records.shorten(STRANGER_RECORD_BYTES_MAX)
+            if asked.task.is_some() { records } else { records.shorten(STRANGER_RECORD_BYTES_MAX) }
         });
         offered.taken().await.is_ok()
     }
@@ -437,6 +456,13 @@ impl Trace {
         let reads_body =
             (caller.is_some() || seen.proves_identity_in_body) && call.changes() && call.json().is_ok();
         let headers = self.devices.recorded_headers(&call.headers.sent);
+        let usage = self.usage_json();
+        let mut mount = seen.mount_point(call);
+        if usage.is_some()
+            && let Some(mount) = &mut mount
+        {
+            mount.plain_request_keys = &usage::PLAIN_KEYS[..];
+        }
 
         let asked = AuditedRequest {
             id: &call.request_id,
@@ -448,11 +474,11 @@ impl Trace {
             cloud: call.cloud,
             client: call.client,
             token: call.headers.token.as_ref().map(|token| token.expose().as_str()),
-            mount: seen.mount_point(call),
+            mount,
             caller,
             task: None,
             proves_identity_in_body: seen.proves_identity_in_body,
-            body: reads_body.then(|| call.body.bytes().as_ref()),
+            body: usage.as_deref().or(reads_body.then(|| call.body.bytes().as_ref())),
             query: &call.query.0,
             wrap_ttl_s: call.headers.wrap_ttl_s,
             headers: &headers,

@@ -43,6 +43,12 @@ impl<'a> Response<'a> {
         Self { answer, targets, contents, refusal, made_ns: wall_clock_ns() }
     }
 
+    /// Records `data` for an answer that has none of its own.
+    pub(super) fn or_data(mut self, data: Option<&'a [u8]>) -> Self {
+        self.contents.data = self.contents.data.or(data);
+        self
+    }
+
     /// Appends the response's audit record to `out`. `record` is the record of its request, and `plain` names the
     /// fields of the data that are not hashed.
     pub(super) fn record(

@@ -63,20 +63,30 @@ pub(super) const ROUTES: &[Route] = &[
         .scanning(),
     route(Sys, &[Delete], HOOK_PATH, "Remove a deploy hook.")
         .on(&|ctx, request| hook_path(request).delete(ctx)),
-    route(Sys, &[Read], OUTBOUND_PATH, "Read the private networks that the hooks of projects may reach.")
-        .on(&|ctx, _| outbound::read(ctx))
-        .sudo(),
+    route(
+        Sys,
+        &[Read],
+        OUTBOUND_PATH,
+        "Read the private networks that projects' hooks, guarded keys, syncs and rotators may reach.",
+    )
+    .on(&|ctx, _| outbound::read(ctx))
+    .sudo(),
     route(
         Sys,
         &[Write],
         OUTBOUND_PATH,
-        "Open private networks to the hooks of projects, and trust a private CA.",
+        "Open private networks to projects' hooks, guarded keys, syncs and rotators, and trust a private CA.",
     )
     .with_payload(&|ctx, _, payload| outbound::write(ctx, payload))
     .sudo(),
-    route(Sys, &[Delete], OUTBOUND_PATH, "Let the hooks of projects reach only public addresses.")
-        .on(&|ctx, _| outbound::delete(ctx))
-        .sudo(),
+    route(
+        Sys,
+        &[Delete],
+        OUTBOUND_PATH,
+        "Let projects' hooks, guarded keys, syncs and rotators reach only public addresses.",
+    )
+    .on(&|ctx, _| outbound::delete(ctx))
+    .sudo(),
 ];
 
 fn hook_path<'a>(request: &'a Permitted<'_>) -> HookPath<'a> {

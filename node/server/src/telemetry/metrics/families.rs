@@ -18,6 +18,10 @@ const GONE_AFTER: Duration = Duration::from_secs(60);
 
 const COUNTERS: &[(&str, &str)] = &[
     (super::REQUESTS, "Requests answered, by operation and status class."),
+    (
+        super::KEY_USES,
+        "Requests with guarded keys, by outcome: answered, refused, provider_failed or unavailable.",
+    ),
     (super::LIMITED, "Requests refused by a rate limit, by the limit's name."),
     (super::THROTTLED, "Requests of heavy callers that a saturated node refused, by resource."),
     (super::REFUSED, "Requests refused by a resource limit of the node, by resource."),
@@ -151,6 +155,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("conclave_audit_disk_size_inodes", "All inodes of the disk of an audit file, by device."),
     ("conclave_audit_queue_length", "Requests whose audit records wait for a device."),
     ("conclave_watchers", "Clients that are told of changed secrets by this node."),
+    ("conclave_guarded_streams", "Requests with guarded keys that are open at this node."),
     ("conclave_sealed", "1 while this node is sealed."),
     ("conclave_fenced", "1 once this node was removed from its cluster."),
     ("conclave_raft_is_leader", "1 while this node leads."),

@@ -24,6 +24,7 @@ use self::vault_counters::Counter;
 
 const REQUESTS: &str = "conclave_requests_total";
 const REQUEST_SECONDS: &str = "conclave_request_seconds";
+const KEY_USES: &str = "conclave_guarded_uses_total";
 const LIMITED: &str = "conclave_rate_limited_total";
 const REFUSED: &str = "conclave_requests_refused_total";
 const THROTTLED: &str = "conclave_throttled_total";
@@ -89,6 +90,17 @@ pub fn refused(bound: &'static str) {
 /// Counts one request of a heavy caller that was refused.
 pub fn throttled(resource: &'static str) {
     counter!(THROTTLED, "resource" => resource).increment(1);
+}
+
+/// Counts one request with a guarded key, by the status of this node's own answer.
+pub fn key_used(status: u16) {
+    let outcome = match status {
+        200 => "answered",
+        400..500 => "refused",
+        502 => "provider_failed",
+        _ => "unavailable",
+    };
+    counter!(KEY_USES, "outcome" => outcome).increment(1);
 }
 
 /// Counts one login that was refused.

@@ -147,6 +147,7 @@ fn render_answer(service: &Service, call: &Call, extent: Extent) -> Result<Answe
     let node = service.node();
     let autopilot = node.cluster().and_then(|cluster| Settings::of(&cluster).ok()).unwrap_or_default();
     gauges::observe(node, autopilot.max_trailing_logs);
+    ::metrics::gauge!("conclave_guarded_streams").set(service.key_relay.stream_count() as f64);
     let text = node.prometheus.as_ref().map(metrics::render).unwrap_or_default();
     let text = match extent {
         Extent::All => text,

@@ -5,7 +5,10 @@
 //!
 //! Output must be passed on at once, so the filter holds back only what may be the beginning of a secret. It remembers
 //! what it has passed on, and so recognises a fragment that arrives in several writes as soon as the fragment is long.
+//!
+//! `key` has a stricter filter for the responses to requests with a guarded key.
 
+mod key;
 mod parts;
 mod patterns;
 #[cfg(test)]
@@ -15,6 +18,7 @@ mod unescaped;
 use std::ops::Range;
 use std::sync::Arc;
 
+pub use self::key::{KeyFilter, KeyPatterns};
 pub use self::parts::hidden_parts;
 pub use self::patterns::Patterns;
 use self::unescaped::{Unescaped, open_escapes};

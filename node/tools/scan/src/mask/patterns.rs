@@ -83,14 +83,8 @@ impl Patterns {
             self.add_spelling(unescaped.text(), long, 1);
         }
 
-        // When the secret is encoded within a longer text, its Base64 digits depend on its position in a group of
-        // three bytes. The digits at either end also depend on the neighbouring bytes, and so are left out.
         let mut encoded = vec![Zeroizing::new(STANDARD.encode(secret))];
-        for offset in 0..3_usize {
-            let shifted = Zeroizing::new([&[0_u8; 2][..offset], secret].concat());
-            let digits = Zeroizing::new(STANDARD.encode(&shifted[..]));
-            encoded.push(digits[(offset * 8).div_ceil(6)..shifted.len() * 8 / 6].to_owned().into());
-        }
+        encoded.extend((0..3).map(|offset| base64_at(secret, offset)));
         for digits in encoded {
             let is_dense = digits.len() <= DENSE_BASE64_BYTES_MAX;
             let (long, step) = if is_dense { (long.max(BASE64_BYTES), 1) } else { (GRAM_BYTES, GRAM_BYTES) };
@@ -180,6 +174,14 @@ impl Patterns {
             self.beginnings.get(next).is_some_and(|beginning| beginning.starts_with(rest))
         })
     }
+}
+
+/// Returns the Base64 digits of `secret` within a longer text, where it begins at `offset` in a group of three bytes.
+/// The digits at either end that also depend on the neighbouring bytes are left out.
+pub(super) fn base64_at(secret: &[u8], offset: usize) -> Zeroizing<String> {
+    let shifted = Zeroizing::new([&[0_u8; 2][..offset], secret].concat());
+    let digits = Zeroizing::new(STANDARD.encode(&shifted[..]));
+    digits[(offset * 8).div_ceil(6)..shifted.len() * 8 / 6].to_owned().into()
 }
 
 /// Whether a gram could be a piece of ordinary words, a number or padding.

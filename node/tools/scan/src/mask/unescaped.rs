@@ -231,7 +231,7 @@ fn colour_code(rest: &[u8]) -> Option<usize> {
     matches!(rest.get(1 + count)?, b'm' | b'K').then_some(count + 2)
 }
 
-fn ends_like_wrapped_line(text: &[u8]) -> bool {
+pub fn ends_like_wrapped_line(text: &[u8]) -> bool {
     let is_digit = |byte: u8| {
         let is_letter = (byte | 0x20).wrapping_sub(b'a') < 26;
         is_letter | (byte.wrapping_sub(b'/') < 11) | (byte == b'+') | (byte == b'-') | (byte == b'_')
