@@ -24,6 +24,8 @@ from basics import eventually, free_port
 from broker import RabbitMq
 from databases import PostgreSql
 from directories import GitHub, Slapd
+from key_providers import ADMIN_KEY, OpenAi
+from platforms import TOKEN, Heroku
 
 PASSWORD = "known-at-first"
 
@@ -179,7 +181,12 @@ def aws_cli(sandbox: Sandbox) -> None:
     sandbox.environment["AWS_ENDPOINT_URL"] = "http://127.0.0.1:1"
 
 
-def aws_cli_and_static_role(sandbox: Sandbox) -> None:
+def rotators(sandbox: Sandbox) -> None:
+    provider = OpenAi()
+    sandbox.write("first-key", provider.first.value)
+    sandbox.write("admin-key", ADMIN_KEY)
+    sandbox.replacements["-provider=openai -account=proj_123"] = provider.flags()
+    sandbox.call("conclave", "write", "sys/config/outbound", "allowed_networks=127.0.0.1")
     aws_cli(sandbox)
     webhook_and_static_role(sandbox)
 
@@ -196,8 +203,14 @@ def aws_account(sandbox: Sandbox) -> None:
     sandbox.call("aws", "secretsmanager", "create-secret", "--region=eu-west-1", "--name=shop/db", '--secret-string={"password": "first"}')
 
 
+def heroku(sandbox: Sandbox) -> None:
+    sandbox.write("heroku-token", TOKEN)
+    sandbox.call("conclave", "write", "sys/config/outbound", "allowed_networks=127.0.0.1")
+    sandbox.replacements["-heroku=orders"] = Heroku().flags()
+
+
 # `make test` leaves out the pages that have one of these.
-OUTSIDE_SERVERS = {aws_account, aws_cli_and_static_role, aws_user, postgresql_and_rabbitmq, slapd}
+OUTSIDE_SERVERS = {aws_account, aws_user, postgresql_and_rabbitmq, rotators, slapd}
 STAND_INS: dict[str, Callable[[Sandbox], None]] = {
     "agent.md": agent_port,
     "aws-secrets-manager.md": aws_cli,
@@ -209,5 +222,6 @@ STAND_INS: dict[str, Callable[[Sandbox], None]] = {
     "jwt-oidc-kubernetes-login.md": token_issuer_and_github,
     "aws-engine.md": aws_user,
     "kubernetes-engine.md": kubernetes_account,
-    "rotation.md": aws_cli_and_static_role,
+    "sync.md": heroku,
+    "rotation.md": rotators,
 }

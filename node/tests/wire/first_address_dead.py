@@ -15,6 +15,7 @@ from administrator import PASSWORD, SEED, passcode
 from basics import check, equal, eventually, free_port
 from hosts import CONCLAVE, new_folder
 from old_server import OldServer
+from platforms import Heroku
 from surroundings import Outside, attempt, client_variables
 from wire import CA_CERT, CLUSTER, NODES, ROOT_TOKEN, TOKEN, conclave
 
@@ -160,7 +161,10 @@ check -env-file=example.env => has all
 env -for=dotenv => PORT=
 key history PORT => alma
 key rollback PORT => PORT
+key leaked -dry-run PORT => dry run
 key rename OLD NEW => NEW
+key rotate -random -now NEW => new value
+key rotations => random
 unset NEW => NEW
 run -- env => PORT=1
 project promote shop/dev staging => Changed 1 secret
@@ -182,6 +186,10 @@ project hook add shop/dev deploy url={webhook} => Success
 project hook test shop/dev deploy => accepted
 project hook list shop => deploy
 project hook remove shop/dev deploy => Success
+project sync add -heroku=shop -api-url={heroku} shop/dev < token-of-a-platform => Success
+project sync run shop/dev heroku => Success
+project sync list shop => synced
+project sync remove shop/dev heroku => Success
 ann: project propose -reason=now -format=json shop/prod PORT=3 => "id": "(?P<proposal>[^"]+)"
 access requests => ann
 access show {proposal} => PORT
@@ -331,7 +339,7 @@ def prepare() -> dict[str, str]:
     (HERE / "editor").chmod(0o700)
     return {"root": ROOT_TOKEN, "nobody": "", "bao": bao.address, "webhook": Outside().webhook, "here": str(HERE), "password": PASSWORD, "seed": SEED,
             "share": CLUSTER["unseal_keys"][0], "key": base64.b64encode(secrets.token_bytes(32)).decode(),
-            "audit_file": f"{NODES[0]['data_dir']}/audit/audit.jsonl"}
+            "heroku": Heroku().url, "audit_file": f"{NODES[0]['data_dir']}/audit/audit.jsonl"}
 
 
 def watches() -> None:

@@ -3,6 +3,8 @@
 //! - [`ExternalExecutor`] makes the changes that engines ask for, such as a new user of a database. [`PooledExecutor`] is
 //!   the real one: it keeps a pool of sessions for each system, with one module for each protocol.
 //! - [`external_client`] sends the HTTP and LDAP requests that a decision depends on, and caches their responses.
+//! - [`platform`] lists and changes the variables of the platforms that syncs serve.
+//! - [`outbound`] connects to the servers that members of projects have chosen, if their addresses are allowed.
 //!
 //! Nothing here decides anything, or knows the cluster.
 
@@ -16,6 +18,8 @@ mod ldap;
 mod login;
 mod mongodb;
 mod mysql;
+pub mod outbound;
+pub mod platform;
 mod pool;
 mod postgresql;
 mod rabbitmq;

@@ -64,7 +64,7 @@ const TRASHED: RecordType =
 
 /// Lets the present record, or its absence, win if it is newer, or if the backup has none. So no purge or removal is
 /// undone, and a key that is only in the trash is not lost.
-fn keep_present(_: &mut Context<'_>, txn: &mut Txn, record: &mut Difference<'_>) -> Result<(), Error> {
+pub fn keep_present(_: &mut Context<'_>, txn: &mut Txn, record: &mut Difference<'_>) -> Result<(), Error> {
     if record.is_present_newer || record.restored.is_none() {
         record.take_present(txn);
     }

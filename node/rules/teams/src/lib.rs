@@ -9,6 +9,8 @@ pub mod change;
 mod draft;
 pub mod grant;
 pub mod invitation;
+pub mod leak;
+pub mod narrow_tokens;
 pub mod preview;
 pub mod project;
 pub mod record_types;
@@ -17,6 +19,7 @@ pub mod request;
 pub mod review;
 pub mod service;
 pub mod sharing;
+pub mod sync;
 #[cfg(test)]
 mod testing;
 mod wanted_part;
@@ -24,7 +27,7 @@ mod wanted_part;
 pub use actor::Actor;
 pub use draft::Draft;
 
-/// The types of grants, requests and receivers that offboarding and the response to a leak find in addition to
+/// The types of grants, requests, receivers and syncs that offboarding and the response to a leak find in addition to
 /// credentials.
 pub const GRANT_TYPES: &[conclave_kernel::credential::CredentialType] = &[
     grant::MEMBER,
@@ -33,4 +36,5 @@ pub const GRANT_TYPES: &[conclave_kernel::credential::CredentialType] = &[
     grant::SHARE,
     request::revoke::REQUEST,
     conclave_system::alert::outbox::credential::RECEIVER,
+    project::sync_record::CREDENTIAL,
 ];

@@ -5,11 +5,15 @@ use conclave_kernel::crypto::{Backup, Kind, Owner};
 use conclave_logins::METHODS;
 use conclave_system::record_types::COMMON as OF_CORE;
 
+use crate::review::leaver;
 use crate::{grant, project};
 
 const COMMON: &[&[RecordType]] = &{
-    let mut all = [project::RECORD_TYPES; OF_CORE.len() + 2];
+    let mut all = [project::RECORD_TYPES; OF_CORE.len() + 5];
     all[OF_CORE.len()] = grant::RECORD_TYPES;
+    all[OF_CORE.len() + 1] = project::sync_record::RECORD_TYPES;
+    all[OF_CORE.len() + 2] = leaver::RECORD_TYPES;
+    all[OF_CORE.len() + 3] = conclave_kv::leaked::RECORD_TYPES;
     all.split_at_mut(OF_CORE.len()).0.copy_from_slice(OF_CORE);
     all
 };

@@ -94,7 +94,7 @@ fn plan<T: Encode>(
         return Ok(Plan { txn, reply });
     }
 
-    let grounds = grounds(actor, &project.folder(environment), &asked.grounds)?;
+    let grounds = grounds(actor, &project.folder(environment), "shares", &asked.grounds)?;
     let is_emergency = grounds.is_emergency;
     let opened = request::open(
         ctx,
@@ -109,9 +109,7 @@ fn plan<T: Encode>(
     let id = opened.shown.row.request.id;
     if is_emergency {
         txn.append(written);
-        reply
-            .warnings
-            .push(format!("This took effect without approval, and raised an alert. The request is {id}"));
+        reply.warnings.push(emergency_warning(&id));
     } else {
         reply = Reply {
             warnings: opened.warnings,
@@ -122,8 +120,17 @@ fn plan<T: Encode>(
     Ok(Plan { txn, reply })
 }
 
-/// Returns the reason for a request about a share, and whether it is an emergency.
-fn grounds(actor: &Actor<'_>, folder: &str, given: &ShareGrounds) -> Result<Grounds, Error> {
+pub(crate) fn emergency_warning(request_id: &str) -> String {
+    format!("This took effect without approval, and raised an alert. The request is {request_id}")
+}
+
+/// Returns the reason for a request about one of an environment's `things`, and whether it is an emergency.
+pub(crate) fn grounds(
+    actor: &Actor<'_>,
+    folder: &str,
+    things: &str,
+    given: &ShareGrounds,
+) -> Result<Grounds, Error> {
     let reason = given.reason.get()?;
     if !reason.is_empty() {
         return Ok(Grounds { reason, is_emergency: given.emergency.get()? });
@@ -134,7 +141,7 @@ fn grounds(actor: &Actor<'_>, folder: &str, given: &ShareGrounds) -> Result<Grou
         return Ok(Grounds { reason: "an administrator gave no reason".to_owned(), is_emergency: true });
     }
     Err(Error::refused(format!(
-        "changes need approval in {folder}, including changes of its shares. To ask for approval, add -reason=TEXT. After a leak, add \
+        "changes need approval in {folder}, including changes of its {things}. To ask for approval, add -reason=TEXT. After a leak, add \
          -emergency too"
     )))
 }

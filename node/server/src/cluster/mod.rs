@@ -30,10 +30,11 @@ use std::time::Duration;
 
 use conclave_faults::failpoint::{Point, hit};
 use conclave_kernel::hold::Hold;
-use conclave_kernel::{Barrier, Context, View};
+use conclave_kernel::{Barrier, Context, Error, View};
 use conclave_proto::log::Txn;
 use conclave_proto::peer::{ProposeRequest, Reason, StateHash, StatusResponse};
 use conclave_proto::txn::Outcome;
+use conclave_runtime::blocking::run_blocking;
 use conclave_storage::types::{Node as Address, RaftMetrics};
 use conclave_storage::{LogReader, Opened, StateReader, StateView, StorageError};
 use conclave_system::backup_schedule::Schedule;
@@ -328,7 +329,7 @@ impl Cluster {
     }
 
     /// Loads the restore marker, which says which slot is in use and whether it can be served.
-    pub fn marker(&self) -> Result<RestoreMarker, conclave_kernel::Error> {
+    pub fn marker(&self) -> Result<RestoreMarker, Error> {
         self.reader.read_optimistic(|view| RestoreMarker::load(&self.replica(view)))
     }
 
@@ -345,7 +346,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The keyring cannot be read.
-    pub fn refresh_keys(&self) -> Result<bool, conclave_kernel::Error> {
+    pub fn refresh_keys(&self) -> Result<bool, Error> {
         if self.reader.read_optimistic(|view| self.seal.is_current(&self.replica(view)))? {
             return Ok(false);
         }
@@ -431,6 +432,16 @@ impl Cluster {
     /// Plans on the current view, at the cluster's time.
     pub fn plan<T>(&self, unsealed: &Unsealed, plan: impl FnOnce(&mut Context<'_>) -> T) -> T {
         self.plan_at(None, unsealed, plan)
+    }
+
+    /// Like [`Cluster::plan`], between calls to other systems. It takes the keys only for the plan, because the node may
+    /// be sealed while such a call waits.
+    pub fn plan_unsealed<T>(
+        &self,
+        plan: impl FnOnce(&mut Context<'_>) -> Result<T, Error>,
+    ) -> Result<T, Failure> {
+        let unsealed = self.seal.unsealed().ok_or(Failure::Sealed)?;
+        Ok(run_blocking(|| self.plan(&unsealed, plan))?)
     }
 
     /// Like [`Cluster::plan`], but at the time `at_ms` of a read index, if one is given.

@@ -126,6 +126,7 @@ async fn examine_health(
         all.extend(examine_work(ctx, &mounts, cluster.backup.as_ref())?);
         all.extend(failing_rotations(ctx, ENGINES, &mounts)?);
         all.extend(conclave_teams::activity::hooks::findings(ctx, &Acl::root())?);
+        all.extend(conclave_teams::sync::status::findings(ctx, &Acl::root())?);
         found.extend(all.iter().map(identity));
         findings::plan(ctx, Scope::Health, &all, |finding| seen.contains(&identity(finding)))
     };

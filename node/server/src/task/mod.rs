@@ -13,6 +13,7 @@ mod behind;
 mod bulk_revocation;
 mod clock;
 mod contact;
+mod deliveries;
 mod deploy_hooks;
 mod disk;
 mod due;
@@ -26,6 +27,7 @@ pub(crate) mod outbox;
 mod project_changes;
 mod service_registration;
 pub(crate) mod storage;
+mod syncs;
 mod tenure;
 
 use std::panic::AssertUnwindSafe;
@@ -187,7 +189,9 @@ fn start_member_tasks(service: &Arc<Service>, cluster: &Arc<Cluster>) -> Tasks {
     tasks.spawn(leaders("ending the tokens of deleted accounts"), |job| accounts::run(job, cluster()));
     tasks.spawn(leaders("updating the ConfigMap"), |job| initialize::keep_mark(job, node(), cluster()));
     if !config.is_rehearsal {
-        tasks.spawn(leaders("announcing changes"), |job| project_changes::run(job, cluster(), console));
+        tasks.spawn(leaders("announcing changes"), |job| {
+            project_changes::run(job, service(), cluster(), console)
+        });
         tasks.spawn(leaders("what falls due"), |job| due::run(job, service(), cluster()));
     }
     tasks

@@ -1,4 +1,4 @@
-//! The leader queues messages about the changes of projects, for chats and deploy hooks.
+//! The leader queues messages about the changes of projects, for chats and deploy hooks, and wakes their syncs.
 //!
 //! The keys of changed records only say which environments to compare, and when. Each comparison tells which keys
 //! its result depends on, so the work for a change does not grow with the cluster. What a receiver has been told is
@@ -20,11 +20,12 @@ use tokio::time::Instant;
 
 use super::activity::refresh;
 use super::background_job::try_commit;
-use super::deploy_hooks::Hooks;
+use super::deliveries::{Deliveries, Delivery};
 use super::leadership::unsealed_leader;
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::pace::Pace;
+use crate::pipeline::Service;
 use crate::registry::RECORD_TYPES;
 use crate::seal::Unsealed;
 use crate::telemetry::jobs::{Job, JobError};
@@ -39,33 +40,33 @@ const DELAY_MAX: Duration = Duration::from_secs(10);
 const SWEEP_PERIOD: Duration = Duration::from_secs(3_600);
 
 /// The kinds of records that values and events come from.
-const INPUTS: [Kind; 4] = [Kind::KvMeta, Kind::KvV1, Kind::Group, Kind::Mounts];
+const INPUTS: [Kind; 5] = [Kind::KvMeta, Kind::KvV1, Kind::Group, Kind::Leaver, Kind::Mounts];
 /// The kinds of records after whose change a whole project is compared.
-const OF_PROJECTS: [Kind; 2] = [Kind::Project, Kind::ProjectHook];
+const OF_PROJECTS: [Kind; 3] = [Kind::Project, Kind::ProjectHook, Kind::ProjectSync];
 /// The kinds whose record without a path makes all projects be compared.
 const OF_CLUSTER: [Kind; 2] = [Kind::Hold, Kind::RestoreMarker];
 
 /// Runs the task. `console` is this node's address, if it serves the console.
-pub async fn run(job: Job, cluster: Arc<Cluster>, console: Option<String>) {
+pub async fn run(job: Job, service: Arc<Service>, cluster: Arc<Cluster>, console: Option<String>) {
     let mut settings = Settings::default();
     let mut watch = None;
-    let mut hooks = Hooks::new(job.clone(), Arc::clone(&cluster), console);
+    let mut deliveries = Deliveries::new(job.clone(), service, Arc::clone(&cluster), console);
     let mut pace = Pace::new(&cluster, PAUSE, IDLE_PERIOD);
     loop {
         pace.wait().await;
-        hooks.serve();
+        deliveries.serve();
         let Some(unsealed) = unsealed_leader(&cluster) else {
             watch = None;
             continue;
         };
 
-        // Without a receiver, no keys are collected, so writes cost nothing more.
+        // Without a receiver or a sync, no keys are collected, so writes cost nothing more.
         refresh(&cluster, &unsealed, &mut settings);
         let receivers =
             settings.receivers_of(Topic::Changes).map(|(name, receiver)| (name.to_owned(), receiver));
         let receivers = Vec::from_iter(receivers);
-        let has_hooks = || cluster.view(|view| any_below(view, &plain_key(Kind::ProjectHook))) != Ok(false);
-        if receivers.is_empty() && !has_hooks() {
+        let has_any = |kind| cluster.view(|view| any_below(view, &plain_key(kind))) != Ok(false);
+        if receivers.is_empty() && !has_any(Kind::ProjectHook) && !has_any(Kind::ProjectSync) {
             watch = None;
             job.succeed();
             continue;
@@ -77,8 +78,8 @@ pub async fn run(job: Job, cluster: Arc<Cluster>, console: Option<String>) {
             watch = None;
             continue;
         }
-        active.announce_due(&job, &cluster, &unsealed, &mut hooks).await;
-        if !active.pending.is_empty() || hooks.has_work_within(2 * IDLE_PERIOD) {
+        active.announce_due(&job, &cluster, &unsealed, &mut deliveries).await;
+        if !active.pending.is_empty() || deliveries.has_work_within(2 * IDLE_PERIOD) {
             pace.stay_active();
         }
     }
@@ -260,17 +261,23 @@ impl Watch {
     }
 
     /// Compares the projects that are due, and queues their messages. A project that fails is tried again.
-    async fn announce_due(&mut self, job: &Job, cluster: &Cluster, unsealed: &Unsealed, hooks: &mut Hooks) {
+    async fn announce_due(
+        &mut self,
+        job: &Job,
+        cluster: &Cluster,
+        unsealed: &Unsealed,
+        deliveries: &mut Deliveries,
+    ) {
         let now = Instant::now();
         let due = Vec::from_iter(self.pending.extract_if(.., |_, pending| pending.due <= now));
         for (project, Pending { environments, .. }) in due {
-            let outcome = self.announce(cluster, unsealed, &project, environments.as_ref(), hooks).await;
+            let outcome = self.announce(cluster, unsealed, &project, environments.as_ref(), deliveries).await;
             let pause = if matches!(outcome, Err(JobError::Conflict)) { PAUSE } else { DELAY_MAX };
             if job.note(outcome).is_none() {
                 let retry = Instant::now() + pause;
                 self.pending.insert(project, Pending { due: retry, latest: retry, environments });
             }
-            hooks.serve();
+            deliveries.serve();
         }
     }
 
@@ -280,7 +287,7 @@ impl Watch {
         unsealed: &Unsealed,
         project: &str,
         environments: Option<&BTreeSet<String>>,
-        hooks: &mut Hooks,
+        deliveries: &mut Deliveries,
     ) -> Result<(), JobError> {
         let compare = |ctx: &mut Context<'_>| {
             let marker = RestoreMarker::load(ctx.view)?;
@@ -301,7 +308,10 @@ impl Watch {
         let commits = comparison.plans.into_iter().map(|plan| try_commit(cluster, plan.map(Some)));
         let outcomes = futures::future::join_all(commits).await;
         for name in comparison.hooks {
-            hooks.wake(name);
+            deliveries.wake(Delivery::Hook(name));
+        }
+        for id in comparison.syncs {
+            deliveries.wake(Delivery::Sync(id));
         }
         outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))
     }

@@ -105,16 +105,21 @@ fn prompt_for(key: &str) -> Result<String, Failure> {
 /// Reads a value from standard input, or at a terminal from a prompt that hides it. Input that is not UTF-8
 /// is returned in base64, which is how Vault's API represents such bytes.
 pub fn hidden_value() -> Result<String, Failure> {
+    hidden("value")
+}
+
+/// Like [`hidden_value`], for a secret that prompts and errors call `what`.
+pub fn hidden(what: &str) -> Result<String, Failure> {
     let stdin = std::io::stdin();
     let text = if stdin.is_terminal() {
-        prompt_for("value")?
+        prompt_for(what)?
     } else {
         String::from_utf8(read_bytes(stdin, "standard input")?)
             .unwrap_or_else(|error| STANDARD.encode(error.as_bytes()))
     };
 
     match without_bom(&text).trim() {
-        "" => Err(Failure::usage("the value is empty: give it on standard input")),
+        "" => Err(Failure::usage(format!("the {what} is empty: give it on standard input"))),
         value => Ok(value.to_owned()),
     }
 }

@@ -82,6 +82,9 @@ pub struct Approval {
     pub secrets: Vec<String>,
     #[api(omit_empty)]
     pub share: Option<RequestedShare>,
+    /// For a request to add a sync: the destination that would get all values of the environment.
+    #[api(omit_empty)]
+    pub sync: Option<String>,
     /// Until when a pending request can be decided.
     pub expire_time: Option<String>,
     pub decided_by: Option<String>,
@@ -97,7 +100,7 @@ pub struct Approval {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Choice)]
 pub enum ApprovalKind {
     Access,
-    /// A change of secrets, or of a share.
+    /// A change of secrets or of a share, or a new sync.
     Change,
 }
 

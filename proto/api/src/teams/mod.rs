@@ -5,8 +5,10 @@ mod approval;
 mod change;
 mod environment;
 mod invitation;
+mod leak;
 mod project;
 mod service;
+mod sync;
 mod team;
 
 pub use self::activity::{ActivityAction, ActivityEntry, ActivityKind, ActivityQuery, ProjectActivity};
@@ -26,6 +28,7 @@ pub use self::invitation::{
     AcceptedInvitation, InvitationCode, InvitationFilter, InvitationLink, InvitationState, InvitationSummary,
     Invitations, InviteRequest, OpenInvitation, ResetLink, ResetRequest,
 };
+pub use self::leak::{LeakedValue, LeakedValueRequest, ReaderKind, ValueReader, WithdrawnLeak};
 pub use self::project::{
     EmergencyRule, GroupRole, ListedMember, OutgoingShare, PreviewName, PreviewRequest, ProjectDetails,
     ProjectEnvironment, ProjectGroup, ProjectList, ProjectMember, ProjectMemberRequest, ProjectMode,
@@ -36,6 +39,9 @@ pub use self::service::{
     AddServiceRequest, ClusterAddress, CredentialState, ProjectService, RetireRequest, ServiceCredential,
     ServiceCredentials, ServiceEnvironment, ServiceInstruction, ServiceMethod, ServiceSecretRequest,
     ServiceSetup,
+};
+pub use self::sync::{
+    AddedSync, SyncList, SyncPlan, SyncPlatform, SyncRequest, SyncRunRequest, SyncState, SyncStatus,
 };
 pub use self::team::{
     Membership, Memberships, ProjectTeam, TeamDetails, TeamList, TeamMember, TeamMode, TeamRequest, TeamRole,

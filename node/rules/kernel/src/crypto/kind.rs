@@ -132,6 +132,8 @@ kinds! {
     /// An index entry for a reference from one secret to another, stored below the referrer's mount and the
     /// target's path.
     KvReference = 0x2d,
+    /// A value that was declared leaked, stored below the mount and the folder that it is kept out of.
+    Leak = 0x2e,
     /// A user of a userpass mount.
     UserpassUser = 0x40,
     /// The recent failed logins of a user name.
@@ -277,6 +279,10 @@ kinds! {
     ProjectHook = 0x9c,
     /// The private networks and the CA that are open to destinations which members of projects choose.
     Outbound = 0x9d,
+    /// The settings of a sync, stored below the fixed names of its project and its environment.
+    ProjectSync = 0x9e,
+    /// The progress of a sync, or a key that a sync has written at a platform.
+    SyncLedger = 0x9f,
     /// A project, under the name that it was created with.
     Project = 0xc0,
     /// The sponsors of an entity or a group: the people who gave it its account or its roles in projects.
@@ -297,6 +303,8 @@ kinds! {
     Grant = 0xc8,
     /// The other names of projects, and when their previews expire.
     ProjectIndex = 0xc9,
+    /// The roles that a deleted entity had in projects, or the values that an offboarded person knew.
+    Leaver = 0xca,
 }
 
 impl Kind {
@@ -371,6 +379,7 @@ mod tests {
         (Kind::TrashedObject, 0x2b),
         (Kind::PurgedRecord, 0x2c),
         (Kind::KvReference, 0x2d),
+        (Kind::Leak, 0x2e),
         (Kind::UserpassUser, 0x40),
         (Kind::UserpassFailures, 0x41),
         (Kind::AppRole, 0x42),
@@ -441,6 +450,8 @@ mod tests {
         (Kind::Outbox, 0x9b),
         (Kind::ProjectHook, 0x9c),
         (Kind::Outbound, 0x9d),
+        (Kind::ProjectSync, 0x9e),
+        (Kind::SyncLedger, 0x9f),
         (Kind::Project, 0xc0),
         (Kind::Sponsors, 0xc1),
         (Kind::Invitation, 0xc2),
@@ -451,6 +462,7 @@ mod tests {
         (Kind::QueuedAlert, 0xc7),
         (Kind::Grant, 0xc8),
         (Kind::ProjectIndex, 0xc9),
+        (Kind::Leaver, 0xca),
     ];
 
     #[test]

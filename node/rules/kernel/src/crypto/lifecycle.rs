@@ -81,7 +81,7 @@ impl Kind {
             | Self::PendingMfaLogin | Self::TotpClearing | Self::IdentityTokens
             | Self::ImportJournal | Self::ImportedAccessor | Self::ImportedToken
             | Self::Project | Self::ProjectIndex | Self::Sponsors | Self::Grant | Self::Invitation
-            | Self::ProjectHook | Self::Outbound
+            | Self::Leak | Self::Leaver | Self::ProjectHook | Self::ProjectSync | Self::SyncLedger | Self::Outbound
             | Self::Request | Self::Proposal | Self::TimedAccess | Self::RequestNotice | Self::QueuedAlert
             | Self::AuthorizationCode | Self::AlertSettings | Self::Alert | Self::AlertUsual | Self::Outbox => Owner::Cluster,
         }
@@ -118,7 +118,7 @@ impl Kind {
             | Self::CertificateStatus | Self::PurgedRecord | Self::TokenShared | Self::TokenChild
             | Self::LdapConfig | Self::GithubConfig | Self::ImportJournal | Self::ImportedAccessor | Self::ImportedToken
             | Self::Project | Self::ProjectIndex | Self::Sponsors | Self::Grant | Self::Invitation
-            | Self::ProjectHook | Self::Outbound
+            | Self::Leak | Self::Leaver | Self::ProjectHook | Self::ProjectSync | Self::SyncLedger | Self::Outbound
             // The answer to a repeated request must be rolled back together with that request's change.
             | Self::Dedup => Backup::Restored("others"),
 

@@ -22,7 +22,7 @@ use super::event::{Event, Events, Reader, entry};
 use super::members::Groups;
 use super::notice::Notice;
 use super::progress::{Digests, Progress};
-use crate::project::{Environment, Project, resolution};
+use crate::project::{Environment, Project, resolution, sync_record};
 
 pub const PROJECTS: Projects = Projects { parse: parse_selection, show: show_selection, note_values };
 
@@ -72,11 +72,15 @@ fn note_values(
     Ok(())
 }
 
-/// Returns the fixed names of the projects that may have a receiver.
+/// Returns the fixed names of the projects that may have a receiver or a sync.
 pub fn watched_projects(ctx: &Context<'_>) -> Result<BTreeSet<String>, Error> {
     let mut projects = BTreeSet::new();
     project_hook::each(ctx, None, |hook, _| {
         projects.insert(hook.project.to_owned());
+        Ok(())
+    })?;
+    sync_record::each(ctx, None, |sync, _| {
+        projects.insert(sync.project.to_owned());
         Ok(())
     })?;
 
@@ -94,14 +98,14 @@ pub fn watched_projects(ctx: &Context<'_>) -> Result<BTreeSet<String>, Error> {
     Ok(projects)
 }
 
-/// Returns the fixed name of the project that the record of a project or a hook belongs to, if that record exists.
+/// Returns the fixed name of the project that the record of a project, a hook or a sync belongs to, if that record exists.
 pub fn project_of_record(ctx: &Context<'_>, key: &[u8]) -> Result<Option<String>, Error> {
     let Some(record) = ctx.view.get(key)? else { return Ok(None) };
     let path = ctx.barrier.open(key, &record.sealed)?.path;
     Ok(Some(HookName::parse(&path).map_or(path.as_str(), |hook| hook.project).to_owned()))
 }
 
-/// The result of comparing one project. It is empty if the project is gone, or has no receiver.
+/// The result of comparing one project. It is empty if the project is gone, or has neither a receiver nor a sync.
 #[derive(Default)]
 pub struct Comparison {
     /// One transaction for each receiver that has something to note. A receiver whose queue is full has an error
@@ -109,6 +113,8 @@ pub struct Comparison {
     pub plans: Vec<Result<Txn, Error>>,
     /// The names of the queues of the project's deploy hooks.
     pub hooks: Vec<String>,
+    /// The IDs of the syncs of the environments that were compared.
+    pub syncs: Vec<String>,
     /// The keys whose records, or any below them, can cause the next message. They are listed by the fixed name of
     /// each environment that was compared, and under `None` for the project itself.
     pub inputs: BTreeMap<Option<String>, Vec<Vec<u8>>>,
@@ -127,7 +133,16 @@ pub fn compare(
         return Ok(comparison);
     };
     let listeners = listeners(ctx, &project)?;
-    if listeners.is_empty() {
+    let is_wanted = |environment: &str| only.is_none_or(|only| only.contains(environment));
+    let mut synced = BTreeSet::new();
+    sync_record::each(ctx, Some(fixed_name), |sync, _| {
+        synced.insert(sync.environment.to_owned());
+        if is_wanted(sync.environment) {
+            comparison.syncs.push(sync.id());
+        }
+        Ok(())
+    })?;
+    if listeners.is_empty() && synced.is_empty() {
         return Ok(comparison);
     }
 
@@ -136,11 +151,9 @@ pub fn compare(
     let has_mount = project.require_mount(&mounts).is_ok();
     let mut digests = Digests::new();
     for environment in &project.environments {
-        let is_wanted = only.is_none_or(|only| only.contains(environment.fixed_name()));
-        if has_mount
-            && is_wanted
-            && listeners.iter().any(|one| watches(&one.subscription, &project, environment))
-        {
+        let is_watched = synced.contains(environment.fixed_name())
+            || listeners.iter().any(|one| watches(&one.subscription, &project, environment));
+        if has_mount && is_watched && is_wanted(environment.fixed_name()) {
             let summary = resolution::summary(ctx, &mounts, &project, environment)?;
             let folder = format!("{}{}", project.mount, project.folder(&environment.name));
             let inputs = secret_keys(ctx, &mounts, &folder, &summary.dependencies);
@@ -160,10 +173,15 @@ pub fn compare(
     Ok(comparison)
 }
 
-/// Returns the keys of the project's record, its hooks and its groups.
+/// Returns the keys of the project's record, its hooks, its syncs, its leavers and its groups.
 fn own_keys(ctx: &Context<'_>, project: &Project) -> Result<Vec<Vec<u8>>, Error> {
     let fixed_name = project.fixed_name();
-    let mut keys = vec![Project::key(ctx.barrier, fixed_name), project_hook::prefix(ctx, Some(fixed_name))];
+    let mut keys = vec![
+        Project::key(ctx.barrier, fixed_name),
+        project_hook::prefix(ctx, Some(fixed_name)),
+        sync_record::prefix(ctx, Some(fixed_name)),
+    ];
+    keys.push(crate::review::leaver::roles_prefix(ctx, project));
     let Groups { of_roles, teams } = Groups::load(ctx, project)?;
     let groups = of_roles.iter().map(|(_, group)| group).chain(&teams);
     keys.extend(groups.map(|group| ctx.barrier.key(Kind::Group, [group.id.as_str()])));

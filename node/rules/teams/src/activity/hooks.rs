@@ -22,9 +22,12 @@ use conclave_system::alert::outbox::{DeliveryRequest, Receiver, Selection, Subsc
 use super::comparison::PROJECTS;
 use super::notice;
 use crate::project::{Environment, Project};
+use crate::sync::status::is_about_to_write;
 
 /// Maximum number of hooks of one project.
 const HOOKS_MAX: usize = 64;
+/// How often a hook that waits for a sync looks again.
+const SYNC_PAUSE_MS: u64 = 1_000;
 
 /// Returns the environment of a stored hook, unless that is gone or the hook is of an earlier project of this name.
 fn environment_of<'p>(project: &'p Project, name: HookName<'_>, hook: &Receiver) -> Option<&'p Environment> {
@@ -155,7 +158,22 @@ pub fn plan_step(ctx: &mut Context<'_>, id: &str, console: Option<&str>) -> Resu
             return Ok(Step::Rest);
         }
     }
-    deployment::plan_step(ctx, txn, (id, &hook), notice::merge, console)
+
+    // A deployment that begins before a sync has written the new values would get the old ones.
+    let step = deployment::plan_step(ctx, txn, (id, &hook), notice::merge, console)?;
+    if matches!(step, Step::Commit(_, Some(_))) && waits_for_sync(ctx, &hook)? {
+        return Ok(Step::Wait(SYNC_PAUSE_MS));
+    }
+    Ok(step)
+}
+
+fn waits_for_sync(ctx: &Context<'_>, hook: &Receiver) -> Result<bool, Error> {
+    for selection in hook.subscription.iter().flat_map(|subscription| &subscription.selections) {
+        if is_about_to_write(ctx, &selection.project, selection.environment.as_deref())? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns a finding for each failing hook of the projects that the caller may read.

@@ -15,9 +15,10 @@ use serde_json::{Map, json};
 
 use super::policies::{self, has_rule};
 use super::record::Project;
-use super::{index, moved};
+use super::{index, moved, sync_record};
 use crate::actor::Actor;
 use crate::draft::{Draft, append_planned};
+use crate::narrow_tokens;
 
 /// Loads a project, and begins a draft which requires that the project stays unchanged.
 pub fn begin<'a>(
@@ -75,13 +76,14 @@ fn put_record(
     let key = Project::key(ctx.barrier, project.fixed_name());
     stored::put(ctx, txn, &key, project.fixed_name(), project, 0)?;
     if let Some(before) = before {
-        remove_stray_hooks(ctx, txn, before, project)?;
+        remove_stray_deliveries(ctx, txn, before, project)?;
+        narrow_tokens::follow_project(ctx, txn, before, Some(project))?;
     }
     index::plan(ctx, txn, before, Some(project))
 }
 
-/// Removes the deploy hooks of environments that go, or that are new, so that none serves a later namesake.
-fn remove_stray_hooks(
+/// Removes the deploy hooks and syncs of environments that go, or that are new, so that none serves a later namesake.
+fn remove_stray_deliveries(
     ctx: &Context<'_>,
     txn: &mut Txn,
     before: &Project,
@@ -92,11 +94,13 @@ fn remove_stray_hooks(
     if old == new {
         return Ok(());
     }
+
+    let stays = |environment: &str| old.contains(environment) && new.contains(environment);
     project_hook::each(ctx, Some(after.fixed_name()), |hook, _| {
-        if old.contains(hook.environment) && new.contains(hook.environment) {
-            return Ok(());
-        }
-        hook.plan_removal(ctx, txn)
+        if stays(hook.environment) { Ok(()) } else { hook.plan_removal(ctx, txn) }
+    })?;
+    sync_record::each(ctx, Some(after.fixed_name()), |name, _| {
+        if stays(name.environment) { Ok(()) } else { sync_record::plan_removal(ctx, txn, name) }
     })
 }
 
@@ -200,6 +204,7 @@ pub fn plan_delete(
     check_removals(mounts, project, None)?;
     txn.delete(Project::key(ctx.barrier, project.fixed_name()));
     index::plan(ctx, txn, Some(project), None)?;
+    narrow_tokens::follow_project(ctx, txn, project, None)?;
     moved::plan_folders(ctx, txn, Some(project), None)?;
     for &role in Role::ALL {
         let name = project.role_name(role);

@@ -31,6 +31,8 @@ pub mod share;
 mod share_record;
 pub mod sponsor;
 pub mod startup;
+pub(crate) mod sync_ledger;
+pub(crate) mod sync_record;
 pub mod team;
 #[cfg(test)]
 mod tests;

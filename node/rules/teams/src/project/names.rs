@@ -8,7 +8,7 @@ use super::record::Project;
 /// The API folder of all projects.
 pub const PROJECTS: &str = "sys/projects/";
 /// The routes below a project's API path that are followed by the name of an environment.
-pub(crate) const ENVIRONMENT_ROUTES: [&str; 2] = ["services", "shared"];
+pub(crate) const ENVIRONMENT_ROUTES: [&str; 4] = ["services", "shared", "hooks", "syncs"];
 
 /// Resolves the former names in an API path. Both requests and queries about their rights use this function, so
 /// that the two agree.

@@ -16,9 +16,11 @@ mod record;
 mod report;
 pub mod revoke;
 mod steps;
+pub(crate) mod sync;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use self::record::open_ids;
 pub use self::report::{list, pending_proposal, show};
+pub(crate) use self::steps::name_of;
 pub use self::steps::{Asked, Grounds, Opened, Verdict, ask_for_access, decide, open};

@@ -48,6 +48,9 @@ fn text(request: &Request, state: ApprovalState) -> String {
             format!("access to {project}/{environment} for {}", format_short_s(i64::from(ttl_s)))
         }
         Subject::Change { .. } => format!("a change of {project}/{environment}"),
+        Subject::Sync { ref destination } => {
+            format!("a sync of {project}/{environment} to {}", quoted(destination))
+        }
         Subject::Share(ref change) => {
             let end = if change.removes { "the end of " } else { "" };
             format!("{end}a share of {} with {project}/{environment}", quoted(&change.shared.shown()))

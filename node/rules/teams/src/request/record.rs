@@ -16,7 +16,7 @@ use crate::project::Project;
 use crate::project::share::ShareChange;
 
 /// How long a request waits for a decision.
-const PENDING_MS: u64 = 7 * DAY_MS;
+pub const PENDING_MS: u64 = 7 * DAY_MS;
 /// How long a request is stored after its creation.
 pub const KEPT_MS: u64 = 90 * DAY_MS;
 
@@ -59,6 +59,10 @@ pub enum Subject {
     },
     /// The addition or removal of a share. Stored since format 9.
     Share(ShareChange),
+    /// The addition of a sync. Its settings are a separate record. Stored since format 11.
+    Sync {
+        destination: String,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -98,6 +102,9 @@ impl Request {
     }
 
     pub fn put(&self, ctx: &mut Context<'_>, txn: &mut Txn, project: &Project) -> Result<(), Error> {
+        if matches!(self.subject, Subject::Sync { .. }) && self.written_state != ApprovalState::Pending {
+            txn.delete(sync_key(ctx, &self.id));
+        }
         let key = Self::key(ctx, project, &self.id);
         stored::put(ctx, txn, &key, &self.id, self, self.created_ms + KEPT_MS)
     }
@@ -161,8 +168,8 @@ impl Request {
         }
     }
 
-    /// Whether the request is pending, or its access has not ended yet. Access that is only suspended, like
-    /// that of a disabled entity, can be cancelled too.
+    /// Whether the request is pending, or its access has not ended yet. Access that is only suspended, as
+    /// while a login reports no group, can be cancelled too.
     pub fn can_be_cancelled(&self, now_ms: u64) -> bool {
         self.is_pending(now_ms) || self.granted_until_ms() > Some(now_ms)
     }
@@ -187,12 +194,16 @@ impl Request {
         let (kind, ttl_s, secrets) = match &self.subject {
             Subject::Access { ttl_s } => (ApprovalKind::Access, Some(ttl_s), &[][..]),
             Subject::Change { secrets } => (ApprovalKind::Change, None, &secrets[..]),
-            Subject::Share(_) => (ApprovalKind::Change, None, &[][..]),
+            Subject::Share(_) | Subject::Sync { .. } => (ApprovalKind::Change, None, &[][..]),
         };
         let share = match &self.subject {
             Subject::Share(change) => {
                 Some(RequestedShare { path: change.shared.shown(), remove: change.removes, warning: None })
             }
+            _ => None,
+        };
+        let sync = match &self.subject {
+            Subject::Sync { destination } => Some(destination.clone()),
             _ => None,
         };
 
@@ -216,6 +227,7 @@ impl Request {
             ttl: ttl_s.copied(),
             secrets: secrets.to_vec(),
             share,
+            sync,
             expire_time: (state == ApprovalState::Pending).then(|| time_text(self.pending_until_ms())),
             decided_by: decided.map(|step| step.by.clone()),
             decision_time: decided.map(|step| time_text(step.at_ms)),
@@ -225,6 +237,11 @@ impl Request {
             end_comment: ended.map(|step| step.comment.clone()).unwrap_or_default(),
         }
     }
+}
+
+/// Returns the key of the settings of the sync that the request with this ID asks for.
+pub fn sync_key(ctx: &Context<'_>, id: &str) -> Vec<u8> {
+    ctx.barrier.key(Kind::Proposal, [id, "sync"])
 }
 
 fn each_stored(

@@ -4,9 +4,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use conclave_access::policy::Right;
-use conclave_api::teams::{ApprovalDetails, ApprovalFilter, ApprovalList, ApprovalRow, ApprovalState};
+use conclave_api::teams::{
+    ApprovalDetails, ApprovalFilter, ApprovalList, ApprovalRow, ApprovalState, ChangeRow,
+};
 use conclave_kernel::{Context, Error, Operation, Reply, stored};
 use conclave_kv::proposal::Proposal;
+use conclave_kv::references::Rights;
 use conclave_proto::log::Txn;
 use conclave_schema::Choice as _;
 use serde_json::{Map, Value};
@@ -59,7 +62,7 @@ pub fn pending_proposal(
     request
         .proposal(ctx)?
         .map(|proposal| (proposal, request.is_of(actor)))
-        .ok_or_else(|| Error::invalid("this request has no values: it is about access or a share"))
+        .ok_or_else(|| Error::invalid("this request has no values: it is about access, a share or a sync"))
 }
 
 pub fn show(
@@ -166,6 +169,26 @@ fn row(
     })
 }
 
+/// Returns the rows of a request's proposal, without what they say about values that the caller may not read.
+fn diff(
+    ctx: &Context<'_>,
+    actor: &Actor<'_>,
+    (project, request): (&Project, &Request),
+    proposal: &Proposal,
+    is_pending: bool,
+) -> Result<Vec<ChangeRow>, Error> {
+    let place = (project, request.environment.as_str());
+    let mut rows = unshared::diff(ctx, actor.mounts, place, proposal, is_pending)?;
+    let rights = Rights { caller: actor.caller.identity.plain_caller(), table: actor.mounts };
+    for (row, is_known) in rows.iter_mut().zip(proposal.known_values(ctx, &rights, request.is_of(actor))?) {
+        if !is_known {
+            row.edit.expanded.clear();
+            row.edit.unexpanded.clear();
+        }
+    }
+    Ok(rows)
+}
+
 pub(super) fn details(
     ctx: &Context<'_>,
     actor: &Actor<'_>,
@@ -191,8 +214,7 @@ pub(super) fn details(
         });
     }
 
-    let place = (project, request.environment.as_str());
-    let diff = |proposal| unshared::diff(ctx, actor.mounts, place, proposal, is_pending);
+    let diff = |proposal| diff(ctx, actor, (project, request), proposal, is_pending);
     let gives_access =
         !request.is_change() && matches!(state, ApprovalState::Pending | ApprovalState::Active);
     let readable = if gives_access { project.environment(&request.environment).ok() } else { None };

@@ -13,6 +13,9 @@ use super::record::{Request, Step, Subject};
 use super::{notice, reads};
 use crate::project::Project;
 
+/// Why a person knows a secret that they have read with temporary access.
+pub(crate) const READ_ON_REQUEST: &str = "has read it on request";
+
 pub const REQUEST: CredentialType = CredentialType {
     name: "project-request",
     issued_at: &[],
@@ -87,15 +90,31 @@ pub fn known_secrets(
                 _ if !entity_ids.contains(&request.requester_id) => {}
                 Subject::Access { .. } => {
                     let reads = reads::list(ctx, &request.id)?;
-                    known.extend(reads.into_iter().map(|read| (read.path, "has read it on request")));
+                    known.extend(reads.into_iter().map(|read| (read.path, READ_ON_REQUEST)));
                 }
                 Subject::Change { secrets } if request.written_state == ApprovalState::Applied => {
                     known.extend(secrets.into_iter().map(|path| (path, "has proposed a change of it")));
                 }
-                Subject::Change { .. } | Subject::Share(_) => {}
+                Subject::Change { .. } | Subject::Share(_) | Subject::Sync { .. } => {}
             }
             Ok(())
         })
     })?;
     Ok(known)
+}
+
+/// Returns the names of those who have read a project's secret with temporary access.
+pub(crate) fn readers_on_request(
+    ctx: &Context<'_>,
+    project: &Project,
+    path: &str,
+) -> Result<Vec<String>, Error> {
+    let mut names = Vec::new();
+    Request::each(ctx, project, |request| {
+        if !request.is_change() && reads::list(ctx, &request.id)?.iter().any(|read| read.path == path) {
+            names.push(request.requester);
+        }
+        Ok(())
+    })?;
+    Ok(names)
 }

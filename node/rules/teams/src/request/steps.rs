@@ -42,6 +42,10 @@ pub enum Asked<'a> {
     /// A change of a share, with the project whose settings say whether the caller may declare an emergency.
     /// In an emergency, the code that calls [`open`] writes the share.
     Share(ShareChange, &'a Project),
+    /// A sync to this destination. The code that calls [`open`] stores its settings.
+    Sync {
+        destination: String,
+    },
 }
 
 pub struct Grounds {
@@ -110,6 +114,7 @@ pub fn open(
     let callers_project = if let Asked::Share(_, own) = &asked { *own } else { project };
     let (subject, mut change) = match asked {
         Asked::Share(change, _) => (Subject::Share(change), None),
+        Asked::Sync { destination } => (Subject::Sync { destination }, None),
         Asked::Access { ttl_s } => (Subject::Access { ttl_s }, None),
         Asked::Change(proposal, rights) => {
             (Subject::Change { secrets: proposal.secrets() }, Some((proposal, rights)))
@@ -273,9 +278,15 @@ pub fn decide(
                     crate::grant::track(ctx, &mut txn, || request.maker.clone())?;
                     request.written_state = ApprovalState::Applied;
                 }
+                (_, Subject::Sync { .. }) => {
+                    let role = project.role_of(requester.policies.iter().map(String::as_str));
+                    super::sync::plan_approval(ctx, &mut txn, actor, id, (role, &request.maker))?;
+                    request.written_state = ApprovalState::Applied;
+                }
                 (Some(proposal), _) => {
                     proposal.require_rights(ctx, actor.mounts, rights)?;
                     harms = audience::promotion_harms(ctx, proposal.rows(ctx, actor.mounts, false)?.iter())?;
+                    harms.extend(proposal.harms_for_approver(ctx, actor.mounts)?);
                     txn.append(apply(ctx, actor, rights, &mut request, proposal)?);
                     let rights = &Rights { caller: rights, table: actor.mounts };
                     let place = (&project, request.environment.as_str());
@@ -388,7 +399,7 @@ fn own_role(actor: &Actor<'_>, project: &Project) -> Option<Role> {
     project.role_of(actor.caller.identity_policies().iter().map(String::as_str))
 }
 
-fn name_of(actor: &Actor<'_>) -> String {
+pub(crate) fn name_of(actor: &Actor<'_>) -> String {
     actor
         .entity()
         .map_or_else(|| actor.caller.requester("").name(), |entity| member::display_name(entity).to_owned())

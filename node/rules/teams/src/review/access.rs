@@ -1,11 +1,11 @@
 //! `sys/access/who` and `sys/access/of`: who can reach a path, and what somebody can reach.
 
-use conclave_access::policy::{Acl, Caller};
+use conclave_access::policy::{Acl, Caller, Right};
 use conclave_access::review::who::Probe;
 use conclave_access::review::{reach, who};
 use conclave_access::token;
 use conclave_api::review::{PathAccess, ReachReport, ReachRequest, ReadableSecrets};
-use conclave_kernel::{Context, Error, MountTable, Reply};
+use conclave_kernel::{Context, Error, MountTable, Operation, Reply};
 use conclave_kv::Location;
 use conclave_kv::references::{self, Rights};
 use conclave_kv::search::{Scope, may_name};
@@ -13,6 +13,7 @@ use conclave_system::cloud_api::access_key::AccessKey;
 use serde_json::{Map, Value};
 
 use super::{ONLY_LISTED, Readable, Reviewer, shared_readable_by};
+use crate::sync::{Carrier, carriers};
 
 /// Returns a probe for each way to read or change a path. Only the server knows its routes and engines.
 type FindProbes<'a> = &'a dyn Fn(&Context<'_>, &str) -> Result<Vec<Probe>, Error>;
@@ -52,6 +53,8 @@ pub fn who_reaches(
 
     let reference_rights = Rights { caller: rights, table: mounts };
     warnings.extend(follow_references(find_probes, ctx, &reference_rights, typed, &mut all_probes)?);
+
+    warnings.extend(sync_notes(ctx, rights, mounts, typed)?);
 
     let mut reply = who::answer(ctx, reviewer.review(), &all_probes, fields)?;
     match no_secret_warning(ctx, mounts, rights, typed)? {
@@ -116,6 +119,25 @@ fn follow_references(
         ));
     }
     Ok(notes)
+}
+
+/// Returns a note for each sync that sends values of the secret to a platform.
+fn sync_notes(
+    ctx: &Context<'_>,
+    caller: &Caller,
+    table: &MountTable,
+    typed: &str,
+) -> Result<Vec<String>, Error> {
+    if Location::find(table, typed).is_err() {
+        return Ok(Vec::new());
+    }
+    let note = |carrier: Carrier| {
+        let is_known =
+            caller.acl().could(&Right::new(Operation::Read, format!("{}/syncs", carrier.project.path())));
+        let title = if is_known { carrier.title() } else { "a sync that you may not list".to_owned() };
+        format!("Its values are also sent by {title}: whoever can deploy there can read them")
+    };
+    Ok(carriers(ctx, typed, None)?.into_iter().map(note).collect())
 }
 
 /// Returns the paths of the secret's replicas in other regions.

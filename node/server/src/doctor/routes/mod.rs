@@ -110,6 +110,7 @@ pub fn check_state(
 ) -> Result<Reply, Error> {
     let mut findings = examine_work(ctx, mounts, cluster.backup.as_ref())?;
     findings.extend(conclave_teams::activity::hooks::findings(ctx, caller.identity.acl())?);
+    findings.extend(conclave_teams::sync::status::findings(ctx, caller.identity.acl())?);
     findings.extend(check_contents(
         ctx,
         caller.identity.acl(),

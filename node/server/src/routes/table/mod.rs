@@ -30,6 +30,7 @@ mod invitations;
 mod lease;
 mod mfa;
 mod mounts;
+mod narrow_tokens;
 mod node;
 mod oidc;
 mod oversight;
@@ -40,6 +41,7 @@ mod requests;
 mod restarts;
 mod review;
 mod secrets;
+mod syncs;
 mod teams;
 #[cfg(test)]
 mod tests;
@@ -84,8 +86,10 @@ static ROWS: &[&[Route]] = &[
     secrets::ROUTES,
     projects::ROUTES,
     teams::ROUTES,
+    narrow_tokens::ROUTES,
     invitations::ROUTES,
     receivers::ROUTES,
+    syncs::ROUTES,
     requests::ROUTES,
     restarts::ROUTES,
     changes::ROUTES,

@@ -150,7 +150,7 @@ pub(super) fn folder_of<'t>(
 }
 
 /// Returns the secrets of an environment that have a current version.
-fn current_members<'t>(
+pub(super) fn current_members<'t>(
     ctx: &Context<'_>,
     table: &'t MountTable,
     project: &Project,

@@ -59,6 +59,8 @@ pub(super) fn resolve(
             version,
             keys: outline.keys,
             encrypted: outline.is_encrypted,
+            guarded: outline.guarded,
+            leaked: if member.may_read_values(caller) { member.leaked_keys(ctx)? } else { Vec::new() },
             labels,
             problem: outline.problem.as_deref().unwrap_or_default().to_owned(),
             origins: outline.origins,
@@ -160,6 +162,12 @@ impl<'a> Outliner<'a> {
             }
         }
 
+        for found in &mut outline.guarded {
+            found.placeholder.clear();
+            if found.owner != member.path() {
+                (found.owner, found.owner_key, found.use_path) = Default::default();
+            }
+        }
         let origins = KeyOrigins { empty: outline.origins.empty, ..KeyOrigins::default() };
         Ok(Outline { origins, problem: outline.problem.map(|_| Message::new(UNRESOLVED)), ..outline })
     }

@@ -4,6 +4,7 @@
 //! needs the rights that a read of each secret would need, and gets all the values that they asked for or none.
 
 mod contents;
+mod delivery;
 mod digest;
 mod keys;
 mod overrides;
@@ -17,6 +18,7 @@ use conclave_system::undo::on_view;
 
 pub use self::contents::{Summary, summary};
 pub(crate) use self::contents::{duplicates, has_further_secrets, secret_paths, whole_read_mark};
+pub(crate) use self::delivery::{Values, dependent_keys, name_in_folder, service_values};
 use self::selection::Selection;
 pub use self::selection::{Denial, Resolution};
 use super::{Project, Service};

@@ -46,10 +46,15 @@ impl Overrides {
         hidden
     }
 
-    pub fn remove_from_outline(&self, member: &Member<'_>, Outline { keys, origins, .. }: &mut Outline) {
+    pub fn remove_from_outline(
+        &self,
+        member: &Member<'_>,
+        Outline { keys, origins, guarded, .. }: &mut Outline,
+    ) {
         for names in [keys, &mut origins.inherited, &mut origins.references, &mut origins.empty] {
             names.retain(|key| !self.hides(member, key));
         }
+        guarded.retain(|found| !self.hides(member, &found.key));
         origins.targets.retain(|key, _| !self.hides(member, key));
     }
 }

@@ -281,7 +281,10 @@ impl<'a> Selection<'a> {
 
     /// Returns the project's environment, if all of it is selected.
     pub fn whole_environment(&self) -> Option<&Environment> {
-        self.home.as_ref().filter(|_| self.is_whole()).map(|(_, environment)| environment)
+        if !self.is_whole() {
+            return None;
+        }
+        self.home.as_ref().map(|(_, environment)| environment)
     }
 
     /// Returns the named secrets in their order, or else all that have a current version, by name.

@@ -64,7 +64,7 @@ pub(super) fn resolve(
     let mut total_bytes = 0;
     for member in members {
         let version = member.version(ctx).ok_or_else(|| missing(ctx, resolved, member))?;
-        let Expanded { mut fields, bytes, targets, is_encrypted } =
+        let Expanded { mut fields, bytes, targets, is_encrypted, mut guarded } =
             member.read(ctx, rights).map_err(|error| naming(error, member))?;
         total_bytes += bytes;
         if total_bytes > BYTES_MAX {
@@ -89,6 +89,7 @@ pub(super) fn resolve(
         let values = fields.0.as_object_mut().map(std::mem::take).unwrap_or_default();
         let keys = if is_encrypted { Vec::new() } else { values.keys().cloned().collect() };
         holders.add(&member.name, &keys);
+        guarded.retain(|found| values.contains_key(&found.key));
         resolved.secrets.push(ResolvedSecret {
             name: member.name.clone(),
             path: member.path(),
@@ -97,6 +98,7 @@ pub(super) fn resolve(
             values: Some(values),
             templates,
             encrypted: is_encrypted,
+            guarded,
             ..ResolvedSecret::default()
         });
     }
@@ -110,6 +112,8 @@ pub(super) fn resolve(
     let mut watched = selection.watched_paths(ctx)?;
     watched.extend(reads.all.iter().map(|read| read.data_path.clone()));
     resolved.watched_paths = watched.into_iter().collect();
+    resolved.reported_versions =
+        conclave_kv::key_rotation::versions_to_report(ctx, rights.caller, rights.table, &reads.all)?;
     resolved.duplicates = holders.duplicates.into_keys().collect();
     resolved.digest = digest.finish();
 
@@ -120,14 +124,14 @@ pub(super) fn resolve(
 
 /// The secrets that a request reads, each once, in the order in which it meets them.
 #[derive(Default)]
-struct Reads {
-    all: Vec<TargetRead>,
+pub(super) struct Reads {
+    pub all: Vec<TargetRead>,
     paths: BTreeSet<String>,
     bytes: usize,
 }
 
 impl Reads {
-    fn add(&mut self, read: TargetRead) -> Result<(), Error> {
+    pub fn add(&mut self, read: TargetRead) -> Result<(), Error> {
         if self.paths.insert(read.path.clone()) {
             self.bytes += read.path.len() + TARGET_FRAME_BYTES;
             self.all.push(read);
@@ -152,7 +156,7 @@ fn missing(ctx: &Context<'_>, resolved: &ResolvedEnvironment, member: &Member<'_
 }
 
 /// Adds to the error of a reference which secret has that reference.
-fn naming(error: Error, member: &Member<'_>) -> Error {
+pub(super) fn naming(error: Error, member: &Member<'_>) -> Error {
     let with_secret = |text: &str| format!("{text} (in the secret {})", key_name::visible(&member.path()));
     match error {
         Error::Invalid(reason) => Error::Invalid(reason.reword(with_secret)),

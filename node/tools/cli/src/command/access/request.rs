@@ -223,6 +223,9 @@ fn subject(request: &Approval) -> String {
             let verb = if share.remove { "stop sharing" } else { "share" };
             format!("{verb} {} with {place}", cell(&share.path))
         }
+        (None, None) if request.sync.is_some() => {
+            format!("send all values of {place} to {}", cell(&request.sync))
+        }
         (None, None) => format!("change {place}"),
     }
 }

@@ -128,6 +128,15 @@ pub async fn ask<T: Response>(client: &Client, request: Request) -> Option<T> {
     T::from_json(answer.ok()?.ok()?.data()).ok()
 }
 
+/// Returns the line about a change of an environment that waits for the request `id`.
+pub fn proposed(id: &str, environment: &Environment) -> String {
+    let id = printable(id);
+    let project = &environment.project;
+    format!(
+        "Proposed as {id}. It takes effect when a maintainer of {project} runs: conclave access approve {id}\n"
+    )
+}
+
 /// Reports `shown` with the server's warnings. The JSON output is the response's data, without an envelope.
 pub fn report(answer: &Answer, shown: String) -> Report {
     let data = object(answer.data());

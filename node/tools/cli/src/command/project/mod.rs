@@ -12,6 +12,7 @@ mod restarts;
 pub mod run;
 mod service;
 pub mod setup;
+mod sync;
 pub mod team;
 
 use clap::{Args, Subcommand};
@@ -108,6 +109,9 @@ pub enum Project {
     /// Start a deployment whenever the values of an environment have changed
     #[command(subcommand)]
     Hook(hook::Hook),
+    /// Keep an environment's keys at GitHub Actions, Vercel, Cloudflare Workers, Render or Heroku
+    #[command(subcommand)]
+    Sync(sync::Command),
     /// Let all who read an environment use a key or a secret from elsewhere, so that they can refer to it
     Share(Share),
     /// Copy the keys that an environment lacks from another one, after a diff
@@ -294,6 +298,7 @@ pub async fn run(command: Project, session: &Session) -> Result<Report, Failure>
         Project::Group(Group::Remove(group)) => group.set(None, client).await,
         Project::Service(command) => service::run(command, client).await,
         Project::Hook(command) => hook::run(command, session, client).await,
+        Project::Sync(command) => sync::run(command, session, client).await,
         Project::Share(args) => share(args, client).await,
         Project::Promote(args) => proposal::promote(args, client).await,
         Project::Propose(args) => proposal::propose(args, client).await,
@@ -550,11 +555,7 @@ async fn share(args: Share, client: &Client) -> Result<Report, Failure> {
     let ProposedShare { outcome, id } = ProposedShare::from_json(answer.data())?;
     let SharedPaths { shared } = SharedPaths::from_json(answer.data())?;
     let shown = match cell(&shared).as_str() {
-        _ if outcome == ChangeOutcome::Proposed => format!(
-            "Proposed as {0}. It takes effect when a maintainer of {1} runs: conclave access approve {0}\n",
-            cell(&id),
-            environment.project
-        ),
+        _ if outcome == ChangeOutcome::Proposed => api::proposed(&id, &environment),
         _ if owner.is_some() => format!("Success! {environment} no longer reads {}\n", printable(&path)),
         "" => format!("Success! Nothing is shared with {environment} any more\n"),
         shared => format!("Success! All who read {environment} also read: {shared}\n"),

@@ -1,0 +1,168 @@
+//! Checks the request that adds a sync.
+
+use std::collections::BTreeSet;
+
+use conclave_api::teams::{SyncPlatform, SyncRequest};
+use conclave_kernel::outbound::Outbound;
+use conclave_kernel::platform::{Deploy, Destination, Target};
+use conclave_kernel::{Error, webhook};
+use conclave_proto::key_name::visible;
+use zeroize::Zeroizing;
+
+use super::limits::{KEYS_MAX, NAME_BYTES_MAX};
+
+const TOKEN_BYTES_MAX: usize = 4_096;
+const TARGET_BYTES_MAX: usize = 400;
+const VERCEL_ENVIRONMENTS: [&str; 3] = ["production", "preview", "development"];
+
+pub fn platform_of(target: &Target) -> SyncPlatform {
+    match target {
+        Target::GitHub { .. } => SyncPlatform::GitHub,
+        Target::Vercel { .. } => SyncPlatform::Vercel,
+        Target::Cloudflare { .. } => SyncPlatform::Cloudflare,
+        Target::Render { .. } => SyncPlatform::Render,
+        Target::Heroku { .. } => SyncPlatform::Heroku,
+    }
+}
+
+/// Returns the destination that a request names, and takes the secrets out of the request.
+pub fn destination(request: &mut SyncRequest, outbound: &Outbound) -> Result<Destination, Error> {
+    let token = Zeroizing::new(std::mem::take(&mut request.token));
+    let hook = Zeroizing::new(std::mem::take(&mut request.deploy_hook));
+    let platform = request
+        .platform
+        .known()
+        .ok_or_else(|| Error::invalid("platform must be github, vercel, cloudflare, render or heroku"))?;
+    let target = parse_target(platform, &request.target)?;
+    let api_url = api_url(&target, &request.api_url, outbound)?;
+    if !(1..=TOKEN_BYTES_MAX).contains(&token.len()) || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(Error::invalid(format!(
+            "give the token for {}: one word of at most {TOKEN_BYTES_MAX} characters",
+            target.platform_name()
+        )));
+    }
+
+    if request.no_deploy && platform != SyncPlatform::Render {
+        return Err(Error::invalid("no_deploy is only for Render: leave it out"));
+    }
+    let deploy = match platform {
+        SyncPlatform::Render if hook.is_empty() && !request.no_deploy => Some(Deploy::Api),
+        _ if hook.is_empty() => None,
+        SyncPlatform::Vercel => {
+            check_url("deploy_hook", &hook, outbound)?;
+            Some(Deploy::Hook(hook))
+        }
+        _ => return Err(Error::invalid("deploy_hook is only for Vercel: see 'conclave project hook add'")),
+    };
+    Ok(Destination { target, api_url, token, deploy })
+}
+
+fn parse_target(platform: SyncPlatform, text: &str) -> Result<Target, Error> {
+    let parts = Vec::from_iter(text.splitn(3, '/').map(str::to_owned));
+    let target = match (platform, &parts[..]) {
+        (SyncPlatform::GitHub, [owner, repository, environment @ ..]) => Some(Target::GitHub {
+            owner: owner.clone(),
+            repository: repository.clone(),
+            environment: environment.first().cloned(),
+        }),
+        (SyncPlatform::Vercel, [team @ .., project, environment])
+            if VERCEL_ENVIRONMENTS.contains(&environment.as_str()) =>
+        {
+            let team = team.first().cloned();
+            Some(Target::Vercel { team, project: project.clone(), environment: environment.clone() })
+        }
+        (SyncPlatform::Cloudflare, [account, worker]) => {
+            Some(Target::Cloudflare { account: account.clone(), worker: worker.clone() })
+        }
+        (SyncPlatform::Render, [service]) => Some(Target::Render { service: service.clone() }),
+        (SyncPlatform::Heroku, [app]) => Some(Target::Heroku { app: app.clone() }),
+        _ => None,
+    };
+
+    // Each part becomes one segment of a URL. Approvers read the text, so it must not hide anything.
+    let are_segments = parts.iter().all(|part| !matches!(part.trim(), "" | "." | ".."));
+    let is_plain = text.len() <= TARGET_BYTES_MAX && visible(text) == text;
+    target.filter(|_| are_segments && is_plain).ok_or_else(|| {
+        Error::invalid(match platform {
+            SyncPlatform::GitHub => "for GitHub, give OWNER/REPO or OWNER/REPO/ENVIRONMENT",
+            SyncPlatform::Vercel => {
+                "for Vercel, give PROJECT/ENVIRONMENT or TEAM/PROJECT/ENVIRONMENT, with production, preview or development"
+            }
+            SyncPlatform::Cloudflare => "for Cloudflare, give ACCOUNT_ID/WORKER",
+            SyncPlatform::Render => "for Render, give the ID of the service, such as srv-abc123",
+            SyncPlatform::Heroku => "for Heroku, give the name of the app",
+        })
+    })
+}
+
+/// Returns the address of a platform's API, in one spelling.
+fn api_url(target: &Target, given: &str, outbound: &Outbound) -> Result<String, Error> {
+    if given.is_empty() {
+        return Ok(target.default_api_url().to_owned());
+    }
+    check_url("api_url", given, outbound)?;
+    if given.contains(['?', '#', '\\']) || !given.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(Error::invalid("api_url must have only a host, a port and a path, in ASCII"));
+    }
+
+    // The manuals of these platforms count the first segments of each path as part of the address.
+    let common_path = match target {
+        Target::Cloudflare { .. } => "/client/v4",
+        Target::Render { .. } => "/v1",
+        _ => "",
+    };
+    let url = given.trim_end_matches('/');
+    Ok(url.strip_suffix(common_path).unwrap_or(url).to_owned())
+}
+
+fn check_url(field: &str, url: &str, outbound: &Outbound) -> Result<(), Error> {
+    if webhook::checked_url(url.to_owned()).is_err() {
+        return Err(Error::invalid(format!(
+            "{field} must begin with https://, and have no username or password. http:// is only for loopback addresses"
+        )));
+    }
+    outbound.check_url(url)
+}
+
+/// Checks a list of keys in a request.
+pub fn key_names(field: &str, names: impl Iterator<Item = String>) -> Result<BTreeSet<String>, Error> {
+    let names = BTreeSet::from_iter(names);
+    let bytes: usize = names.iter().map(String::len).sum();
+    // JSON needs up to six bytes for each, and the settings have two such lists.
+    if names.len() > KEYS_MAX || bytes > KEYS_MAX * NAME_BYTES_MAX / 4 {
+        return Err(Error::invalid(format!("{field} names too many keys: at most {KEYS_MAX} fit")));
+    }
+    Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_is_shown_as_it_was_typed_and_has_no_part_that_leaves_its_path() {
+        use SyncPlatform::{Cloudflare, GitHub, Heroku, Render, Vercel};
+        for (platform, text) in [
+            (GitHub, "acme/shop"),
+            (GitHub, "acme/shop/eu/west 1"),
+            (Vercel, "shop/preview"),
+            (Vercel, "acme/shop/production"),
+            (Cloudflare, "0a1b/api"),
+            (Render, "srv-1"),
+        ] {
+            assert_eq!(parse_target(platform, text).unwrap().to_string(), text);
+        }
+        for (platform, text) in [
+            (GitHub, "acme"),
+            (GitHub, "acme/shop/"),
+            (GitHub, "acme/.."),
+            (Vercel, "shop"),
+            (Vercel, "shop/prod"),
+            (Cloudflare, "a/b/c"),
+            (Heroku, ""),
+            (Heroku, "a\u{202e}b"),
+        ] {
+            assert!(parse_target(platform, text).is_err(), "{text}");
+        }
+    }
+}
