@@ -88,6 +88,10 @@ error_codes! {
     LocksOutServices = "locks_out_services" in Invalid,
     /// The change would do other harm. It can be forced.
     ForceRequired = "force_required" in Invalid,
+    /// The request was a dry run, which has found no harm.
+    DryRun = "dry_run" in Invalid,
+    /// The request asks for a dry run, and has none. Nothing is known about its harms.
+    NoDryRun = "no_dry_run" in Invalid,
     /// The user has not approved the device login yet.
     LoginPending = "login_pending" in Invalid,
     /// As `LoginPending`, and the client must poll less often.
@@ -119,6 +123,14 @@ error_codes! {
     ReferenceDenied = "reference_denied" in Denied,
     /// The token that the request asks about does not exist.
     UnknownToken = "unknown_token" in Denied,
+    /// The passcode of a second factor is wrong.
+    WrongPasscode = "wrong_passcode" in Denied,
+    /// The passcode was right, and has been used already.
+    UsedPasscode = "used_passcode" in Denied,
+    /// There were too many wrong passcodes, so none is checked for a while.
+    TooManyPasscodes = "too_many_passcodes" in Denied,
+    /// The login needs a second factor, and the user has not set one up.
+    NoSecondFactor = "no_second_factor" in Denied,
 
     /// Nothing is stored at the path.
     NotFound = "not_found" in Missing,

@@ -77,6 +77,9 @@ pub const HEADER_STRICT: &str = "x-conclave-strict";
 pub const HEADER_REFUSE: &str = "x-conclave-refuse";
 pub const REFUSE_LOCK_OUT: &str = "lock-out";
 pub const REFUSE_UNKNOWN_FIELDS: &str = "unknown-fields";
+/// Makes a request a dry run: it is refused in any case, and the refusal names its harms. Release 0.6.0 refuses this
+/// value as unknown, whereas it would ignore a new header or field, and make the change.
+pub const REFUSE_CHANGE: &str = "change";
 /// Identifies the request in logs and in the response's `request_id`.
 pub const HEADER_REQUEST_ID: &str = "x-request-id";
 

@@ -71,7 +71,12 @@ fn every_reader_of_an_environment_gets_the_same_keys() {
 
 #[test]
 fn previews_inherit_and_expire() {
-    Basic.run(&["team_previews.py", "lists_and_actions.py"]);
+    Basic.run(&["team_previews.py", "lists_and_actions.py", "dry_runs.py"]);
+}
+
+#[test]
+fn a_narrow_token_stays_within_the_rights_of_its_maker() {
+    Basic.run_on_one_node(&["narrow_tokens.py"]);
 }
 
 #[test]

@@ -180,6 +180,9 @@ def main():
         change({"interval": "3h"})
         left = objects()
         equal((len(left), name in left), (4, True), "backups in quick succession push out none")
+        files = request(NODES[0]["api_addr"], "GET", f"/v1/sys/storage/raft/snapshot-files?search={BUCKET}").json["data"]
+        ours = {f"{url}/{BUCKET}/{one}" for one in left if "important" not in one}
+        equal(({one["url"] for one in files["backups"]}, files["unanswered"]), (ours, []), "the list of the bucket's backups")
         not_ours = {f"{PREFIX}/vault-snapshot-important.snap", *unrecorded(s3)}
 
         for node in NODES:

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
+from pathlib import Path
 from typing import Any
 
 import wire
@@ -45,6 +46,18 @@ def log_in(name: str, code: str, refused: str = "", password: str = PASSWORD) ->
 def join(code: str) -> str:
     accepted = call("POST", "sys/invitation/accept", "", **acceptance(code))
     return str(log_in(accepted["name"], accepted["first_passcode"]))
+
+
+def the_first_passcode_is_audited_as_a_hash() -> None:
+    call("POST", "sys/audit/passcodes", type="file", options={"file_path": "passcodes.log"})
+    accepted = call("POST", "sys/invitation/accept", "", **acceptance(invite("crew-audited")))
+    first = accepted["first_passcode"]
+    log_in(accepted["name"], first)
+    hashed = call("POST", "sys/audit-hash/passcodes", input=first)["hash"]
+    call("DELETE", "sys/audit/passcodes")
+    records = Path(NODES[-1]["data_dir"], "audit", "passcodes.log").read_text(encoding="utf-8")
+    check(first not in records, "the first passcode is in the audit log")
+    check(f'"first_passcode":"{hashed}"' in records, "the audit log lacks the hash of the first passcode")
 
 
 def from_root_to_a_developer() -> str:
@@ -190,4 +203,5 @@ if __name__ == "__main__":
     else:
         names(from_root_to_a_developer())
         groups_and_own_factor()
+        the_first_passcode_is_audited_as_a_hash()
         a_second_factor_outlasts_a_rollback_and_a_restore()

@@ -187,12 +187,15 @@ fn parse_headers(headers: &HeaderMap) -> Result<CallHeaders, Failure> {
     let bearer = authorization.and_then(|value| value.strip_prefix("Bearer "));
     let token = text(TOKEN)?.filter(|token| !token.is_empty()).or(bearer);
 
+    let is_dry_run = request_syntax::asks_to_refuse_change(headers);
+    let refuse = if is_dry_run { Some(wire::REFUSE_CHANGE) } else { text(REFUSE)? };
+
     Ok(CallHeaders {
         token: token.map(|token| Secret::new(token.to_owned())),
         consistency: consistency(text(CONSISTENCY)?, text(MAX_STALE)?)?,
         idempotency_key: text(IDEMPOTENCY_KEY)?.map(idempotency_key).transpose()?,
         merge_patch: text(CONTENT_TYPE)?.is_some_and(is_merge_patch),
-        refuse: text(REFUSE)?.map(request_syntax::refused_warning).transpose()?,
+        refuse: refuse.map(request_syntax::refused_warning).transpose()?,
         is_forced: is_forced(text(FORCE)?)?,
         is_import: headers.contains_key(IMPORT),
         is_strict: boolean_header("X-Conclave-Strict", text(STRICT)?)?,

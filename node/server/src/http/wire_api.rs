@@ -101,6 +101,11 @@ impl Exchange {
     /// [`Exchange::answer`].
     pub fn call(&self, operation: Operation, path: String, query: Query) -> Result<Call, Failure> {
         self.refuse_if_malformed()?;
+        // One operation of these APIs may make several calls, and takes some refusals for a success.
+        if crate::pipeline::request_syntax::asks_to_refuse_change(&self.head.headers) {
+            return Err(crate::pipeline::dry_run::unsupported());
+        }
+
         let mut call = Call::new(operation, path, query, self.request_id.clone())?;
         call.client = Some(self.client);
         // No cloud's API logs in by a certificate, but policies can ask whether there is TLS.

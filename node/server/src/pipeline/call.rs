@@ -226,6 +226,11 @@ impl Call {
         Origin { address: self.client.map(|client| client.ip()), is_tls: Some(self.certificates.is_some()) }
     }
 
+    /// Whether the client has asked for a refusal in any case, which names the harms of the change.
+    pub fn is_dry_run(&self) -> bool {
+        self.headers.refuse == Some(conclave_proto::wire::REFUSE_CHANGE)
+    }
+
     pub fn is_relayed(&self) -> bool {
         self.relayed.load(Ordering::Relaxed)
     }

@@ -1,9 +1,15 @@
-//! Keeps a request that says `dry_run` from changing anything at a route that has no dry run.
+//! Keeps a dry run from changing anything.
 //!
-//! The guard refuses such a request once its plan has something to commit. A route that passes no guard, such as a login or
-//! `sys/seal`, must declare the field, or is refused before it runs.
+//! Any change can be tried with the header `X-Conclave-Refuse: change`. Its outcome is always a [`Failure`], which has
+//! no transaction, effect or credential: the guard refuses it with its harms, and `plan::decide` refuses what has passed
+//! no guard. A route that acts outside of a decision is refused here, before it runs.
+//!
+//! Some routes also have a field `dry_run`, and answer it with their own details. At any other route, the guard refuses
+//! that field once the plan has something to commit. A route that passes no guard, such as a login or `sys/seal`, must
+//! declare the field, or is refused before it runs.
 
 use conclave_kernel::backend::schema::Body;
+use conclave_proto::error_code::ErrorCode;
 use conclave_schema::lenient;
 use serde_json::{Map, Value};
 
@@ -15,8 +21,15 @@ const DRY_RUN: &str = "dry_run";
 /// No route takes this spelling, so a request with it is never carried out.
 const DASHED: &str = "dry-run";
 
-pub(super) fn unsupported() -> Failure {
-    Failure::invalid("this request has no dry run, so nothing is changed: remove dry_run to make the change")
+pub(crate) fn unsupported() -> Failure {
+    Failure::coded(
+        ErrorCode::NoDryRun,
+        "this request has no dry run, so nothing is changed: remove dry_run or X-Conclave-Refuse to make the change",
+    )
+}
+
+pub(super) fn harmless() -> Failure {
+    Failure::coded(ErrorCode::DryRun, "this is a dry run, so nothing is changed. It has found no harm")
 }
 
 pub(super) fn is_in_query(call: &Call) -> bool {
@@ -36,8 +49,21 @@ fn is_on(value: &Value) -> bool {
     lenient::boolean_of(value) != Some(false)
 }
 
+/// Whether all that `route` does follows from a decision that may reach the guard.
+fn only_decides(route: &Route) -> bool {
+    let may_be_guarded = matches!(
+        route.planner(),
+        Some(Planner::Engine | Planner::LoginMethod | Planner::Permitted(..) | Planner::Authenticated(..))
+    );
+    may_be_guarded && route.middleware.is_none()
+}
+
 /// Refuses a dry run that `route` would carry out for real, without the guard seeing it first.
 pub(super) fn check(route: &Route, call: &Call) -> Result<(), Failure> {
+    if call.is_dry_run() && !(call.changes() && only_decides(route)) {
+        return Err(unsupported());
+    }
+
     // A wrapping token is used up even by a request that the guard refuses.
     let is_guarded = matches!(route.planner(), Some(Planner::Engine | Planner::Permitted(..)))
         && !route.pattern.starts_with("sys/wrapping/");

@@ -176,12 +176,16 @@ pub fn uri(path: &str, query: &Query) -> String {
     uri
 }
 
-/// Parses `X-Conclave-Refuse`, with which a client asks for a refusal in place of a warning.
+/// Parses `X-Conclave-Refuse`, with which a client asks for a refusal in place of a warning, or of the whole change.
 pub fn refused_warning(text: &str) -> Result<&'static str, Failure> {
-    use conclave_proto::wire::{REFUSE_LOCK_OUT, REFUSE_UNKNOWN_FIELDS};
-    [REFUSE_LOCK_OUT, REFUSE_UNKNOWN_FIELDS].into_iter().find(|kind| *kind == text).ok_or_else(|| {
-        Failure::invalid(format!("X-Conclave-Refuse must be {REFUSE_LOCK_OUT} or {REFUSE_UNKNOWN_FIELDS}"))
-    })
+    let kinds = [wire::REFUSE_CHANGE, wire::REFUSE_LOCK_OUT, wire::REFUSE_UNKNOWN_FIELDS];
+    let unknown = || Failure::invalid(format!("X-Conclave-Refuse must be one of {}", kinds.join(", ")));
+    kinds.into_iter().find(|kind| *kind == text).ok_or_else(unknown)
+}
+
+/// Whether any `X-Conclave-Refuse` among `headers` asks for a dry run. Of other headers, only the first counts.
+pub fn asks_to_refuse_change(headers: &hyper::HeaderMap) -> bool {
+    headers.get_all(wire::HEADER_REFUSE).iter().any(|value| *value == *wire::REFUSE_CHANGE)
 }
 
 #[cfg(test)]

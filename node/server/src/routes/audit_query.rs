@@ -7,7 +7,8 @@
 //! | `by` | a user, role, entity or credential, with what descends from it; also one that is gone | anybody |
 //! | `operation` | `read`, `write`, `delete` and so on | all |
 //! | `since` | a time (RFC 3339) | all |
-//! | `until` | a time, before which the requests are; `next` of an answer gives its older page | all |
+//! | `until` | a time, before which the requests are | all |
+//! | `after` | `next` of an answer, for the following page | the first page |
 //! | `refused` | only refused requests | false |
 //! | `reads` | only requests that returned or copied a secret that must be rotated if it leaks | false |
 //! | `summary` | one row for each secret, version and caller in place of one for each request | false |
@@ -370,9 +371,11 @@ fn merge(
     let mut lacking = Lacking::new();
     for (name, answer) in answers {
         match parse::<(Found, Coverage)>(answer) {
-            Ok((found, _)) if query.until_ns.is_some() && !found.has_end => {
-                lacking
-                    .push((name, "the node runs an earlier release, which does not know until".to_owned()));
+            Ok((found, _)) if query.has_end() && !found.has_end => {
+                lacking.push((
+                    name,
+                    "the node runs an earlier release, which knows neither until nor after".to_owned(),
+                ));
             }
             Ok((found, mut coverage)) => {
                 if found.invalid_lines > 0 {

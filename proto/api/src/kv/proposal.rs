@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use conclave_schema::{Choice, Object, OneOf, Response};
 use serde::{Deserialize, Serialize};
 
+use crate::guarded::Destination;
+
 /// The change of one secret, without values.
 #[derive(Clone, Response)]
 pub struct ProposedEdit {
@@ -15,6 +17,9 @@ pub struct ProposedEdit {
     pub action: OneOf<EditAction>,
     /// The version that the change was made for, or 0 if the secret is new.
     pub base_version: u64,
+    /// Whether that version is deleted, so that the change starts from no keys.
+    #[api(omit_empty)]
+    pub base_deleted: bool,
     /// The secret that is promoted.
     pub from: Option<String>,
     pub from_version: Option<u64>,
@@ -33,6 +38,12 @@ pub struct ProposedEdit {
     /// For the keys of a rollback that were renamed since `version`: their names in that version.
     #[api(omit_empty)]
     pub former_names: BTreeMap<String, String>,
+    /// The guarded keys that get a value or another destination, with where they may be sent afterwards.
+    #[api(omit_empty)]
+    pub guarded: BTreeMap<String, Destination>,
+    /// What the change does to the rotation of a key, for people.
+    #[api(omit_empty)]
+    pub rotation: String,
     /// The secrets that this secret refers to, and that can change without approval.
     pub unguarded_targets: Vec<String>,
     /// Whether the new values were compared with the old. If not, `changed` also has keys that keep their values.
@@ -64,12 +75,15 @@ pub enum EditAction {
     ConfirmRotation,
     /// Renames the single key in `removed` to the single key in `added`.
     Rename,
+    /// Ends the rotation of a key. Since storage format 11.
+    #[api(rename = "stop-rotation")]
+    StopRotation,
 }
 
 impl EditAction {
-    /// Whether the action rotates the secret, or confirms its rotation.
+    /// Whether the action rotates the secret, or confirms or stops a rotation.
     pub fn is_of_rotation(self) -> bool {
-        matches!(self, Self::Rotate | Self::ConfirmRotation)
+        matches!(self, Self::Rotate | Self::ConfirmRotation | Self::StopRotation)
     }
 }
 

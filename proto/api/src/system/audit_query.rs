@@ -26,9 +26,11 @@ pub struct AuditQueryRequest {
     /// It is text, since records have nanoseconds.
     #[api(kind = Time)]
     pub since: Option<String>,
-    /// Only requests before this time. For the next page of requests, give the value of `next`.
+    /// Only requests before this time.
     #[api(kind = Time)]
     pub until: Option<String>,
+    /// For the next page: the value of `next` in the answer to the same query.
+    pub after: Option<String>,
     /// Only requests that were refused.
     pub refused: bool,
     /// Only requests that have read a secret.
@@ -96,7 +98,7 @@ pub struct AuditRows {
     pub summary: Option<Vec<AuditSummaryRow>>,
     /// Whether there are more rows than `limit`.
     pub truncated: bool,
-    /// If the list of requests is truncated: the value of `until` for the older ones.
+    /// If there are more rows: the value of `after` for older requests, or for the rest of the summary.
     #[api(omit_empty)]
     pub next: Option<String>,
     /// The IDs of the entities that `by` stands for.

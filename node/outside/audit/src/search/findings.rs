@@ -3,7 +3,6 @@
 //! The node that receives a request logs it twice: before it acts, and with the response. Without the second record there was no
 //! response: the node stopped, or the client had disconnected.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use conclave_api::system::{
@@ -11,6 +10,7 @@ use conclave_api::system::{
 };
 use conclave_schema::OneOf;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::hashes::LogSalts;
 use super::paths::Paths;
@@ -53,7 +53,7 @@ pub struct Found {
     /// The names of the devices whose keyed hashes appear in the rows.
     #[serde(default)]
     pub devices: BTreeSet<String>,
-    /// Whether the search was limited by the query's `until`, which a node of release 0.6.0 ignores.
+    /// Whether the search was limited by the query's `until` or `after`, which a node of release 0.6.0 ignores.
     #[serde(default)]
     pub has_end: bool,
 }
@@ -74,7 +74,7 @@ struct Row {
 
 /// Who accessed which path. A summary has one row for each distinct value.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Access {
+pub struct Access {
     path: String,
     version: Option<u64>,
     who: String,
@@ -132,7 +132,7 @@ impl<'q> Findings<'q> {
             return;
         }
         if let Some(until_ns) = query.until_ns
-            && record.time_ns >= until_ns
+            && (record.time_ns, &*record.request.id) >= (until_ns, query.until_id.as_str())
         {
             let is_soon_after = record.time_ns.saturating_sub(until_ns) < LATE_ANSWER_NS;
             if record.is_response() && is_soon_after && self.answered_later.len() < LATE_ANSWERS_MAX {
@@ -350,8 +350,13 @@ impl<'q> Findings<'q> {
         }
     }
 
-    /// Counts a request in the summary of its log.
+    /// Counts a request in the summary of its log. Every log keeps the first rows in the order of `Access`, so the counts
+    /// of the rows that remain in the end are complete.
     fn count(&mut self, log: usize, access: Access, record: &Record<'_>) {
+        if self.query.after.as_ref().is_some_and(|after| access <= *after) {
+            return;
+        }
+
         let tallies = self.tallies.entry(log).or_default();
         let single = Tally {
             count: 1,
@@ -359,11 +364,9 @@ impl<'q> Findings<'q> {
             last_ns: record.time_ns,
             accessor_hash: accessor_hash(record),
         };
-        if let Some(tally) = tallies.get_mut(&access) {
-            *tally = tally.plus(&single);
-        } else if tallies.len() < self.query.limit {
-            tallies.insert(access, single);
-        } else {
+        tallies.entry(access).and_modify(|tally| *tally = tally.plus(&single)).or_insert(single);
+        if tallies.len() > self.query.limit {
+            tallies.pop_last();
             self.truncated = true;
         }
     }
@@ -381,7 +384,7 @@ impl<'q> Findings<'q> {
 
         let summary = combine_tallies(self.tallies.into_values().flatten(), Tally::with_other_device);
         let devices = self.salts.into_devices().collect();
-        let has_end = self.query.until_ns.is_some();
+        let has_end = self.query.has_end();
         Found {
             requests,
             summary,
@@ -440,20 +443,18 @@ impl Found {
     pub fn merge(mut self, node: &str, other: Self, limit: usize) -> Self {
         self.requests
             .extend(other.requests.into_iter().map(|row| Row { node: Some(node.to_owned()), ..row }));
-        self.requests.sort_by_key(|row| row.time_ns);
+        self.requests.sort_by(|one, other| (one.time_ns, &one.id).cmp(&(other.time_ns, &other.id)));
         self.summary = combine_tallies(self.summary.into_iter().chain(other.summary), Tally::plus);
         self.truncated |= other.truncated;
         self.devices.extend(other.devices);
         self.truncate(limit)
     }
 
-    /// Keeps the newest `limit` rows.
+    /// Keeps the newest `limit` requests, or the first `limit` rows of the summary.
     fn truncate(mut self, limit: usize) -> Self {
         self.truncated |= self.requests.len().max(self.summary.len()) > limit;
         self.requests.drain(..self.requests.len().saturating_sub(limit));
-        self.summary.sort_by_key(|(_, tally)| Reverse(tally.last_ns));
         self.summary.truncate(limit);
-        self.summary.sort_by(|one, other| one.0.cmp(&other.0));
         self
     }
 
@@ -480,6 +481,12 @@ impl Found {
             entity_ids: query.entity_ids.clone(),
             ..AuditRows::default()
         };
+        if self.truncated {
+            let last_access = self.summary.last().map(|(access, _)| json!(access));
+            let oldest_request = self.requests.first().map(|oldest| json!([oldest.time_ns, oldest.id]));
+            rows.next = last_access.or(oldest_request).map(|end| end.to_string());
+        }
+
         if query.summary {
             let summary = self.summary.into_iter().map(|(access, tally)| AuditSummaryRow {
                 access: describe(access, tally.accessor_hash),
@@ -489,9 +496,6 @@ impl Found {
             });
             rows.summary = Some(summary.collect());
         } else {
-            if self.truncated {
-                rows.next = self.requests.first().map(|oldest| time_text(oldest.time_ns));
-            }
             let requests = self.requests.into_iter().map(|row| AuditRequestRow {
                 access: describe(row.access, row.accessor_hash),
                 time: time_text(row.time_ns),

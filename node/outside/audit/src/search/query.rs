@@ -9,6 +9,8 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::findings::Access;
+
 /// The default for the maximum number of rows in a result.
 const LIMIT: u64 = 1_000;
 const PATHS_MAX: usize = 10_000;
@@ -23,6 +25,10 @@ pub struct Query {
     pub operation: Option<OneOf<AuditOperation>>,
     pub since_ns: Option<i64>,
     pub until_ns: Option<i64>,
+    /// Of the requests at exactly `until_ns`, those with a smaller ID than this are selected too.
+    pub until_id: String,
+    /// The last row of the summary's previous page.
+    pub after: Option<Access>,
     pub refused: bool,
     pub reads: bool,
     pub summary: bool,
@@ -71,6 +77,7 @@ impl Query {
             operation,
             since,
             until,
+            after,
             refused,
             reads,
             summary,
@@ -97,7 +104,7 @@ impl Query {
             return Err(Error::invalid(format!("operation must be one of {operations}")));
         }
 
-        Ok(Self {
+        let mut query = Self {
             paths,
             versions,
             by,
@@ -109,7 +116,32 @@ impl Query {
             summary,
             limit: usize::try_from(limit.unwrap_or(LIMIT)).unwrap_or(usize::MAX),
             ..Self::default()
-        })
+        };
+        if let Some(cursor) = after.filter(|cursor| !cursor.is_empty()) {
+            query.continue_after(&cursor)?;
+        }
+        Ok(query)
+    }
+
+    /// Limits the query to the rows behind `cursor`, which is the JSON of the last page's end.
+    fn continue_after(&mut self, cursor: &str) -> Result<(), Error> {
+        let invalid = |_| Error::invalid("after must be the value of next in the answer to the same query");
+        if self.summary {
+            self.after = Some(serde_json::from_str(cursor).map_err(invalid)?);
+            return Ok(());
+        }
+
+        let (time_ns, id): (i64, String) = serde_json::from_str(cursor).map_err(invalid)?;
+        if self.until_ns.is_none_or(|until_ns| time_ns < until_ns) {
+            self.until_ns = Some(time_ns);
+            self.until_id = id;
+        }
+        Ok(())
+    }
+
+    /// Whether the query has `until` or `after`.
+    pub fn has_end(&self) -> bool {
+        self.until_ns.is_some() || self.after.is_some()
     }
 }
 

@@ -55,6 +55,29 @@ fn rows(rows: &Value, names: &[&str]) -> Vec<String> {
 }
 
 #[test]
+fn pages_skip_no_request_of_the_same_instant_and_no_row_of_a_summary() {
+    let file = text(
+        &[("c", "cy"), ("a", "ann"), ("d", "ann"), ("b", "bob")]
+            .map(|(id, who)| record("response", 1, id, who, "secret/data/x")),
+    );
+    let pages = |field: &str, names: &[&str]| {
+        let mut all = Vec::new();
+        let mut after = Value::Null;
+        loop {
+            let page =
+                search(&[&file], &json!({ "limit": 1, "summary": field == "summary", "after": after }));
+            all.extend(rows(&page[field], names));
+            after = page["next"].clone();
+            if after.is_null() {
+                return all;
+            }
+        }
+    };
+    assert_eq!(pages("requests", &["request_id"]), ["d", "c", "b", "a"]);
+    assert_eq!(pages("summary", &["who", "count"]), ["ann 2", "bob 1", "cy 1"]);
+}
+
+#[test]
 fn pages_have_each_request_once_also_if_its_answer_is_on_a_newer_page() {
     let file = text(&[
         record("request", 1, "slow", "ann", "secret/data/x"),
@@ -65,7 +88,7 @@ fn pages_have_each_request_once_also_if_its_answer_is_on_a_newer_page() {
     ]);
     let newest = search(&[&file], &json!({ "by": " ann ", "paths": ["secret/x "], "limit": 2 }));
     assert_eq!(rows(&newest["requests"], &["request_id"]), ["b", "slow"]);
-    let older = search(&[&file], &json!({ "limit": 2, "until": newest["next"] }));
+    let older = search(&[&file], &json!({ "limit": 2, "after": newest["next"] }));
     assert_eq!(
         (rows(&older["requests"], &["request_id"]), &older["next"]),
         (vec!["a".to_owned()], &Value::Null)

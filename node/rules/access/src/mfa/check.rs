@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_kernel::backend::mfa_codes::{Codes, passcode};
 use conclave_kernel::crypto::Kind;
-use conclave_kernel::{Barrier, Context, Error, stored};
+use conclave_kernel::{Barrier, Context, Error, ErrorCode, Message, stored};
 use conclave_keys::totp::Verdict;
 use conclave_proto::log::Txn;
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,7 @@ pub fn codes(
     demanded: &[&Enforcement],
     entity: &str,
     codes: &Codes,
-) -> Result<Result<(), String>, Error> {
+) -> Result<Result<(), Message>, Error> {
     // Check each method once: its code counts for all enforcements that name the method.
     let ids: BTreeSet<&String> = demanded.iter().flat_map(|enforcement| &enforcement.method_ids).collect();
     let mut verdicts = BTreeMap::new();
@@ -54,7 +54,7 @@ pub fn codes(
         let Some(sent) = codes.of_method(id, &method.name) else { continue };
         let verdict = match passcode(sent) {
             Ok(code) => check_code(ctx, txn, method, entity, code)?,
-            Err(message) => Err(message.to_owned()),
+            Err(message) => Err(Message::coded(ErrorCode::WrongPasscode, message)),
         };
         verdicts.insert(id, verdict);
     }
@@ -65,16 +65,12 @@ pub fn codes(
         if tried().any(Result::is_ok) {
             continue;
         }
-        let mut messages: Vec<String> = tried().filter_map(|verdict| verdict.clone().err()).collect();
-        messages.push(format!(
-            "login MFA validation failed for methodID: [{}]",
-            enforcement.method_ids.join(" ")
-        ));
-        return Ok(Err(format!(
-            "failed to satisfy enforcement {}. error: {}",
-            enforcement.name,
-            messages.join("; ")
-        )));
+        let mut messages: Vec<Message> = tried().filter_map(|verdict| verdict.clone().err()).collect();
+        let methods = enforcement.method_ids.join(" ");
+        messages.push(Message::new(format!("login MFA validation failed for methodID: [{methods}]")));
+        let unsatisfied =
+            Message::new(format!("failed to satisfy enforcement {}. error: ", enforcement.name));
+        return Ok(Err(Message::join(&[unsatisfied, Message::join(&messages, "; ")], "")));
     }
     Ok(Ok(()))
 }
@@ -86,12 +82,10 @@ fn check_code(
     method: &Method,
     entity: &str,
     code: &str,
-) -> Result<Result<(), String>, Error> {
+) -> Result<Result<(), Message>, Error> {
     let Some(found) = secret::load(ctx, &method.id, entity)? else {
-        return Ok(Err(format!(
-            "MFA secret for method name {:?} not present in entity {entity:?}",
-            method.name
-        )));
+        let text = format!("MFA secret for method name {:?} not present in entity {entity:?}", method.name);
+        return Ok(Err(Message::coded(ErrorCode::NoSecondFactor, text)));
     };
 
     let key = key(ctx.barrier, &method.id, entity);
@@ -101,12 +95,13 @@ fn check_code(
     let counted = stored::load::<Attempts>(ctx.view, ctx.barrier, &key, ctx.now_ms)?;
     let count = counted.as_ref().map_or(0, |counted| counted.value.count);
     if count >= method.attempts_max {
-        return Ok(Err(format!(
+        let text = format!(
             "maximum TOTP validation attempts {} exceeded the allowed attempts {}. Please try again in \
              {period_s}s seconds",
             count + 1,
             method.attempts_max
-        )));
+        );
+        return Ok(Err(Message::coded(ErrorCode::TooManyPasscodes, text)));
     }
 
     let verdict = match &found.value.first_passcode {
@@ -114,7 +109,10 @@ fn check_code(
         _ => found.value.scheme.judge(&found.value.bytes, ctx.agreed_ms, found.value.used_step, code),
     };
     match verdict {
-        Verdict::Used => Ok(Err(format!("code already used; new code is available in {period_s} seconds"))),
+        Verdict::Used => {
+            let text = format!("code already used; new code is available in {period_s} seconds");
+            Ok(Err(Message::coded(ErrorCode::UsedPasscode, text)))
+        }
         Verdict::Taken(step) => {
             secret::put_used(ctx, txn, (&method.id, entity), &found, step)?;
             // The transaction conflicts if more wrong codes were counted meanwhile: there may be
@@ -131,7 +129,7 @@ fn check_code(
             let expires_at_ms = counted.map_or(new_period_ends_ms, |counted| counted.expires_at_ms);
             let path = format!("{}/{entity}", method.id);
             stored::put(ctx, txn, &key, &path, &Attempts { count: count + 1 }, expires_at_ms)?;
-            Ok(Err("failed to validate TOTP passcode".to_owned()))
+            Ok(Err(Message::coded(ErrorCode::WrongPasscode, "failed to validate TOTP passcode")))
         }
     }
 }

@@ -109,7 +109,7 @@ pub fn validate(
     table.require(&mut txn);
     txn.preconditions.extend(who.preconditions.iter().cloned());
     if let Err(message) = check::codes(ctx, &mut txn, &table, &demanded, &who.entity.id, &codes)? {
-        return Ok(PlanOutcome::Denied(txn, Error::refused(message)));
+        return Ok(PlanOutcome::Denied(txn, Error::Refused(message)));
     }
 
     // The pending login can be completed only once.

@@ -17,9 +17,15 @@ pub fn list(
     record_type: &RecordType,
     query: &Query,
 ) -> Result<Reply<Keys>, Error> {
-    let prefix = record_type.key(ctx.barrier, mount.uuid(), &[]);
-    let names = stored::names_below(ctx.view, ctx.barrier, &prefix, ctx.now_ms)?;
-    Ok(Reply::of(&Keys { keys: paging::page(names, query)? }))
+    Ok(Reply::of(&Keys { keys: paging::page(names(ctx, mount, record_type)?, query)? }))
+}
+
+/// Returns the sorted names of a mount's records of one type.
+///
+/// # Errors
+/// The errors of [`stored::names_below`].
+pub fn names(ctx: &Context<'_>, mount: &Mount, record_type: &RecordType) -> Result<Vec<String>, Error> {
+    stored::names_below(ctx.view, ctx.barrier, &record_type.key(ctx.barrier, mount.uuid(), &[]), ctx.now_ms)
 }
 
 /// Deletes a record. Succeeds even if the record does not exist.

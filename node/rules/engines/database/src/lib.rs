@@ -39,6 +39,7 @@ use conclave_kernel::backend::{
     Class, Endpoint, Engine, Engines, Leases, NextRotation, RecordType, Schedule, StaticCredentials,
 };
 use conclave_kernel::credential::CredentialType;
+use conclave_kernel::detailed_list::DetailedQuery;
 use conclave_kernel::due::{Entry, Step};
 use conclave_kernel::external_change::{ChangeResult, ExternalChange};
 use conclave_kernel::finding::Finding;
@@ -95,7 +96,8 @@ const ENDPOINTS: &[Endpoint] = &[
     )
     .at_leader()
     .sudo(&[Write]),
-    Endpoint::new("roles", "List the roles.", &[on(List, &role::list)]).parameters(&[PAGE]),
+    Endpoint::new("roles", "List the roles.", &[on(List, &role::list)])
+        .parameters(&[PAGE, DetailedQuery::FIELDS]),
     Endpoint::new(
         "roles/{name}",
         "Manage a role: how its users are created and revoked.",
@@ -105,7 +107,7 @@ const ENDPOINTS: &[Endpoint] = &[
         .at_leader()
         .returns_secret(),
     Endpoint::new("static-roles", "List the static roles.", &[on(List, &static_role::list)])
-        .parameters(&[PAGE]),
+        .parameters(&[PAGE, DetailedQuery::FIELDS]),
     Endpoint::new(
         "static-roles/{name}",
         "Manage a static role: an existing user whose password is replaced on schedule.",
@@ -335,8 +337,8 @@ impl Schedule for Database {
         Ok(role.is_some_and(|role| verification::next_ms(&role.value) <= ctx.now_ms))
     }
 
-    fn rotation_path(&self, _: &Context<'_>, _: &Mount, name: &str) -> Result<String, Error> {
-        Ok(format!("{}/{name}", static_role::AREA))
+    fn rotation_path(&self, _: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error> {
+        Ok(format!("{}{}/{name}", mount.path(), static_role::AREA))
     }
 }
 

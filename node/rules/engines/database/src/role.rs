@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use conclave_credentials::{named, username};
 use conclave_kernel::backend::RecordType;
+use conclave_kernel::detailed_list::{self, DetailedList};
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request, Stored, stored};
 use conclave_proto::log::Txn;
-use conclave_schema::list::Keys;
 use conclave_schema::{OneOf, Payload, Request, Response};
 use serde::{Deserialize, Serialize};
 
@@ -79,8 +79,21 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<St
     stored::load(ctx.view, ctx.barrier, &ROLE_RECORDS.key(ctx.barrier, mount_uuid, &[name]), 0)
 }
 
-pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
-    named::list(ctx, mount, &ROLE_RECORDS, request.query)
+#[derive(Response)]
+pub struct RoleSummary {
+    /// The lifetime of a new user, in seconds. With 0, the mount's default counts.
+    default_ttl: u64,
+}
+
+pub fn list(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<DetailedList<RoleSummary>>, Error> {
+    let ctx = &*ctx;
+    detailed_list::respond(ctx, request, (mount, AREA), named::names(ctx, mount, &ROLE_RECORDS)?, |name| {
+        Ok(load(ctx, mount.uuid(), name)?.map(|role| RoleSummary { default_ttl: role.value.default_ttl_s }))
+    })
 }
 
 pub fn read(

@@ -24,7 +24,7 @@ pub(crate) struct Versions<'a> {
     pub meta: &'a Meta,
 }
 
-/// Some renames in one secret, each with the number of its version, the oldest first.
+/// Some renames in one secret, each with the number of its version, the newest first.
 #[derive(Default)]
 pub(crate) struct Renames(Vec<(u64, RenamedField)>);
 
@@ -93,35 +93,47 @@ impl<'a> Versions<'a> {
         Ok(Some(fields))
     }
 
-    /// Calls `visit` with the number of each version after `since`, the fields before it, and its own fields. A version is
-    /// left out unless both can be read.
+    /// Calls `visit` with the number of each version after `since`, the fields before it, and its own fields, the newest
+    /// first. A version is left out unless both can be read.
     fn each_after(
         self,
         ctx: &Context<'_>,
         since: u64,
         mut visit: impl FnMut(u64, &Json, &Json),
     ) -> Result<(), Error> {
-        let mut earlier = self.fields(ctx, since)?;
-        let mut earlier_number = since;
-        for number in self.meta.numbers().filter(|number| *number > since && *number <= self.meta.current()) {
-            let later = self.fields(ctx, number)?;
-            if number == earlier_number + 1
-                && let (Some(earlier), Some(later)) = (&earlier, &later)
+        let mut later: Option<(u64, WipedValue)> = None;
+        for number in self.numbers_after(since).rev().chain([since]) {
+            let earlier = self.fields(ctx, number)?;
+            if let (Some(earlier), Some((later_number, later))) = (&earlier, &later)
+                && *later_number == number + 1
             {
-                visit(number, &earlier.0, &later.0);
+                visit(*later_number, &earlier.0, &later.0);
             }
-            earlier = later;
-            earlier_number = number;
+            later = earlier.map(|fields| (number, fields));
         }
         Ok(())
     }
 
+    /// Returns the numbers of the known versions after `since`, up to the current one.
+    fn numbers_after(self, since: u64) -> impl DoubleEndedIterator<Item = u64> {
+        let current = self.meta.current();
+        self.meta.numbers().filter(move |number| *number > since && *number <= current)
+    }
+
+    /// Whether each version after `since` is known, and is by another entity than `entity_id`. Comparing these versions
+    /// then confirms no guess of that entity, which is what [`may_compare`] guards against.
+    pub fn are_by_others(self, since: u64, entity_id: &str) -> bool {
+        let by_others = self.numbers_after(since).filter(|number| {
+            let author = self.meta.author(*number).unwrap_or_default();
+            !author.entity_id.is_empty() && author.entity_id != entity_id
+        });
+        !entity_id.is_empty() && self.meta.current().checked_sub(since) == Some(by_others.count() as u64)
+    }
+
     pub fn renames_after(self, ctx: &Context<'_>, since: u64) -> Result<Renames, Error> {
-        let mut renames = Vec::new();
-        self.each_after(ctx, since, |number, old, new| {
-            renames.extend(find_rename(old, new).map(|rename| (number, rename)));
-        })?;
-        Ok(Renames(renames))
+        let mut renames = Renames::default();
+        self.each_after(ctx, since, |number, old, new| renames.note(number, old, new))?;
+        Ok(renames)
     }
 
     /// Returns each change of one of `keys` after the version `since`, as the key's present name and the version's number,
@@ -132,23 +144,30 @@ impl<'a> Versions<'a> {
         since: u64,
         keys: &BTreeSet<&str>,
     ) -> Result<Vec<(String, u64)>, Error> {
-        let renames = self.renames_after(ctx, since)?;
+        let mut renames = Renames::default();
         let mut changes = Vec::new();
         self.each_after(ctx, since, |number, old, new| {
-            for key in keys {
-                if old.get(renames.name_in(number - 1, old, key))
-                    != new.get(renames.name_in(number, new, key))
+            // A key's name in a version depends only on the renames after that version, and these are noted by now.
+            renames.note(number, old, new);
+            for key in keys.iter().rev() {
+                let value = new.get(renames.name_in(number, new, key));
+                if old.get(renames.name_in(number - 1, old, key)) != value
+                    || self.meta.is_guard_changed(value, number - 1, number)
                 {
                     changes.push(((*key).to_owned(), number));
                 }
             }
         })?;
-        changes.reverse();
         Ok(changes)
     }
 }
 
 impl Renames {
+    /// Adds the version with this number if it is a rename. It must be older than all that were added before.
+    fn note(&mut self, number: u64, old: &Json, new: &Json) {
+        self.0.extend(find_rename(old, new).map(|rename| (number, rename)));
+    }
+
     /// Returns the rename that the version with this number is.
     pub fn made_by(&self, number: u64) -> Option<&RenamedField> {
         self.0.iter().find(|(own, _)| *own == number).map(|(_, rename)| rename)
@@ -159,7 +178,7 @@ impl Renames {
         if fields.get(key).is_some() {
             return key;
         }
-        let later = self.0.iter().rev().filter(|(own, _)| *own > number);
+        let later = self.0.iter().filter(|(own, _)| *own > number);
         later.fold(key, |name, (_, rename)| if rename.to == name { rename.from.as_str() } else { name })
     }
 
@@ -167,6 +186,7 @@ impl Renames {
     pub fn present_name<'n>(&'n self, key: &'n str) -> &'n str {
         self.0
             .iter()
+            .rev()
             .fold(key, |name, (_, rename)| if rename.from == name { rename.to.as_str() } else { name })
     }
 }

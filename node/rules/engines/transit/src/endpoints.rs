@@ -5,6 +5,7 @@ use conclave_kernel::Operation::{Delete, List, Read, Write};
 use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::schema::{Field, PAGE, choice, text};
+use conclave_kernel::detailed_list::DetailedQuery;
 use conclave_kernel::{Context, Error, Mount, Reply, Request};
 use conclave_keys::tools::{self, HashRequest, HashResponse, RandomRequest, RandomResponse};
 use conclave_schema::{Choice as _, Payload};
@@ -83,7 +84,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
     )
     .parameters(&[RANDOM_IN_PATH])
     .only_reads(),
-    Endpoint::new("keys", "List keys.", &[on(List, &manage::list)]).parameters(&[PAGE]),
+    Endpoint::new("keys", "List keys.", &[on(List, &manage::list)])
+        .parameters(&[PAGE, DetailedQuery::FIELDS]),
     Endpoint::new(
         "keys/{name}",
         "Create, read or delete a key.",

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use conclave_kernel::detailed_list::{self, DetailedList};
 use conclave_kernel::time::time_text;
-use conclave_kernel::{Context, Error, Harm, HarmKind, Mount, Plan, Reply, Request, paging, stored};
+use conclave_kernel::{Context, Error, Harm, HarmKind, Mount, Plan, Reply, Request, stored};
 use conclave_keys::key_type::{Family, KeyType};
-use conclave_schema::list::Keys;
 use conclave_schema::{Either, Invalid, OneOf, Payload, Request, Response, lenient};
 use serde_json::{Map, Value};
 
@@ -138,9 +138,33 @@ pub struct BackupInfo {
 }
 
 /// `LIST keys`.
-pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
+pub fn list(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<DetailedList<KeySummary>>, Error> {
+    let ctx = &*ctx;
     let names = stored::names_below(ctx.view, ctx.barrier, &key::prefix(ctx.barrier, mount), 0)?;
-    Ok(Reply::of(&Keys { keys: paging::page(names, request.query)? }))
+    detailed_list::respond(ctx, request, (mount, "keys"), names, |name| {
+        Ok(key::load(ctx, mount, name)?.map(|loaded| KeySummary {
+            key_type: loaded.key.key_type.into(),
+            latest_version: loaded.key.latest_version,
+            derived: loaded.key.derived,
+            supports_encryption: loaded.key.key_type.encrypts(),
+            supports_signing: loaded.key.key_type.signs(),
+        }))
+    })
+}
+
+#[derive(Response)]
+pub struct KeySummary {
+    #[api(rename = "type")]
+    key_type: OneOf<KeyType>,
+    latest_version: u32,
+    /// Whether each use needs a `context`.
+    derived: bool,
+    supports_encryption: bool,
+    supports_signing: bool,
 }
 
 /// `GET keys/NAME`. With a `context`, it returns the public key that is derived for it.

@@ -6,8 +6,10 @@ use conclave_access::policy::Acl;
 use conclave_access::token::lease::id_of;
 use conclave_access::token::live::{self, LiveToken};
 use conclave_api::review::PagePosition;
+use conclave_kernel::lease::record;
 use conclave_kernel::lease::secret::{self, State, StoredLease};
 use conclave_kernel::mount::{AUTH_PREFIX, is_at_or_below};
+use conclave_kernel::scan::scan;
 use conclave_kernel::sorted_page::{Rows, SortedPage, newest_first};
 use conclave_kernel::time::time_text;
 use conclave_kernel::word_search::WordSearch;
@@ -69,6 +71,15 @@ pub fn read(
         live::each(ctx, None, |token| {
             if token.entry.has_lease() {
                 add(token.entry.created_ms, describe_token(token));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+    } else if !prefix.is_empty() {
+        // The keys of leases follow their IDs, so the scan meets only those below the prefix.
+        scan(ctx.view, &record::key(ctx.barrier, prefix), None, |key, stored| {
+            let id = ctx.barrier.open(key, &stored.sealed)?.path;
+            if let Some(found) = secret::find(ctx.view, ctx.barrier, &id)? {
+                add(found.lease.issued_ms, describe_secret(found));
             }
             Ok(ControlFlow::Continue(()))
         })?;

@@ -67,7 +67,8 @@ impl Planner<'_> {
         }
 
         // The writes for other environments are left out here, because they are the author's own.
-        let overtaken = describe_changes(ctx, rights.table, proposal.overtaken(ctx, rights)?)?;
+        let overtaken = proposal.overtaken(ctx, rights, self.requester.entity_id)?;
+        let overtaken = describe_changes(ctx, rights.table, overtaken)?;
         let mut discarded = Vec::new();
         if asked.dry_run {
             discarded = describe_changes(ctx, rights.table, proposal.discarded(ctx, rights)?)?;

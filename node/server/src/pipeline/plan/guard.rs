@@ -1,7 +1,8 @@
 //! The guard: the one place that refuses a harmful change, for every route and all APIs.
 //!
 //! A handler reports the harms that only it can know, in its reply or in its change of another system. The guard
-//! adds the harms that any change can do, and refuses unless the request accepts them. A dry run gets them in its reply.
+//! adds the harms that any change can do, and refuses unless the request accepts them. A request with the field `dry_run` gets
+//! them in its reply, and one with `X-Conclave-Refuse: change` in its refusal.
 
 use conclave_access::review::{Review, lifted, lock_out};
 use conclave_access::token::Identified;
@@ -17,7 +18,7 @@ use serde_json::{Map, Value};
 use super::Decision;
 use super::mount_harms::{harm_to_login_mounts, harms_to_mounts};
 use crate::failure::Failure;
-use crate::pipeline::dry_run::unsupported;
+use crate::pipeline::dry_run::{harmless, unsupported};
 use crate::pipeline::route::Special;
 use crate::registry::METHODS;
 
@@ -39,6 +40,16 @@ pub(crate) fn admit(mut harms: Vec<Harm>, is_forced: bool) -> Result<Vec<String>
             Err(Failure::coded(code, format!("{REFUSAL_OF_HARMS}\n{}", texts.join("\n"))))
         }
         _ => Ok(texts),
+    }
+}
+
+/// Returns the refusal that ends a dry run: the refusal that `harms` would cause in a real run, whether forced or not.
+/// Unless `is_whole`, the request has later steps, whose harms cannot be known.
+fn end_of_dry_run(harms: Vec<Harm>, is_whole: bool) -> Failure {
+    match admit(harms, false) {
+        Err(refusal) => refusal,
+        Ok(_) if is_whole => harmless(),
+        Ok(_) => unsupported(),
     }
 }
 
@@ -133,6 +144,9 @@ impl Decision<'_> {
 
     /// Like [`Self::admit_into`], for a request that is decided again before it has a reply.
     fn admit_for_later(&self, harms: Vec<Harm>, body: &Map<String, Value>) -> Result<(), Failure> {
+        if self.call.is_dry_run() {
+            return Err(end_of_dry_run(harms, false));
+        }
         if !harms.is_empty() {
             let accepted = admit(harms, self.is_forced(body)?)?;
             self.call.results.lock().accepted_harms.extend(accepted);
@@ -147,6 +161,10 @@ impl Decision<'_> {
         harms: Vec<Harm>,
         body: &Map<String, Value>,
     ) -> Result<(), Failure> {
+        if self.call.is_dry_run() {
+            return Err(end_of_dry_run(harms, !reply.has_more_steps && reply.trial.is_none()));
+        }
+
         let mut accepted = self.call.results.lock().accepted_harms.clone();
         if !harms.is_empty() {
             accepted.extend(admit(harms, self.is_forced(body)?)?);
@@ -182,7 +200,7 @@ impl Decision<'_> {
     }
 
     /// Returns the harm of taking away the last administrator. A revocation only warns of that, unless its client has asked
-    /// for a refusal.
+    /// for a refusal or a dry run.
     fn harm_of_lock_out(
         &self,
         ctx: &Context<'_>,
@@ -190,7 +208,7 @@ impl Decision<'_> {
         reply: &mut Reply,
     ) -> Result<Option<Harm>, Error> {
         let is_revocation = self.route.is(Special::Offboards) || !lock_out::changes_rights(ctx, txn)?;
-        if is_revocation && self.call.headers.refuse != Some(REFUSE_LOCK_OUT) {
+        if is_revocation && self.call.headers.refuse != Some(REFUSE_LOCK_OUT) && !self.call.is_dry_run() {
             reply.warnings.push(WARNING_LOCK_OUT.to_owned());
             return Ok(None);
         }

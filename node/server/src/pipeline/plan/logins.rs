@@ -23,6 +23,11 @@ impl Decision<'_> {
         let Some(method) = METHODS.of(mount).filter(|method| method.is_login(rest)) else { return Ok(None) };
 
         self.trace_open(&table);
+        // A dry run would tell a right secret from a wrong one, without counting the attempt.
+        if self.call.is_dry_run() {
+            return Err(crate::pipeline::dry_run::unsupported());
+        }
+
         let body = self.call.json()?;
         let results = self.call.results.lock().clone();
         let request = self.call.to_request(rest, body, &results);

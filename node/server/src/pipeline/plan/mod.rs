@@ -20,6 +20,7 @@ mod statements;
 mod system;
 mod timed_access;
 mod trace;
+mod usage;
 mod warnings;
 mod watching;
 
@@ -38,8 +39,8 @@ use conclave_schema::payload::Payload;
 use conclave_system::cubbyhole;
 use conclave_system::mount::public::visible_to_all;
 use conclave_system::seal::ceremony;
-use conclave_teams::Actor;
 use conclave_teams::project::{advice, names};
+use conclave_teams::{Actor, narrow_tokens};
 use serde_json::{Map, Value};
 
 pub(crate) use self::environment::read_environment;
@@ -48,14 +49,15 @@ pub(crate) use self::guard::admit;
 pub use self::lookups::{audit_devices, look_up_caller, look_up_token, read_state};
 pub(crate) use self::probes::for_path as probes_for_path;
 pub(crate) use self::system::{Authenticated, Permitted};
+pub(crate) use self::usage::decide_use;
 pub use self::watching::{Subscriber, current_mounts, may_see, notification, watched_path};
 use super::access::{Target, permit};
 use super::audited::Trace;
 use super::call::{Call, LazyPayload};
 use super::decided::{Decided, envelope};
 use super::idempotency::{Name, REPLAYED, Recalled};
-use super::queueing;
 use super::route::{Callers, Planner, Route, Special, Table};
+use super::{dry_run, queueing};
 use crate::backup::slot::RestoreMarker;
 use crate::cluster::Cluster;
 use crate::cluster::long_read::{self, StepLimitedView};
@@ -140,6 +142,10 @@ pub async fn decide(
                 }
 
                 let mut decided = decided?;
+                // The guard refuses every dry run, so this one has passed none.
+                if call.is_dry_run() {
+                    return Err(dry_run::unsupported());
+                }
                 unsealed.guard(view, &mut decided.plan.txn)?;
                 decided.plan.txn = map_to_slot(view, decided.plan.txn)?;
                 Ok(decided)
@@ -361,6 +367,10 @@ impl Decision<'_> {
             }
             identified => identified.inspect_err(|failure| self.trace_unauthenticated(failure))?,
         };
+        // A token with limited uses pays for each decision, and a dry run commits nothing.
+        if self.call.is_dry_run() && identified.entry.uses_left > 0 {
+            return Err(dry_run::unsupported());
+        }
         let table = match table {
             Some(table) => table,
             None => load_mounts(ctx.view)?,
@@ -405,7 +415,9 @@ impl Decision<'_> {
         if !self.route.needs_policy()
             && let Some(Planner::Authenticated(function, handle)) = self.route.planner()
         {
-            self.trace(Some((caller, true)), table, &Target::default());
+            let admitted = narrow_tokens::admit(&caller.entry, self.route.pattern);
+            self.trace(Some((caller, admitted.is_ok())), table, &Target::default());
+            admitted?;
             return handle(function, ctx, &Authenticated { decision: self, caller, mounts: table });
         }
 
@@ -577,6 +589,10 @@ impl Decision<'_> {
         self.follow_names(ctx, caller, table, &mut outcome)?;
         self.guard(ctx, caller, table, body, &mut outcome)?;
         self.warn(ctx, caller, table, body, &mut outcome)?;
+        // These revocations are intended, so they come after the guard.
+        if let PlanOutcome::Ready(plan) = &mut outcome {
+            narrow_tokens::follow_makers(ctx, &mut plan.txn)?;
+        }
         self.finish(ctx, permit, caller, outcome)
     }
 

@@ -124,6 +124,10 @@ impl Decision<'_> {
         }
 
         self.trace_open(table);
+        if self.call.is_dry_run() {
+            return Err(crate::pipeline::dry_run::unsupported());
+        }
+
         let decide = |ctx: &mut Context<'_>, body: &Map<String, Value>| {
             let outcome = self
                 .with_request(Some(endpoint), rest, body, |request| dispatch::open(ctx, mount, &request))?;

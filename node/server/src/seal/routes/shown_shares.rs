@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use conclave_kernel::{Context, Error};
 use conclave_proto::backoff::Backoff;
+use conclave_proto::log::Txn;
 use conclave_proto::txn::Outcome;
 use conclave_system::doctor::Finding;
 use conclave_system::seal::{SealConfig, load_config};
@@ -39,6 +40,12 @@ pub async fn note(cluster: &Cluster, config: &SealConfig, numbers: &[u8]) -> Res
     let (Some(made_ms), Some(unsealed)) = (made_ms, cluster.seal.unsealed()) else { return Ok(()) };
     for _ in 0..PLANS_MAX {
         let txn = cluster.plan(&unsealed, |ctx| {
+            // A rekey may have replaced the shares since they were shown. The notes about the new ones must stay.
+            if load_config(ctx.view)?.is_none_or(|(present, _)| present.shares_created_ms() != Some(made_ms))
+            {
+                return Ok(Txn::default());
+            }
+
             let (mut registry, mut txn) = Registry::load(ctx)?;
             let (_, mut shown) =
                 registry.shown_shares.take_if(|(set_ms, _)| *set_ms == made_ms).unwrap_or_default();

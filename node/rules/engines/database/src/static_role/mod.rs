@@ -16,13 +16,13 @@ use conclave_api::database::LastRotation;
 use conclave_credentials::schedule::Schedule;
 use conclave_credentials::{followers, named};
 use conclave_kernel::backend::StaticCredentials;
+use conclave_kernel::detailed_list::{self, DetailedList};
 use conclave_kernel::failing::{self, Work};
 use conclave_kernel::time::agreed_time_text;
 use conclave_kernel::{Context, Error, Mount, Plan, PlanOutcome, Reply, Request, Stored, due, stored};
 use conclave_proto::log::Txn;
 use conclave_schema::input::bounded;
-use conclave_schema::list::Keys;
-use conclave_schema::{OneOf, Payload};
+use conclave_schema::{OneOf, Payload, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -164,8 +164,27 @@ pub fn load(ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<Option<St
     stored::load(ctx.view, ctx.barrier, &key(ctx, mount_uuid, name), 0)
 }
 
-pub fn list(ctx: &mut Context<'_>, mount: &Mount, request: &Request<'_>) -> Result<Reply<Keys>, Error> {
-    named::list(ctx, mount, &STATIC_ROLE_RECORDS, request.query)
+#[derive(Response)]
+pub struct StaticRoleSummary {
+    /// When the password is rotated next.
+    next_rotation: String,
+    /// Why the last rotation has failed. Null if it has not.
+    failure: Option<String>,
+}
+
+pub fn list(
+    ctx: &mut Context<'_>,
+    mount: &Mount,
+    request: &Request<'_>,
+) -> Result<Reply<DetailedList<StaticRoleSummary>>, Error> {
+    let ctx = &*ctx;
+    let names = named::names(ctx, mount, &STATIC_ROLE_RECORDS)?;
+    detailed_list::respond(ctx, request, (mount, AREA), names, |name| {
+        Ok(load(ctx, mount.uuid(), name)?.map(|role| StaticRoleSummary {
+            next_rotation: agreed_time_text(ctx, role.value.rotation.planned_ms),
+            failure: role.value.rotation.failure.map(|failure| failure.message),
+        }))
+    })
 }
 
 pub fn read(

@@ -12,9 +12,10 @@ use zeroize::Zeroizing;
 use super::{Action, BYTES_PER_STEP, Base, Edit, draft};
 use crate::envelope;
 use crate::references::{self, Rights};
-use crate::rights::Place;
+use crate::rights::{self, Place};
 use crate::v2::details::VersionDetails;
 use crate::v2::reference_target::present_path;
+use crate::v2::rotation::key::Order;
 use crate::v2::value::Value;
 use crate::v2::{Meta, Slot, data};
 use crate::wiped::WipedValue;
@@ -45,6 +46,7 @@ impl Edit {
             Action::Destroy => format!("-destroy={version}"),
             Action::Rotate => "-rotate".to_owned(),
             Action::ConfirmRotation => "-confirm-rotation".to_owned(),
+            Action::StopRotation => "-stop".to_owned(),
         }
     }
 
@@ -109,7 +111,8 @@ impl Edit {
         if self.version.is_some_and(is_gone) {
             return conflicts_as_whole;
         }
-        if now == self.base {
+        // An order for a key's rotation does not depend on any value.
+        if now == self.base || self.order.is_some() {
             return Ok(None);
         }
 
@@ -135,7 +138,9 @@ impl Edit {
             return conflicts_as_whole;
         }
 
-        let keys: Vec<_> = self.keys().filter(|key| before.0.get(key) != after.0.get(key)).cloned().collect();
+        let has_changed =
+            |key: &&String| before.0.get(key) != after.0.get(key) || self.is_guard_overtaken(meta, key);
+        let keys: Vec<_> = self.keys().filter(has_changed).cloned().collect();
         Ok((!keys.is_empty()).then_some(keys))
     }
 
@@ -168,6 +173,22 @@ impl Edit {
         }
     }
 
+    /// Whether the edit's author, who has these rights, may see its new values without a right to read the secret at `place`.
+    pub(super) fn is_known_to_author(
+        &self,
+        ctx: &Context<'_>,
+        &Rights { caller, table }: &Rights<'_>,
+        place: Place<'_>,
+    ) -> Result<bool, Error> {
+        if place.denies(caller, &place.right(Operation::Read, "data"), "data") {
+            return Ok(false);
+        }
+        // The author did not type promoted values, and may have lost the right to read them.
+        let Some(source) = &self.source else { return Ok(true) };
+        Ok(references::find(ctx, table, &source.path)?
+            .is_some_and(|found| rights::may_read(caller, &found, "data")))
+    }
+
     /// Returns the keys whose new values have references that are expanded, and those whose new values only look so.
     pub(super) fn expansion(&self) -> Result<(Vec<String>, Vec<String>), Error> {
         let mut expanded = Vec::new();
@@ -195,7 +216,11 @@ impl Edit {
         let mut needed = match self.action {
             Action::Delete => return vec![right(Operation::Delete, "data")],
             Action::Destroy => return vec![right(Operation::Write, "destroy")],
-            Action::Rotate => return vec![right(Operation::Write, "rotate")],
+            // The rotator that the settings name reads and writes the key.
+            Action::Rotate if self.order.as_ref().is_some_and(Order::has_settings) => {
+                vec![right(Operation::Write, "rotate"), right(Operation::Write, "data")]
+            }
+            Action::Rotate | Action::StopRotation => return vec![right(Operation::Write, "rotate")],
             Action::ConfirmRotation => return vec![right(Operation::Write, "confirm-rotation")],
             _ => vec![right(Operation::Write, "data")],
         };

@@ -35,21 +35,27 @@ pub struct LaterChange {
 
 impl Proposal {
     /// Returns the keys that the proposal writes or promotes, and that have changed since the versions that its author saw.
-    pub fn overtaken(&self, ctx: &Context<'_>, rights: &Rights<'_>) -> Result<Vec<LaterChange>, Error> {
+    /// `entity_id` is the author's.
+    pub fn overtaken(
+        &self,
+        ctx: &Context<'_>,
+        rights: &Rights<'_>,
+        entity_id: &str,
+    ) -> Result<Vec<LaterChange>, Error> {
         let mut found = Vec::new();
         for edit in &self.edits {
             let keys = BTreeSet::from_iter(edit.keys().map(String::as_str));
             if let Some(seen) = edit.seen {
                 found.extend(unseen_changes(
                     ctx,
-                    rights,
+                    (rights, entity_id),
                     &[self.mount.as_str(), &edit.path].concat(),
                     seen,
                     &keys,
                 )?);
             }
             if let (Some(seen), Some(source)) = (edit.seen_source, &edit.source) {
-                found.extend(unseen_changes(ctx, rights, &source.path, seen, &keys)?);
+                found.extend(unseen_changes(ctx, (rights, entity_id), &source.path, seen, &keys)?);
             }
         }
         Ok(found)
@@ -78,7 +84,7 @@ impl Proposal {
 /// be compared, every key that would lose a value counts as changed.
 fn unseen_changes(
     ctx: &Context<'_>,
-    &Rights { caller, table }: &Rights<'_>,
+    (&Rights { caller, table }, entity_id): (&Rights<'_>, &str),
     path: &str,
     seen: Seen,
     keys: &BTreeSet<&str>,
@@ -106,12 +112,18 @@ fn unseen_changes(
         return Ok(Vec::new());
     }
 
-    let may_compare = key_changes::may_compare(caller, place);
+    let may_compare = key_changes::may_compare(caller, place)
+        || (is_kept
+            && rights::may_read(caller, place, "subkeys")
+            && versions.are_by_others(seen.version, entity_id));
     let current = versions.fields(ctx, current_number)?;
     let earlier = if is_kept && may_compare { versions.fields(ctx, seen.version)? } else { None };
     let mut changed = keys.clone();
     changed.retain(|key| match (&earlier, &current) {
-        (Some(earlier), Some(current)) => earlier.0.get(key) != current.0.get(key),
+        (Some(earlier), Some(current)) => {
+            earlier.0.get(key) != current.0.get(key)
+                || versions.meta.is_guard_changed(current.0.get(key), seen.version, current_number)
+        }
         (None, Some(current)) if current_number > 0 || seen.version == 0 => current.0.get(key).is_some(),
         _ => true,
     });

@@ -9,9 +9,11 @@
 
 mod draft;
 mod edit;
+mod guarding;
 mod later;
 mod rename;
 mod rollback;
+mod rotating;
 #[cfg(test)]
 mod tests;
 
@@ -23,7 +25,7 @@ use conclave_api::kv::{EditAction as Action, PromotedReference, ProposedEdit, Pr
 use conclave_kernel::backend::read_rights::{self, TargetRead};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::plan::Requester;
-use conclave_kernel::{Consent, Context, Error, ErrorCode, Harm, Mount, MountTable, Operation, Reply};
+use conclave_kernel::{Consent, Context, Error, ErrorCode, Harm, Mount, MountTable, Reply};
 use conclave_proto::key_name;
 use conclave_proto::log::Txn;
 use conclave_schema::Choice as _;
@@ -36,9 +38,10 @@ pub use self::later::LaterChange;
 use self::later::Seen;
 pub use self::rename::{Followed, RenamedKey};
 use crate::key_changes::Versions;
-use crate::references::{self, Rights};
+use crate::references::Rights;
 use crate::rights::{self, Place};
 use crate::v2::expansion;
+use crate::v2::guards::GuardChange;
 use crate::v2::reference_target::{present_path, require_target};
 use crate::v2::value_authors::KeyAuthors;
 use crate::v2::{self, Author, Meta, Slot, data, key_labels, rotation, versions};
@@ -103,6 +106,9 @@ struct Edit {
     /// The JSON object of the keys to set. Empty if the edit has none, or its values were forgotten.
     fields: Zeroizing<String>,
     has_references: bool,
+    /// The guarded keys that get a value or another destination. `fields` has only their placeholders. Since format 11.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    guards: BTreeMap<String, GuardChange>,
     /// The secrets that readers of the new version will need, as far as the author may know them.
     #[serde(default)]
     targets: Vec<String>,
@@ -120,6 +126,9 @@ struct Edit {
     /// `fields` is the whole value.
     form: Option<Vec<u8>>,
     written_version: Option<u64>,
+    /// Set if the action is for the rotation of one key. Since format 11.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    order: Option<rotation::key::Order>,
 }
 
 /// The state of a secret that an edit was made for.
@@ -259,6 +268,7 @@ impl Proposal {
                 data_path: format!("{}data/{}", self.mount, edit.path),
                 action: edit.action.into(),
                 base_version: edit.base.version,
+                base_deleted: edit.base.version > 0 && !edit.base.is_readable,
                 from: edit.source.as_ref().map(|source| source.path.clone()),
                 from_version: edit.source.as_ref().and_then(|source| source.version),
                 version: edit.version,
@@ -269,6 +279,8 @@ impl Proposal {
                 expanded,
                 unexpanded,
                 former_names,
+                guarded: edit.destinations(),
+                rotation: edit.order.as_ref().map(|order| order.describe(edit.action)).unwrap_or_default(),
                 unguarded_targets: unguarded,
                 compared: edit.is_compared,
                 stale: conflicts.is_some(),
@@ -280,6 +292,27 @@ impl Proposal {
             })
         };
         self.edits.iter().map(row).collect()
+    }
+
+    /// Returns for each edit whether the caller may know its new values. The keys that a row calls `expanded` or
+    /// `unexpanded` say something about these values.
+    pub fn known_values(
+        &self,
+        ctx: &Context<'_>,
+        rights: &Rights<'_>,
+        is_author: bool,
+    ) -> Result<Vec<bool>, Error> {
+        if self.mount(rights.table).is_err() {
+            return Ok(vec![false; self.edits.len()]);
+        }
+
+        let mut known = Vec::new();
+        self.each_place(ctx, rights.table, |edit, place| {
+            let is_own = is_author && edit.is_known_to_author(ctx, rights, place)?;
+            known.push(is_own || rights::may_read(rights.caller, place, "data"));
+            Ok(())
+        })?;
+        Ok(known)
     }
 
     /// Returns the new values to the proposal's author, or to a caller who could read them once they are
@@ -294,14 +327,7 @@ impl Proposal {
         // The response is built by hand, so that its memory is wiped.
         let mut values = WipedValue(json!({ "values": {} }));
         self.each_place(ctx, table, |edit, place| {
-            // The author did not type promoted values, and may have lost the right to read them.
-            let is_known = is_author
-                && match &edit.source {
-                    Some(source) => references::find(ctx, table, &source.path)?
-                        .is_some_and(|found| rights::may_read(caller, &found, "data")),
-                    None => true,
-                };
-            if !is_known || place.denies(caller, &place.right(Operation::Read, "data"), "data") {
+            if !(is_author && edit.is_known_to_author(ctx, &Rights { caller, table }, place)?) {
                 rights::require_read(caller, place)?;
             }
 
@@ -359,6 +385,10 @@ impl Proposal {
     pub fn forget_values(&mut self) {
         for edit in &mut self.edits {
             edit.fields = Zeroizing::default();
+            for change in edit.guards.values_mut() {
+                change.value = None;
+            }
+            edit.order.iter_mut().for_each(rotation::key::Order::forget_secrets);
             edit.targets.clear();
             edit.target_keys.clear();
         }
@@ -451,6 +481,11 @@ impl Proposal {
         requester: Requester<'_>,
     ) -> Result<Txn, Error> {
         self.each_place(ctx, rights.table, |edit, place| {
+            if edit.order.is_some() && place.mount.needs_approval(&edit.path) {
+                return Err(Error::refused(
+                    "changes need approval here: repeat this with -propose -reason=TEXT",
+                ));
+            }
             place.mount.check_approved(&edit.path, &edit.arguments())?;
             if edit.adds_version() && !edit.names_base && data::cas_is_required(place.mount, place.meta) {
                 return Err(Error::coded(
@@ -507,6 +542,12 @@ impl Proposal {
             }
 
             let path = path_to_change(&edit.path)?;
+            if let Some(order) = &edit.order {
+                txn.append(order.plan(ctx, (mount, &path), edit.action, author)?);
+                continue;
+            }
+
+            edit.inform_rotations(ctx, &mut txn, (mount, &path))?;
             let edit_txn = match (edit.action, edit.version) {
                 (Action::Delete, _) => versions::delete_current(ctx, mount, &path)?.txn,
                 (Action::Destroy, Some(number)) => {
@@ -527,6 +568,10 @@ impl Proposal {
                     let value = edit.result(ctx, rights.table, &slot, &self.mount)?;
                     if let Some((renamed, meta)) = edit.renamed_key(&self.mount).zip(slot.meta.as_mut()) {
                         key_labels::rename(meta, &renamed.from, &renamed.to);
+                    }
+
+                    for (key, change) in &edit.guards {
+                        txn.append(change.plan(ctx, &mut slot, key, &author.entity_id)?);
                     }
 
                     ctx.view.spend(value.json.len() / BYTES_PER_STEP)?;

@@ -61,7 +61,11 @@ impl Edit {
         number: u64,
     ) -> Result<Value, Error> {
         let value = data::read_value(ctx, slot, number)?;
-        let Some(meta) = slot.meta.as_ref().filter(|_| self.is_partial) else { return Ok(value) };
+        if !self.is_partial {
+            return Ok(value);
+        }
+
+        let Some(meta) = &slot.meta else { return Ok(value) };
         let renames = Versions { mount: slot.mount, path: slot.path, meta }.renames_after(ctx, number)?;
         restored((number, &value), self.added.iter().chain(&self.changed), &renames)
     }
@@ -73,7 +77,11 @@ impl Edit {
         mount: &Mount,
     ) -> Result<BTreeMap<String, String>, Error> {
         let mut names = BTreeMap::new();
-        let Some(number) = self.version.filter(|_| self.is_partial) else { return Ok(names) };
+        if !self.is_partial {
+            return Ok(names);
+        }
+
+        let Some(number) = self.version else { return Ok(names) };
         let path = path_to_change(&self.path)?;
         let Some(meta) = whole::meta(ctx, mount, &path)? else { return Ok(names) };
         let versions = Versions { mount, path: &path, meta: &meta };
