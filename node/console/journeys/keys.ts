@@ -176,8 +176,8 @@ async function forcingApproval(page: Page): Promise<void> {
   );
   await page.bringToFront();
   await turnTo(page, `/ui/requests/${data.request.id}`);
-  await press(page, "Approve and write");
   await see(page.getByRole("alert"), "basket/prod");
+  await inspect(page, "approval-harms");
   await press(page, "Approve despite the harm");
   await see(page, "What was written");
 }

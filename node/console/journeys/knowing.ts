@@ -1,7 +1,7 @@
 //! A page states only what it knows: no empty result for an error, no answer under another question, no value after its access.
 
 import assert from "node:assert/strict";
-import { button, CANARY, fill, inspect, type Journey, press, see, visit } from "./browser.ts";
+import { button, CANARY, field, fill, inspect, type Journey, press, see, visit } from "./browser.ts";
 import { api, cluster, put } from "./cluster.ts";
 import { member } from "./seed.ts";
 
@@ -38,6 +38,28 @@ async function timedAccess(): Promise<void> {
   await button(page, "Ask for access").waitFor();
 }
 
+async function openEditor(): Promise<void> {
+  await api("POST", "sys/projects/withheld", { environments: ["dev", "prod"] });
+  await put("withheld/prod/app", { a: CANARY, b: "old" });
+  const token = await member("withheld", "wim", "developer");
+  const approver = await member("withheld", "wia", "maintainer");
+  const grant = async (ttl: string) => {
+    const { id } = (await api("POST", "sys/projects/withheld/requests", { environment: "prod", reason: "An edit", ttl }, token)).data;
+    await api("POST", `sys/projects/withheld/requests/${id}/approve`, {}, approver);
+  };
+  await grant("15s");
+  const page = await visit("/ui/secrets/secret/withheld/prod/app?tab=edit", token);
+  await fill(page, { "Value of b": "typed" });
+  await page.getByText("Your access to these values has ended").waitFor({ timeout: 30_000 });
+  assert.equal(await page.locator("textarea").count(), 0);
+  await button(page, "Copy b").waitFor();
+  assert.equal(await button(page, "Copy a").count(), 0);
+  assert.equal(await page.getByText("The access ends in").count(), 0);
+  await inspect(page, "editor-withheld");
+  await grant("1h");
+  assert.equal(await field(page, "Value of b").inputValue(), "typed");
+}
+
 async function warnings(): Promise<void> {
   await put("knowing/warned", { a: "0" });
   const page = await visit("/ui/secrets/secret/knowing/warned?tab=edit", cluster.administrator);
@@ -54,5 +76,6 @@ async function warnings(): Promise<void> {
 export const KNOWING: Journey[] = [
   ["the explorer shows an answer or an error only under its own request", explorer],
   ["a value leaves an idle tab when its timed access ends", timedAccess],
+  ["an open editor withholds stored values when access ends, and keeps the draft", openEditor],
   ["the server's warning stays, with advice for a browser", warnings],
 ];

@@ -148,6 +148,7 @@ async function keys(): Promise<void> {
   await press(page, "New key");
   await submit(page, "Create", { Name: "orders" });
   await button(page, "Encrypt with orders").waitFor();
+  await see(page.getByRole("row", { name: /^orders/ }), "aes256-gcm96, version 1");
   await inspect(page, "transit");
   await press(page, "Encrypt with orders");
   await submit(page, "Encrypt", { Text: `é ${CANARY}` });
@@ -233,6 +234,8 @@ async function database(): Promise<void> {
   await api("POST", "database/static-roles/web", { db_name: "cache", username: "web", rotation_period: "24h" });
   const page = await visit("/ui/credentials/databases", cluster.administrator);
   await button(page, "Get the password of web").waitFor();
+  await see(page.getByRole("row", { name: /^reader/ }), "for 3 days");
+  await see(page.getByRole("row", { name: /^web/ }), "next in");
   await inspect(page, "databases");
   await press(page, "More for web");
   await press(page, "Rotation and consumers");
@@ -246,6 +249,8 @@ async function database(): Promise<void> {
   await see(page, "expires in 3 days");
   await see(page, "userpass-alma");
   await inspect(page, "leases");
+  const leasesBelow = async (prefix: string) => (await api("GET", `sys/leases/search?prefix=${prefix}`)).data.total;
+  assert.deepEqual(await Promise.all(["database", "database/creds/reader/", "database/creds/read"].map(leasesBelow)), [1, 1, 0]);
   await press(page, /^Actions for v[-_]/i);
   await press(page, "Revoke…");
   await submit(page, "Revoke");

@@ -1,7 +1,7 @@
 //! A confirmation shows the server's dry run, and long values and lists can be read.
 
 import assert from "node:assert/strict";
-import { button, choose, field, fill, inspect, type Journey, press, save, see, submit, visit } from "./browser.ts";
+import { button, CANARY, choose, field, fill, inspect, type Journey, press, save, see, submit, visit } from "./browser.ts";
 import { api, cluster, eventually, put, statusOf, stored } from "./cluster.ts";
 import { keeper, member } from "./seed.ts";
 
@@ -29,6 +29,28 @@ async function shownHarms(): Promise<void> {
   await submit(page, "Delete");
   await see(page, "Deleted 1 secret");
   assert.equal(await page.locator(".notices").count(), 0, "an accepted harm is no news");
+}
+
+async function triedFirst(): Promise<void> {
+  await api("POST", "sys/projects/tried", { environments: ["dev", "prod"] });
+  await put("tried/prod/app", { HOST: "db", PASSWORD: CANARY });
+  await api("POST", "sys/projects/tried/services/prod/web", {});
+  const page = await visit("/ui/secrets/secret/tried/prod/app?tab=edit", cluster.administrator);
+  await fill(page, { "Value of PASSWORD": "" });
+  await press(page, "Review and save");
+  await see(page.locator(".harms"), "PASSWORD");
+  await inspect(page, "tried-save");
+
+  await member("tried", "trudy", "developer");
+  const members = await visit("/ui/projects/tried/members", cluster.administrator);
+  await choose(members, "trudy", "Remove…");
+  await button(members.getByRole("dialog"), "Remove").and(members.locator(":enabled")).waitFor();
+  await inspect(members, "tried-removal");
+  assert.match(JSON.stringify(await api("GET", "sys/projects/tried")), /trudy/);
+  assert.equal(await members.getByRole("dialog").locator(".notice").count(), 0);
+  await submit(members, "Remove");
+  await see(members, "Removed trudy");
+  assert.deepEqual(await stored("tried/prod/app"), { HOST: "db", PASSWORD: CANARY });
 }
 
 async function referenceAsText(): Promise<void> {
@@ -91,6 +113,7 @@ async function proposedDeletion(): Promise<void> {
 
 export const REVIEWS: Journey[] = [
   ["a deletion is forced only for the harms that were shown", shownHarms],
+  ["a confirmation tries its write first, and the trial changes nothing", triedFirst],
   ["a reference outlasts an edit as .env", referenceAsText],
   ["any two versions are compared, line by line", anyTwoVersions],
   ["a deleted folder is restored at once", wholeFolder],

@@ -105,7 +105,6 @@ async function renamesAndRotation(): Promise<void> {
   await see(page.getByRole("row", { name: first.credential_id }), "in use");
   await inspect(page, "credentials");
   await submit(page, `Retire ${first.credential_id}`);
-  await submit(page, "Retire");
   await see(page, "Force: ");
   await inspect(page, "retire-refused");
   await checkService("courier/live/app");
@@ -120,6 +119,7 @@ async function renamesAndRotation(): Promise<void> {
 
   await follow(page, "Settings");
   await choose(page, "live", "Release a former name…");
+  await submit(page, "Review");
   await submit(page, "Release");
   await see(page, "Released prod");
   assert.equal(await statusOf("secret/data/courier/prod/app"), 404);
@@ -225,7 +225,6 @@ async function servicesAndShares(): Promise<void> {
   assert.deepEqual((await api("GET", "secret/data/kiosk/dev/app", undefined, token)).data.data, { DB_HOST: "db", KEY: CANARY });
   assert.equal(await statusOf("secret/data/vendor/stripe", token), 403);
   await choose(page, "dev", "Stop sharing…");
-  await submit(page, "Stop sharing");
   await see(page, "would do harm");
   await inspect(page, "unshare-refused");
   await page.getByRole("checkbox").check();

@@ -114,7 +114,7 @@ async function forms(): Promise<void> {
   // Without the metadata, only the server's answer tells.
   const editor = await visit("/ui/secrets/secret/blob?tab=edit", await tokenWith("blob", { "secret/data/blob": "read update" }));
   await fill(editor, { "Name of field 1": "other" });
-  await save(editor);
+  await press(editor, "Review and save");
   await see(editor, "a JSON object instead of binary data");
   assert.equal(await bytes(), "/wA=");
   await editor.getByLabel("Force: do it although it does this harm").check();

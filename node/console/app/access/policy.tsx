@@ -5,7 +5,7 @@ import { HistoryButton } from "../history/history.tsx";
 import { useAction } from "../lib/action.ts";
 import { messageOf } from "../lib/advice.ts";
 import type { AclPolicy, PolicyDryRun, PrincipalChanges } from "../lib/api-types.ts";
-import { call, list, read, remove } from "../lib/api.ts";
+import { call, deletion, list, read } from "../lib/api.ts";
 import { useDraft } from "../lib/drafts.ts";
 import { harmsOf, hasReason, isHarm, unless } from "../lib/errors.ts";
 import type { With } from "../lib/derived.ts";
@@ -16,7 +16,8 @@ import { POLLED, useLoad, useRights, useSettled } from "../lib/load.ts";
 import { go, link } from "../lib/router.ts";
 import { me, refreshSession } from "../lib/session.ts";
 import { Await, Badges, Button, Card, CopyButton, Empty, Failure, Menu, Notice, tell, Time, Warnings } from "../ui/basics.tsx";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { prompt } from "../ui/dialog.tsx";
 import { Harms } from "../ui/harms.tsx";
 import { LineDiff } from "../ui/line-diff.tsx";
 import { Page } from "../ui/page.tsx";
@@ -150,8 +151,11 @@ function Editor({ name, first }: { name: string; first: Stored }) {
       `Delete the policy ${name}`,
       "Everybody with this policy loses its permissions immediately. If the trash is enabled, the policy can be restored from there.",
       "Delete",
-      () => remove(path).then(() => go(link("access/policies"))),
-      `Deleted ${name}`,
+      deletion(path),
+      () => {
+        go(link("access/policies"));
+        return `Deleted ${name}`;
+      },
     );
   const grant = (rules: string, reached: Reach) => {
     setText(text ? `${text.trimEnd()}\n\n${rules}` : rules);

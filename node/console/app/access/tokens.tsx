@@ -1,7 +1,7 @@
 //! The tokens that are valid: find, create and revoke them.
 
 import type { MatchingToken, MatchingTokens } from "../lib/api-types.ts";
-import { call, read, write } from "../lib/api.ts";
+import { call, posting, read } from "../lib/api.ts";
 import { counted, items } from "../lib/format.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { POLLED } from "../lib/load.ts";
@@ -10,7 +10,8 @@ import { go, link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { announceChildToken } from "../lib/tabs.ts";
 import { Badge, Button, Card, Copyable, Empty, Menu, Time } from "../ui/basics.tsx";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { prompt } from "../ui/dialog.tsx";
 import { PagedTable, type PageRequest, usePages } from "../ui/paged.tsx";
 import { ACTIONS, type Column } from "../ui/table.tsx";
 import { policiesInput, STRICT } from "./edit.tsx";
@@ -52,7 +53,7 @@ export function confirmRevocation(accessor: string, holder: string): void {
     "Revoke this token",
     `The token ${accessor} of ${holder} is revoked, with its child tokens and leases.`,
     "Revoke",
-    () => write("auth/token/revoke-accessor", { accessor }),
+    posting("auth/token/revoke-accessor", { accessor }),
     "Revoked the token",
   );
 }

@@ -21,6 +21,8 @@ type Asked = { path: string; by: string; hours: string; kind: string };
 
 const VIEWS = ["Each request", "By reader or writer"] as const;
 const SUMMARY_ROWS_MAX = 50_000;
+/** Each page of a summary costs every node a search of its files. */
+const SUMMARY_PAGES_MAX = 10;
 const KINDS = ["Reads of values", "Writes", "Refused", "All"] as const;
 const PERIODS: [string, string][] = [
   ["1", "1 hour"],
@@ -95,7 +97,7 @@ function Requests({ asked, now }: { asked: Asked; now: number }) {
   const pages = usePages(
     [asked, now],
     async ({ after, limit }) => {
-      const found = await search(asked, now, { until: after, limit });
+      const found = await search(asked, now, { after, limit });
       return { found, rows: found.data.requests?.toReversed() ?? [], next: found.data.next };
     },
     { once: true },
@@ -114,8 +116,21 @@ function Requests({ asked, now }: { asked: Asked; now: number }) {
   );
 }
 
+/** Joins the pages of a summary. They are in the order of the paths, so a caller's sum needs all of them. */
+async function summarize(asked: Asked, now: number): Promise<Found> {
+  const page = (after?: string) => search(asked, now, { summary: true, limit: SUMMARY_ROWS_MAX, after });
+  let found = await page();
+  for (let pages = 1; found.data.next && pages < SUMMARY_PAGES_MAX; pages++) {
+    const { summary = [], lacking } = found.data;
+    found = await page(found.data.next);
+    found.data.summary = summary.concat(found.data.summary ?? []);
+    found.data.lacking = [...new Map([...lacking, ...found.data.lacking].map((one) => [JSON.stringify(one), one])).values()];
+  }
+  return found;
+}
+
 function Callers({ asked, now }: { asked: Asked; now: number }) {
-  const loaded = useLoad([asked, now], () => search(asked, now, { summary: true, limit: SUMMARY_ROWS_MAX }), { once: true });
+  const loaded = useLoad([asked, now], () => summarize(asked, now), { once: true });
   const name = (caller: Caller) =>
     caller.who ? (
       <a href={link("cluster/audit", { ...asked, by: caller.entity_id ?? caller.who })}>{callerName(caller)}</a>

@@ -1,15 +1,16 @@
 //! The schedules of backups and how they do, and a backup to download.
 
 import type { BackupSchedule, BackupScheduleStatus } from "../lib/api-types.ts";
-import { remove, write } from "../lib/api.ts";
+import { deletion, write } from "../lib/api.ts";
 import { bytes, duration } from "../lib/format.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { listIfAllowed, readIfAllowed } from "../lib/rights.ts";
 import { me } from "../lib/session.ts";
 import { Await, Badge, Button, Card, Empty, Menu, Time } from "../ui/basics.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
 import { create } from "../ui/create.ts";
-import { confirmThen, prompt, succeed } from "../ui/dialog.tsx";
+import { prompt, succeed } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { downloadBackup, FILES, Files } from "./backup-files.tsx";
 
@@ -55,7 +56,7 @@ function Actions({ name }: { name: string }) {
     if (!running) succeed("The backup has started");
   };
   const discard = () =>
-    confirmThen(`Delete the schedule ${name}`, "Existing backups are kept.", "Delete", () => remove(config), `Deleted ${name}`);
+    confirmThen(`Delete the schedule ${name}`, "Existing backups are kept.", "Delete", deletion(config), `Deleted ${name}`);
   return (
     <>
       {may(start, "sudo") && <Button onClick={begin}>Back up now</Button>}

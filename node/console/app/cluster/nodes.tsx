@@ -2,7 +2,7 @@
 
 import { messageOf } from "../lib/advice.ts";
 import type { AutopilotState, ClusterMember, ClusterMembers, HoldResponse, NewJoinToken, Zone } from "../lib/api-types.ts";
-import { call, cutOff, read, write } from "../lib/api.ts";
+import { call, cutOff, posting, read, write } from "../lib/api.ts";
 import { counted, shellWord } from "../lib/format.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { health } from "../lib/live.ts";
@@ -10,7 +10,8 @@ import { POLLED, useLoad } from "../lib/load.ts";
 import { me } from "../lib/session.ts";
 import { useStore } from "../lib/store.ts";
 import { Await, Badge, Button, Card, Copyable, Facts, Menu, Notice, Time, type Tone, Warnings } from "../ui/basics.tsx";
-import { confirmThen, DialogForm, prompt, show } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { DialogForm, prompt, show } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { Picture } from "./picture.tsx";
 import { Traffic } from "./traffic.tsx";
@@ -127,7 +128,7 @@ function Actions({ node: { id, role }, nodes }: { node: Node; nodes: Node[] }) {
       `Have ${id} step down`,
       "Another node becomes the leader. Requests wait for a moment.",
       "Step down",
-      () => write("sys/step-down"),
+      posting("sys/step-down"),
       `${id} has stepped down`,
     );
   const removeNode = () =>

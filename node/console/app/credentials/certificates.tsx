@@ -2,12 +2,13 @@
 
 import { useState } from "preact/hooks";
 import type { PkiFoundCertificate, PkiFoundCertificates, PkiLeaf } from "../lib/api-types.ts";
-import { read, write } from "../lib/api.ts";
+import { posting, read, write } from "../lib/api.ts";
 import type { With } from "../lib/derived.ts";
 import { items } from "../lib/format.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
 import { rightsOn } from "../lib/rights.ts";
 import { Await, Badge, Button, Card, Choice, Copyable, CopyButton, Empty, Facts, Notice, Time } from "../ui/basics.tsx";
+import { confirmWrite } from "../ui/confirm.tsx";
 import { prompt } from "../ui/dialog.tsx";
 import { optionsOf } from "../ui/form.tsx";
 import { PagedTable, usePages } from "../ui/paged.tsx";
@@ -55,20 +56,24 @@ function issue(mount: string, roles: string[]): void {
 }
 
 function revoke(mount: string, row: PkiFoundCertificate): void {
-  prompt(`Revoke ${nameOf(row)}`, {
-    text: "Clients that check revocations reject this certificate from now on. Others with the same name stay valid. This cannot be undone.",
-    below: (
-      <Facts
-        of={[
-          ["Serial number", <code key="serial">{row.serial_number}</code>],
-          ["Valid from", new Date(row.not_before).toLocaleString()],
-          !!row.requested_by && ["Requested by", row.requested_by],
-        ]}
-      />
+  confirmWrite(`Revoke ${nameOf(row)}`, {
+    text: (
+      <>
+        <p>
+          Clients that check revocations reject this certificate from now on. Others with the same name stay valid. This cannot be undone.
+        </p>
+        <Facts
+          of={[
+            ["Serial number", <code key="serial">{row.serial_number}</code>],
+            ["Valid from", new Date(row.not_before).toLocaleString()],
+            !!row.requested_by && ["Requested by", row.requested_by],
+          ]}
+        />
+      </>
     ),
     verb: "Revoke",
-    isDanger: true,
-    submit: () => write(`${mount}revoke`, { serial_number: row.serial_number }).then(() => `Revoked ${nameOf(row)}`),
+    write: posting(`${mount}revoke`, { serial_number: row.serial_number }),
+    done: `Revoked ${nameOf(row)}`,
   });
 }
 

@@ -1,7 +1,7 @@
 //! Users of databases and message brokers: new ones with a lease, and static roles whose passwords are rotated.
 
 import type { CredentialsDynamicUser, DatabaseRoleResponse, DatabaseStaticAccount, DatabaseStaticRoleResponse } from "../lib/api-types.ts";
-import { call, read, write } from "../lib/api.ts";
+import { call, posting, read } from "../lib/api.ts";
 import { duration } from "../lib/format.ts";
 import { plain } from "../lib/json.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
@@ -10,12 +10,13 @@ import { go, link } from "../lib/router.ts";
 import { me, type Mount } from "../lib/session.ts";
 import { RotationState } from "../secrets/rotation.tsx";
 import { Await, Badge, Button, Card, Copyable, Empty, Facts, Menu, Notice, Time } from "../ui/basics.tsx";
-import { confirmThen, Outcome, show } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { Outcome, show } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { RowDetails } from "./details.tsx";
-import { mountsOf, namesIn } from "./engines.ts";
+import { type Item, itemsIn, mountsOf, namesIn } from "./engines.ts";
 
-type Role = { mount: string; name: string; isStatic: boolean };
+type Summary = Partial<Pick<DatabaseRoleResponse, "default_ttl"> & Pick<DatabaseStaticRoleResponse, "next_rotation" | "failure">>;
+type Role = Item<Summary> & { mount: string; isStatic: boolean };
 
 const CREDENTIALS = ["username", "password", "rsa_private_key", "private_key", "client_certificate"] as const;
 
@@ -47,32 +48,16 @@ async function fetchUser(path: string, name: string): Promise<void> {
   show(`Credentials of ${name}`, content);
 }
 
-function State({ role: { mount, name, isStatic }, rowCount }: { role: Role; rowCount: number }) {
-  const row = { rowCount, name, path: `${mount}${isStatic ? "static-roles" : "roles"}/${name}` };
-  if (!isStatic)
-    return (
-      <>
-        A new user each time{" "}
-        <RowDetails<DatabaseRoleResponse> {...row}>
-          {(role) => !!role?.default_ttl && <small>for {duration(role.default_ttl)}</small>}
-        </RowDetails>
-      </>
-    );
+function State({ role: { isStatic, summary } }: { role: Role }) {
   return (
     <>
-      One rotated password{" "}
-      <RowDetails<DatabaseStaticRoleResponse> {...row} refresh={POLLED}>
-        {(role) => (
-          <>
-            {role?.failure && <Badge tone="bad">failing</Badge>}
-            {role?.next_rotation && (
-              <small>
-                next <Time at={role.next_rotation} />
-              </small>
-            )}
-          </>
-        )}
-      </RowDetails>
+      {isStatic ? "One rotated password" : "A new user each time"} {summary?.failure && <Badge tone="bad">failing</Badge>}
+      {!!summary?.default_ttl && <small>for {duration(summary.default_ttl)}</small>}
+      {summary?.next_rotation && (
+        <small>
+          next <Time at={summary.next_rotation} />
+        </small>
+      )}
     </>
   );
 }
@@ -94,13 +79,7 @@ function Actions({ role: { mount, name, isStatic } }: { role: Role }) {
     );
   };
   const rotate = () =>
-    confirmThen(
-      `Rotate ${name}`,
-      "The user gets a new password now.",
-      "Rotate",
-      () => write(at("rotate-role")),
-      "The rotation has started",
-    );
+    confirmThen(`Rotate ${name}`, "The user gets a new password now.", "Rotate", posting(at("rotate-role")), "The rotation has started");
   const verb = isStatic ? "Get the password" : "Get a user";
   return (
     <>
@@ -131,14 +110,20 @@ function Connections({ mount: { path, type } }: { mount: Mount }) {
   );
 }
 
+const withoutSummaries = (names: string[]): Item<Summary>[] => names.map((name) => ({ name, summary: null }));
+
 function Roles({ mount: engine }: { mount: Mount }) {
   const { path: mount, type } = engine;
   const load = async (): Promise<Role[]> => {
     const [dynamic, rotated] = await Promise.all([
-      namesIn(mount, "roles", "creds"),
-      type === "database" ? namesIn(mount, "static-roles", "static-creds") : [],
+      // A broker's roles have no lifetime of their own.
+      type === "database" ? itemsIn<Summary>(mount, "roles", "creds") : namesIn(mount, "roles", "creds").then(withoutSummaries),
+      type === "database" ? itemsIn<Summary>(mount, "static-roles", "static-creds") : [],
     ]);
-    return [...dynamic.map((name) => ({ mount, name, isStatic: false })), ...rotated.map((name) => ({ mount, name, isStatic: true }))];
+    return [
+      ...dynamic.map((item) => ({ ...item, mount, isStatic: false })),
+      ...rotated.map((item) => ({ ...item, mount, isStatic: true })),
+    ];
   };
   return (
     <Card title={mount} actions={me().may("sys/history/versions/*", "read") && <Connections mount={engine} />}>
@@ -155,7 +140,7 @@ function Roles({ mount: engine }: { mount: Mount }) {
             }
             columns={[
               ["Role", (role) => role.name],
-              ["Gives", (role) => <State role={role} rowCount={roles.length} />],
+              ["Gives", (role) => <State role={role} />],
               [ACTIONS, (role) => <Actions role={role} />],
             ]}
           />

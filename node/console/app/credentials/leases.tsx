@@ -1,17 +1,17 @@
 //! Leases with their users and holders, and the revocations and rotations that fail.
 
 import type { FailingResponse, FailingWork, FoundLease, FoundLeases } from "../lib/api-types.ts";
-import { list, read, write } from "../lib/api.ts";
+import { list, posting, read, write } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { findPlace, parentOf, secretLink } from "../lib/kv.ts";
-import { changed } from "../lib/live.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { ifAllowed } from "../lib/rights.ts";
 import { link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Await, Badge, Button, Card, Empty, Menu, Notice, Time } from "../ui/basics.tsx";
-import { confirmThen, succeed } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { succeed } from "../ui/dialog.tsx";
 import { PagedTable, type PageRequest, usePages } from "../ui/paged.tsx";
 import { review } from "../ui/reviewed.tsx";
 import { ACTIONS, type Column, Table } from "../ui/table.tsx";
@@ -31,8 +31,7 @@ function Actions({ lease: { lease_id, username, holder, renewable } }: { lease: 
       "Revoke this lease",
       `${what} stops working.${holder && ` It is held by ${holder}.`}`,
       "Revoke",
-      // A refused revocation changes the lease too.
-      () => write("sys/leases/revoke", { lease_id, sync: true }).finally(() => changed.set(null)),
+      posting("sys/leases/revoke", { lease_id, sync: true }),
       "Revoked the lease",
     );
   return (

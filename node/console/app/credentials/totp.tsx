@@ -2,11 +2,12 @@
 
 import { useEffect, useState } from "preact/hooks";
 import type { TotpCode } from "../lib/api-types.ts";
-import { read, remove } from "../lib/api.ts";
+import { deletion, read } from "../lib/api.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { Await, Button, Card, CopyButton, Empty, Menu } from "../ui/basics.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
 import { create } from "../ui/create.ts";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { prompt } from "../ui/dialog.tsx";
 import { Enable } from "../ui/mounts.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { mountsOf, namesIn } from "./engines.ts";
@@ -40,7 +41,7 @@ function Actions({ mount, name }: { mount: string; name: string }) {
       `Delete ${name}`,
       "Its codes can no longer be generated. If the trash is enabled, the account can be restored from there.",
       "Delete",
-      () => remove(key),
+      deletion(key),
       `Deleted ${name}`,
     );
   return (

@@ -1,17 +1,17 @@
 //! The keys of the transit engine, and what they do with a text.
 
 import type { VNode } from "preact";
-import type { TransitDecrypted, TransitEncrypted, TransitKeyResponse, TransitSigned, TransitVerified } from "../lib/api-types.ts";
-import { write } from "../lib/api.ts";
+import type { TransitDecrypted, TransitEncrypted, TransitKeySummary, TransitSigned, TransitVerified } from "../lib/api-types.ts";
+import { posting, write } from "../lib/api.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
 import { Await, Button, Card, Copyable, Empty, Menu, Notice } from "../ui/basics.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
 import { create } from "../ui/create.ts";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { prompt } from "../ui/dialog.tsx";
 import { type Input, optionsOf } from "../ui/form.tsx";
 import { Enable } from "../ui/mounts.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { RowDetails } from "./details.tsx";
-import { mountsOf, namesIn } from "./engines.ts";
+import { itemsIn, mountsOf } from "./engines.ts";
 
 type Result = TransitEncrypted & TransitDecrypted & TransitSigned & TransitVerified;
 type Use = { inputs: Record<string, Input>; body: (text: string, signature: string) => object; show: (result: Result) => VNode };
@@ -62,7 +62,7 @@ const USES: Record<string, Use> = {
   },
 };
 
-function Actions({ mount, name, found }: { mount: string; name: string; found: TransitKeyResponse | null }) {
+function Actions({ mount, name, found }: { mount: string; name: string; found: TransitKeySummary | null }) {
   const at = (use: string) => `${mount}${use.toLowerCase()}/${name}`;
   const rotation = `${mount}keys/${name}/rotate`;
   const may = useRights(...Object.keys(USES).map(at), rotation);
@@ -73,7 +73,7 @@ function Actions({ mount, name, found }: { mount: string; name: string; found: T
       `Rotate ${name}`,
       "New data is encrypted with a new version of the key. Existing ciphertext can still be decrypted.",
       "Rotate",
-      () => write(rotation),
+      posting(rotation),
       `Rotated ${name}`,
     );
   const open = (use: string, { inputs, body, show }: Use) =>
@@ -86,11 +86,6 @@ function Actions({ mount, name, found }: { mount: string; name: string; found: T
     });
   return (
     <>
-      {found && (
-        <span class="muted">
-          {found.type}, version {found.latest_version}
-        </span>
-      )}
       {uses.map(([use, how]) => (
         <Button key={use} label={`${use} with ${name}`} onClick={() => open(use, how)}>
           {use}
@@ -102,7 +97,7 @@ function Actions({ mount, name, found }: { mount: string; name: string; found: T
 }
 
 function Keys({ mount }: { mount: string }) {
-  const loaded = useLoad(mount, () => namesIn(mount, "keys", "encrypt", "decrypt", "sign", "verify"), POLLED);
+  const loaded = useLoad(mount, () => itemsIn<TransitKeySummary>(mount, "keys", "encrypt", "decrypt", "sign", "verify"), POLLED);
   const may = useRights(`${mount}keys/*`);
   const add = () =>
     prompt("New key", {
@@ -125,22 +120,16 @@ function Keys({ mount }: { mount: string }) {
       }
     >
       <Await of={loaded}>
-        {(names) => (
+        {(keys) => (
           <Table
-            rows={names}
-            keyOf={(name) => name}
-            textOf={(name) => name}
+            rows={keys}
+            keyOf={({ name }) => name}
+            textOf={({ name }) => name}
             empty={<Empty icon="key" title="No keys that you may list" />}
             columns={[
-              ["Key", (name) => name],
-              [
-                ACTIONS,
-                (name) => (
-                  <RowDetails<TransitKeyResponse> rowCount={names.length} name={name} path={`${mount}keys/${name}`}>
-                    {(found) => <Actions mount={mount} name={name} found={found} />}
-                  </RowDetails>
-                ),
-              ],
+              ["Key", ({ name }) => name],
+              ["Type", ({ summary }) => (summary ? `${summary.type}, version ${summary.latest_version}` : "–")],
+              [ACTIONS, ({ name, summary }) => <Actions mount={mount} name={name} found={summary} />],
             ]}
           />
         )}

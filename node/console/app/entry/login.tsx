@@ -2,7 +2,7 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { useAction } from "../lib/action.ts";
-import { messageOf, rewordPasscodeRefusal } from "../lib/advice.ts";
+import { messageOf } from "../lib/advice.ts";
 import type { Auth, MfaRequirement } from "../lib/api-types.ts";
 import { call, cutOff } from "../lib/api.ts";
 import { hasReason } from "../lib/errors.ts";
@@ -43,7 +43,7 @@ function SecondFactor({ needed, accept, cancel }: { needed: MfaRequirement; acce
   const submit = async (codes: Record<string, string>) => {
     const payload = Object.fromEntries(Object.entries(codes).map(([id, code]) => [id, [code.replace(/\s/g, "")]]));
     const body = { mfa_request_id: needed.mfa_request_id, mfa_payload: payload };
-    await accept(await post("sys/mfa/validate", body).catch(rewordPasscodeRefusal));
+    await accept(await post("sys/mfa/validate", body));
   };
   const inputs = Object.fromEntries([...methods].map(([id, name]) => [id, inputOf(name)]));
   return (

@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import { useRevealed } from "../lib/access-end.ts";
 import { useAction } from "../lib/action.ts";
 import { messageOf } from "../lib/advice.ts";
-import { send } from "../lib/api.ts";
+import { send, type Write } from "../lib/api.ts";
 import { useDraft } from "../lib/drafts.ts";
 import { parse, stringify } from "../lib/json.ts";
 import { useLoad } from "../lib/load.ts";
@@ -14,9 +14,9 @@ import { download } from "../lib/transfer.ts";
 import { DraftInput } from "../secrets/draft-input.tsx";
 import { draftOf, typedFields } from "../secrets/draft.ts";
 import { Await, Card, Check, Choice, Copyable, Empty, Failure, Filter, Notice, PRIVATE } from "../ui/basics.tsx";
-import { confirmThen } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
 import { Page } from "../ui/page.tsx";
+import { planWrite, review } from "../ui/reviewed.tsx";
 import { asCommand, asCurl, type Endpoint, hasBody, loadEndpoints, queryOf, type Request } from "./endpoints.ts";
 import { Help, KnownFields } from "./known.tsx";
 
@@ -29,15 +29,18 @@ const questionOf = ({ method, path, fields }: Request) => stringify([method, pat
 const DRASTIC =
   /\b(sys\/seal$|step-down|leave|remove|revoke|destroy|purge|trim|offboard|merge|remount|rotate-root|delete(?!-)|snapshot(-force|-undo)?$)\b/;
 
-async function perform(request: Request): Promise<Result> {
+function writeOf(request: Request): Write {
   const { method, path, fields } = request;
   const headers: Record<string, string> = method === "PATCH" ? { "Content-Type": "application/merge-patch+json" } : {};
+  const options = { headers, query: queryOf(request), ...(hasBody(method) && { body: Object.fromEntries(fields) }) };
+  return { method: method === "LIST" ? "GET" : method, path, options };
+}
+
+async function perform(request: Request): Promise<Result> {
+  const { method, path } = request;
   if (path.startsWith("sys/events/subscribe")) throw new Error("This endpoint returns a continuous stream. Use conclave watch.");
-  const response = await send(method === "LIST" ? "GET" : method, path, {
-    headers,
-    query: queryOf(request),
-    ...(hasBody(method) && { body: Object.fromEntries(fields) }),
-  });
+  const write = writeOf(request);
+  const response = await send(write.method, path, write.options);
   if (method !== "GET" && method !== "LIST") void refreshSession().catch(() => null);
   const [status, type] = [response.status, response.headers.get("Content-Type") ?? ""];
   if (!/json|text/.test(type)) {
@@ -106,9 +109,17 @@ function RequestForm({ endpoint }: { endpoint: Endpoint }) {
       setResult(await perform(asked));
       setSent(draft);
     };
-    if (method === "DELETE") confirmThen(`Delete ${asked.path}`, "You may not be able to undo this.", "Delete", work);
-    else if (hasBody(method) && DRASTIC.test(endpoint.path))
-      confirmThen(`Send ${asked.path}`, `${endpoint.methods.get(method)} This takes effect at once.`, "Send", work);
+    // The answer is shown as it is, which `confirmThen` would not pass on.
+    const confirm = (verb: string, text: string) =>
+      review(`${verb} ${asked.path}`, {
+        above: <p>{text}</p>,
+        verb,
+        isDanger: true,
+        dryRun: () => planWrite(writeOf(asked)),
+        submit: work,
+      });
+    if (method === "DELETE") confirm("Delete", "You may not be able to undo this.");
+    else if (hasBody(method) && DRASTIC.test(endpoint.path)) confirm("Send", `${endpoint.methods.get(method)} This takes effect at once.`);
     else await work();
   };
   return (

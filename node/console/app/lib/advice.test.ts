@@ -20,6 +20,10 @@ test("a command that the console cannot replace stays, and so does a name with a
     assert.equal(messageOf(text), text);
 });
 
+test("the code of a refused passcode decides the text, whatever the server's wording", () => {
+  assert.match(messageOf(new ApiError("denied", "a", "code already used", "wrong_passcode")), /^The code is wrong/);
+});
+
 test("an error's code adds its advice", () => {
   assert.equal(messageOf(new ApiError("rate_limited", "a", "the quota is used up")), "The quota is used up. Wait a moment, and try again.");
 });

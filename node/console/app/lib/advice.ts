@@ -19,6 +19,8 @@ const BY_COMMAND: [RegExp, string][] = [
   [/conclave kv undelete/, "Undelete it under “Versions” on the secret's page."],
   [/conclave identity offboard/, "To end all of a person's access, offboard them under “Access”."],
   [/conclave project service remove/, "Remove them under “Services” on the project's page."],
+  [/conclave project share /, "Shares are under “Settings” on the project's page."],
+  [/conclave unset/, "To remove a key, delete its row."],
   [/conclave project list/, "The page “Projects” shows yours."],
   [/conclave set |\s-replace-references\b/, "Edit the key on the project's page."],
   [/\s-references\b/, "To write a reference, tick “Expand references”."],
@@ -31,19 +33,13 @@ const BY_COMMAND: [RegExp, string][] = [
   [/\s-ttl\b/, "Choose a shorter lifetime."],
 ];
 
-/** The refusals of a passcode have Vault's wording, with the IDs of methods and entities, and share one code. */
-const PASSCODE_REFUSALS: [RegExp, string][] = [
-  [/maximum TOTP validation attempts/, "There were too many wrong codes. Wait a minute, and enter a new one."],
-  [/code already used/, "This code was used already. Wait for the next one."],
-  [/not present in entity/, "Your account has no authenticator app. Ask an administrator for a reset link."],
-  [/failed to satisfy enforcement/, "The code is wrong. Check your device's clock, and enter the code that the app shows now."],
-];
-
-/** For `catch` after a second factor was sent. */
-export function rewordPasscodeRefusal(error: unknown): never {
-  const text = error instanceof ApiError && PASSCODE_REFUSALS.find(([pattern]) => pattern.test(error.message))?.[1];
-  throw text ? new Error(text, { cause: error }) : error;
-}
+/** The refusals of a passcode have Vault's wording, with the IDs of methods and entities, so these texts replace them. */
+const REPLACEMENTS: Partial<Record<Reason, string>> = {
+  too_many_passcodes: "There were too many wrong codes. Wait a minute, and enter a new one.",
+  used_passcode: "This code was used already. Wait for the next one.",
+  no_second_factor: "Your account has no authenticator app. Ask an administrator for a reset link.",
+  wrong_passcode: "The code is wrong. Check your device's clock, and enter the code that the app shows now.",
+};
 
 /** A sentence that begins so is advice as a whole, and has no cause before its colon. */
 const ONLY_ADVICE = /^(To|For|Use|Add|Ask|Run|Name|Remove|Delete|Write)\b/;
@@ -61,6 +57,9 @@ function forBrowser(sentence: string): string[] {
 
 /** Returns the text for the user of an error, a warning or a harm. */
 export function messageOf(error: unknown): string {
+  const replacement = error instanceof ApiError && REPLACEMENTS[error.code as Reason];
+  if (replacement) return replacement;
+
   const message = error instanceof Error ? error.message : String(error);
   const lines = message.split("\n").map((line) => [...new Set(line.split(/(?<=\.) (?=[A-Z'])/).flatMap(forBrowser))].join(" "));
   // The API's messages begin in lower case.

@@ -116,6 +116,7 @@ export type ApprovalDetails = {
   shared?: string[];
   stale: boolean;
   state: string;
+  sync?: string;
   ttl: number | null;
 };
 
@@ -151,6 +152,7 @@ export type ApprovalRow = {
   share?: RequestedShare;
   stale: boolean;
   state: string;
+  sync?: string;
   ttl: number | null;
 };
 
@@ -332,6 +334,7 @@ export type ChangeResult = {
 export type ChangeRow = {
   action: string;
   added: string[];
+  base_deleted?: boolean;
   base_version: number;
   changed: string[];
   compared: boolean;
@@ -341,10 +344,12 @@ export type ChangeRow = {
   former_names?: Record<string, string>;
   from: string | null;
   from_version: number | null;
+  guarded?: Record<string, Destination>;
   path: string;
   promoted_references?: PromotedReference[];
   references: boolean;
   removed: string[];
+  rotation?: string;
   secret: string;
   stale: boolean;
   unexpanded?: string[];
@@ -499,6 +504,14 @@ export type DatabaseStaticRoleResponse = {
   version?: number;
 };
 
+export type Destination = {
+  allow?: string[];
+  deny?: string[];
+  headers: string[];
+  hosts: string[];
+  preset?: string;
+};
+
 export type DoctorFinding = {
   code: string;
   commands: string[];
@@ -551,6 +564,7 @@ export type Explanation = {
 
 export type Exposure = {
   advice: string | null;
+  keys?: string[];
   path: string;
   reads: ExposureReads | null;
   reason: string;
@@ -630,6 +644,21 @@ export type GroupResponse = {
   parent_group_ids: string[] | null;
   policies: string[] | null;
   type: string;
+};
+
+export type GuardedKey = {
+  allow?: string[];
+  deny?: string[];
+  headers: string[];
+  hosts: string[];
+  key: string;
+  last_used_time?: string;
+  owner?: string;
+  owner_key?: string;
+  placeholder?: string;
+  preset?: string;
+  set_time: string;
+  use_path?: string;
 };
 
 export type HaltedRestart = {
@@ -764,8 +793,38 @@ export type KeyFileValues = {
   values: Record<string, Json>;
 };
 
+export type KeyRotation = {
+  failure: string | null;
+  failure_count: number;
+  grace_period: number;
+  host: string;
+  key: string;
+  last_rotation: string | null;
+  next_rotation: string | null;
+  path: string;
+  previous_ends: string | null;
+  rotation_count: number;
+  rotation_period: number;
+  rotator: string;
+  set_up_by: string;
+  state: string;
+  unrevoked_since: string | null;
+  waits_for: string[];
+};
+
+export type KeyRotationList = {
+  rotations: KeyRotation[];
+};
+
 export type Keys = {
   keys: string[];
+};
+
+export type KnownKeys = {
+  deleted?: boolean;
+  keys: string[];
+  reason: string;
+  settings: string[];
 };
 
 export type KvPastRotation = {
@@ -944,6 +1003,20 @@ export type MountInfo = {
   uuid: string;
 };
 
+export type NarrowToken = {
+  access: string;
+  accessor: string;
+  display_name: string;
+  environment: string;
+  expire_time: string;
+  issue_time: string;
+  project: string;
+};
+
+export type NarrowTokens = {
+  tokens: NarrowToken[];
+};
+
 export type NewJoinToken = {
   api_addr: string | null;
   ca_sha256: string;
@@ -1002,11 +1075,13 @@ export type OffboardReport = {
   entity_id: string | null;
   entity_name: string | null;
   held: CredentialTally;
+  keys?: Record<string, KnownKeys>;
   knows?: Record<string, string>;
   merged_entity_ids: string[];
   more_tokens: boolean;
   moved?: Record<string, string[]>;
   next: string | null;
+  offboarded_time?: string;
   renamed?: Record<string, string>;
   revoke_created: boolean;
   to_rotate?: Exposure[];
@@ -1361,6 +1436,7 @@ export type ResolvedEnvironment = {
   needs_approval?: boolean;
   notice?: string;
   project: string;
+  reported_versions?: Record<string, number>;
   secrets: ResolvedSecret[];
   watched_paths?: string[];
 };
@@ -1368,9 +1444,11 @@ export type ResolvedEnvironment = {
 export type ResolvedSecret = {
   empty?: string[];
   encrypted?: boolean;
+  guarded?: GuardedKey[];
   inherited?: string[];
   keys: string[];
   labels?: Record<string, string>;
+  leaked?: string[];
   name: string;
   parent?: string;
   path: string;
@@ -1531,6 +1609,7 @@ export type SecretVersion = {
   custom_metadata: Record<string, string> | null;
   deletion_time: string;
   destroyed: boolean;
+  guarded?: GuardedKey[];
   references?: boolean;
   targets?: Record<string, number>;
   version: number;
@@ -1581,6 +1660,30 @@ export type SharedSecret = {
   advice: string | null;
   path: string;
   type: string;
+};
+
+export type SyncList = {
+  syncs: SyncStatus[];
+};
+
+export type SyncStatus = {
+  api_url: string;
+  created_by: string;
+  destination: string;
+  drifted: string[];
+  environment: string;
+  failure: string | null;
+  former_names?: string[];
+  guarded: string[];
+  key_count: number;
+  last_success_time: string | null;
+  name: string;
+  next_attempt_time: string | null;
+  platform: string;
+  skipped: string[];
+  starts_deployments: boolean;
+  state: string;
+  target: string;
 };
 
 export type TeamDetails = {
@@ -1648,11 +1751,6 @@ export type TotpOffer = {
   url: string;
 };
 
-export type TransitBackupInfo = {
-  time: string;
-  version: number;
-};
-
 export type TransitDecrypted = {
   plaintext: string;
 };
@@ -1662,39 +1760,12 @@ export type TransitEncrypted = {
   key_version: number;
 };
 
-export type TransitKeyResponse = {
-  allow_plaintext_backup: boolean;
-  auto_rotate_period: number;
-  backup_info?: TransitBackupInfo;
-  convergent_encryption?: boolean;
-  convergent_encryption_version?: number;
-  deletion_allowed: boolean;
+export type TransitKeySummary = {
   derived: boolean;
-  exportable: boolean;
-  imported_key: boolean;
-  imported_key_allow_rotation?: boolean;
-  kdf?: string;
-  key_size?: number;
-  keys?: Record<string, number | TransitPublicKey>;
   latest_version: number;
-  min_available_version: number;
-  min_decryption_version: number;
-  min_encryption_version: number;
-  name: string;
-  restore_info?: TransitBackupInfo;
-  soft_deleted: boolean;
-  supports_decryption: boolean;
-  supports_derivation: boolean;
   supports_encryption: boolean;
   supports_signing: boolean;
   type: string;
-};
-
-export type TransitPublicKey = {
-  certificate_chain: string;
-  creation_time: string;
-  name: string;
-  public_key: string;
 };
 
 export type TransitSigned = {

@@ -4,7 +4,7 @@ import { expectAccessEnd } from "./access-end.ts";
 import type { Answer as Envelope, Keys } from "./api-types.ts";
 import { deliver } from "./delivery.ts";
 import type { With } from "./derived.ts";
-import { ApiError, errorOf, hasReason, type Reason, unless } from "./errors.ts";
+import { ApiError, errorOf, harmsOf, hasReason, isHarm, type Reason, unless } from "./errors.ts";
 import { currentIntention, newTicket, type Ticket } from "./intention.ts";
 import { parse, stringify } from "./json.ts";
 import { notify } from "./notices.ts";
@@ -17,6 +17,8 @@ export type Answer<T> = With<Envelope, "auth" | "wrap_info" | "lease_id" | "leas
   /** No majority has confirmed the state that the answer comes from. */
   isStale: boolean;
 };
+/** One write, described so that it can be tried before it is sent. */
+export type Write = { method: string; path: string; options: Pick<Options, "body" | "query" | "headers"> };
 type Options = {
   body?: unknown;
   query?: Query;
@@ -173,6 +175,24 @@ export async function callForAll<T extends { next?: string | null }>(
 export const read = async <T>(path: string, query: Query = {}): Promise<T> => (await call<T>("GET", path, { query })).data;
 export const write = async <T = unknown>(path: string, body: object = {}): Promise<T> => (await call<T>("POST", path, { body })).data;
 export const remove = (path: string): Promise<Answer<unknown>> => call("DELETE", path);
+
+export const posting = (path: string, body: object = {}): Write => ({ method: "POST", path, options: { body } });
+export const deletion = (path: string): Write => ({ method: "DELETE", path, options: {} });
+export const perform = <T = unknown>({ method, path, options }: Write): Promise<Answer<T>> => call<T>(method, path, options);
+
+/** Has the server judge a write without making it. Returns its harms, or `null` if the route cannot tell. */
+export async function tryOut({ method, path, options }: Write): Promise<string[] | null> {
+  const headers = { ...options.headers, "X-Conclave-Refuse": "change" };
+  try {
+    await send(method, path, { ...options, headers, asks: true });
+  } catch (error) {
+    if (hasReason(error, "no_dry_run")) return null;
+    if (hasReason(error, "dry_run") || isHarm(error)) return harmsOf(error);
+    throw error;
+  }
+  // A node refuses every dry run.
+  throw new Error("The change was made, although it was only to be tried. A proxy has removed the header X-Conclave-Refuse.");
+}
 
 export async function list(path: string, query: Query = {}): Promise<string[]> {
   return (await read<Partial<Keys>>(path, { list: true, ...query }).catch(unless(null, "missing")))?.keys ?? [];

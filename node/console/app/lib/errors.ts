@@ -13,6 +13,7 @@ type Code =
   | "broken_reference"
   | "cas_mismatch"
   | "cas_required"
+  | "dry_run"
   | "force_required"
   | "invalid_metadata"
   | "invalid_token"
@@ -20,13 +21,18 @@ type Code =
   | "locks_out_services"
   | "login_pending"
   | "login_slow_down"
+  | "no_dry_run"
   | "no_leader"
+  | "no_second_factor"
   | "no_token"
   | "not_allowed"
   | "outcome_unknown"
   | "reference_denied"
   | "reference_limit"
-  | "upstream_unknown";
+  | "too_many_passcodes"
+  | "upstream_unknown"
+  | "used_passcode"
+  | "wrong_passcode";
 export type Reason = Kind | Code;
 
 export class ApiError extends Error {

@@ -1,7 +1,7 @@
 //! Secrets in both versions of the key-value engine, by the paths that people use: `secret/shop/db`, without `data/`.
 
-import type { KvSubkeys, SecretVersion, VersionMetadata, VersionedSecret } from "./api-types.ts";
-import { type Answer, call, list, type Query, read } from "./api.ts";
+import type { GuardedKey, KvSubkeys, SecretVersion, VersionMetadata, VersionedSecret } from "./api-types.ts";
+import { type Answer, call, list, perform, posting, type Query, read, type Write } from "./api.ts";
 import { hasReason, unless } from "./errors.ts";
 import type { With } from "./derived.ts";
 import { type Fields, mergePatch } from "./fields.ts";
@@ -14,7 +14,13 @@ import { me, type Mount } from "./session.ts";
 /** A secret, or a folder if `path` ends in a slash. `api` gives its path at one of the engine's endpoints. */
 export type Place = { path: string; mount: string; name: string; isVersioned: boolean; api: (endpoint: string) => string };
 /** `version` is for check-and-set: 0 if the secret is new, and missing if it is not known. */
-export type Snapshot = { fields: Fields; version: number | undefined; references?: boolean; writtenAt?: string | undefined };
+export type Snapshot = {
+  fields: Fields;
+  version: number | undefined;
+  references?: boolean;
+  writtenAt?: string | undefined;
+  guarded?: GuardedKey[] | undefined;
+};
 /** `version` is the new one, if the engine has versions. */
 export type Written = { version: number | undefined; warnings: string[] };
 
@@ -47,6 +53,7 @@ const snapshotOf = (stored: VersionedSecret | undefined): Snapshot => ({
   version: stored?.metadata.version ?? 0,
   references: stored?.metadata.references ?? false,
   writtenAt: stored?.metadata.created_time,
+  guarded: stored?.metadata.guarded,
 });
 
 async function readVersion(place: Place, query: Query): Promise<Snapshot> {
@@ -87,23 +94,19 @@ const writtenOf = ({ data, warnings }: Answer<SecretVersion | undefined>): Writt
   warnings: warnings ?? [],
 });
 
+export const sendVersion = async (write: Write): Promise<Written> => writtenOf(await perform(write));
+
 /** `from` is the version that the fields were made from: the new one keeps its form for the clouds' clients, but not its `references`. */
-export async function writeSecret(
-  place: Place,
-  fields: Fields,
-  cas: number | undefined,
-  from: number | undefined,
-  references?: boolean,
-): Promise<Written> {
+export function secretWrite(place: Place, fields: Fields, cas: number | undefined, from: number | undefined, references?: boolean): Write {
   const data = Object.fromEntries(fields);
   const body = place.isVersioned ? { data, options: { cas, from_version: from, references } } : data;
-  return writtenOf(await call("POST", place.api("data"), { body }));
+  return posting(place.api("data"), body);
 }
 
 /** For a caller who has `patch`, but not `update`. */
-export async function patchSecret(place: Place, base: Snapshot, fields: Fields, references?: boolean): Promise<Written> {
+export function secretPatch(place: Place, base: Snapshot, fields: Fields, references?: boolean): Write {
   const body = { data: mergePatch(base.fields, fields), options: { cas: base.version, references } };
-  return writtenOf(await call("PATCH", place.api("data"), { body, headers: { "Content-Type": "application/merge-patch+json" } }));
+  return { method: "PATCH", path: place.api("data"), options: { body, headers: { "Content-Type": "application/merge-patch+json" } } };
 }
 
 /** What the clouds' clients would get instead, if these fields do not fit the form of the version that they were made from. */

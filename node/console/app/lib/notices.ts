@@ -2,6 +2,7 @@
 //!
 //! Every answer's warnings arrive here, so no view can lose one. A view that shows a warning in a better place claims it.
 
+import { accessEnded } from "./access-end.ts";
 import { Store } from "./store.ts";
 
 /** `question` is the path of the read that gave the notice. Such a notice ends with that read's next answer, or with the view. */
@@ -21,6 +22,9 @@ export const lastNoticeId = (): number => lastId;
 function keepOnly(isKept: (notice: Lasting) => boolean): void {
   if (!notices.value.every(isKept)) notices.set(notices.value.filter(isKept));
 }
+
+// A read's notice may say how long the access to it lasts.
+accessEnded.subscribe(() => keepOnly(({ question }) => question === null));
 
 export function notify(texts: string[], question: string | null = null): void {
   if (question !== null) keepOnly((notice) => notice.question !== question || texts.includes(notice.text));

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { editOf, withSeen } from "./batches.ts";
+import type { ChangeRow } from "../lib/api-types.ts";
+import { editOf, seenIn, withSeen } from "./batches.ts";
 
 const fields = (object: Record<string, string>) => new Map(Object.entries(object));
 
@@ -14,6 +15,15 @@ test("an edit has only the keys that differ", () => {
 test("a new name is the server's rename, and is never mixed with other changes", () => {
   assert.deepEqual(editOf("", fields({ A: "1" }), fields({ B: "1" }), ["A"]), { secret: "", action: "rename", key: "A", to: "B" });
   assert.throws(() => editOf("", fields({ A: "1" }), fields({ B: "2" }), ["A"]), /Rename A in a step of its own/);
+});
+
+test("a promotion that only adds keys has seen its target's version, unless that is deleted", () => {
+  const row = { action: "promote", added: ["HIDDEN"], changed: [], base_version: 3 };
+  const seen = seenIn([
+    { ...row, path: "preview" },
+    { ...row, path: "deleted", base_deleted: true },
+  ] as unknown as ChangeRow[]);
+  assert.deepEqual([seen.get("preview"), seen.get("deleted")], [{ version: 3 }, { version: 0 }]);
 });
 
 test("an edit names the versions of its target and its source, also an absent one", () => {

@@ -4,11 +4,14 @@ import type { ChangeRow } from "../lib/api-types.ts";
 import { changes, type Fields, same } from "../lib/fields.ts";
 import { type JsonObject, plain } from "../lib/json.ts";
 
+/** Where a guarded key may be sent. The lists replace those of the preset. */
+export type Guard = { preset?: string } & Partial<Record<"hosts" | "headers" | "allow" | "deny", string[]>>;
 export type Edit = {
   /** The secret's path below the environment. */
   secret: string;
   action?: "promote" | "rename" | "rollback";
   set?: JsonObject;
+  guard?: Record<string, Guard>;
   remove?: string[];
   references?: boolean;
   replace_references?: true;
@@ -41,9 +44,8 @@ export function withSeen({ changes: edits, ...batch }: Batch, seenAt: SeenAt, fo
 /** Returns the versions that a diff shows, by the paths of their secrets. */
 export function seenIn(rows: ChangeRow[]): Map<string, Seen> {
   const seen = new Map<string, Seen>();
-  for (const { path, action, changed, base_version: base, from, from_version: fromVersion } of rows) {
-    // The base may be a deleted version, which has no keys.
-    seen.set(path, { version: action === "promote" && changed.length === 0 ? 0 : base });
+  for (const { path, base_version: base, base_deleted: isDeleted, from, from_version: fromVersion } of rows) {
+    seen.set(path, { version: isDeleted ? 0 : base });
     if (from && fromVersion) seen.set(from, { version: fromVersion });
   }
   return seen;

@@ -1,14 +1,15 @@
 //! Rotating the credential of an AppRole service: add one, see that the old one is idle, retire it.
 
 import type { ServiceCredential, ServiceCredentials } from "../lib/api-types.ts";
-import { read } from "../lib/api.ts";
+import { type Answer, perform, posting, read } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { useLoad } from "../lib/load.ts";
 import { Author } from "../ui/author.tsx";
 import { Await, Badge, Button, Time, type Tone } from "../ui/basics.tsx";
-import { DialogForm, prompt, show } from "../ui/dialog.tsx";
+import { confirmWrite } from "../ui/confirm.tsx";
+import { DialogForm, show } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
-import { finished, post } from "./api.ts";
+import { finished } from "./api.ts";
 import { Lines, type Setup } from "./lines.tsx";
 
 /** `path` is that of the service in the API. */
@@ -35,15 +36,12 @@ function State({ credential }: { credential: ServiceCredential }) {
 }
 
 function retire({ path, title }: Target, id: string): void {
-  prompt(`Retire a credential of ${title}`, {
+  confirmWrite(`Retire a credential of ${title}`, {
     text: `The credential ${id} can no longer log in, and its tokens are revoked. The service's other credentials keep working.`,
     verb: "Retire",
-    isDanger: true,
     override: "Force: retire it although the service may lose its access",
-    submit: async () => {
-      finished(await post(`${path}/credentials/${id}/retire`, {}));
-      return `Retired ${id}`;
-    },
+    write: posting(`${path}/credentials/${id}/retire`),
+    done: (answer) => finished(answer) && `Retired ${id}`,
   });
 }
 
@@ -92,15 +90,14 @@ function CredentialList({ target }: { target: Target }) {
   );
 }
 
-async function newCredential({ project, path }: Target, keepsOld: boolean) {
-  const answer = finished(await post<Setup>(`${path}/secret`, { address: location.origin, keep_old: keepsOld }));
-  return <Lines project={project} answers={[answer]} />;
-}
+const credentialWrite = ({ path }: Target, keepsOld: boolean) =>
+  posting(`${path}/secret`, { address: location.origin, keep_old: keepsOld });
+const linesOf = ({ project }: Target, answer: Answer<Setup>) => <Lines project={project} answers={[finished(answer)]} />;
 
 export function showCredentials(target: Target): void {
   show(
     `Credentials of ${target.title}`,
-    <DialogForm verb="Add a credential" submit={() => newCredential(target, true)}>
+    <DialogForm verb="Add a credential" submit={async () => linesOf(target, await perform(credentialWrite(target, true)))}>
       <p>
         To rotate without downtime, add a credential and deploy it to every machine. Retire the old credential when it is idle. A service
         that reads its secrets only at startup also looks idle.
@@ -112,11 +109,12 @@ export function showCredentials(target: Target): void {
 }
 
 export function replaceCredentials(target: Target): void {
-  show(
+  const text =
+    "Use this after a leak. All credentials and tokens are revoked now, and the service has no access until you deploy the new one.";
+  const write = credentialWrite(target, false);
+  confirmWrite<Setup>(
     `Replace all credentials of ${target.title}`,
-    <DialogForm isDanger verb="Revoke and replace" submit={() => newCredential(target, false)}>
-      <p>Use this after a leak. All credentials and tokens are revoked now, and the service has no access until you deploy the new one.</p>
-    </DialogForm>,
+    { text, verb: "Revoke and replace", write, done: (answer) => linesOf(target, answer) },
     "wide",
   );
 }

@@ -7,11 +7,13 @@ import { readNewest, type Snapshot } from "../lib/kv.ts";
 import type { Project } from "../lib/projects.ts";
 import { type Draft, draftAs, draftOf, fieldsOf } from "../secrets/draft.ts";
 import { DraftInput } from "../secrets/draft-input.tsx";
+import { useWithheld, Withheld } from "../secrets/withheld.tsx";
 import { Button, Card, Choice, complain, Notice, PRIVATE } from "../ui/basics.tsx";
 import { closeDialog, show } from "../ui/dialog.tsx";
 import { Form } from "../ui/form.tsx";
 import { type Batch, editOf, type SeenAt } from "./batches.ts";
-import { type Held, overrides, parentName, type Spot } from "./keys.ts";
+import { guardKey } from "./guard.tsx";
+import { type Held, overrides, ownGuard, parentName, type Spot } from "./keys.ts";
 import { Named, PickEnvironments } from "./parts.tsx";
 import { Review } from "./review.tsx";
 
@@ -75,7 +77,7 @@ function renamedIn(first: Draft, { mode, rows }: Draft, start: Fields): string[]
 /** The other environments to take the key from. Production's values are not offered for one that developers read. */
 function sourcesOf({ secret, name, held }: Spot): string[] {
   return secret.held
-    .filter((one) => one !== held && one.mayRead && one.keys?.has(name) && !one.inherited.has(name))
+    .filter((one) => one !== held && one.mayRead && one.keys?.has(name) && !one.inherited.has(name) && !one.guarded.has(name))
     .filter(({ environment }) => held.environment.production || !environment.production)
     .map(({ environment }) => environment.name);
 }
@@ -92,6 +94,8 @@ function EditKey({ spot, stored }: { spot: Spot; stored: Snapshot | null }) {
   const [draft, setDraft] = useState(first);
   const [batch, setBatch] = useState<Batch | null>(null);
   useDraft(draft !== first);
+  const isWithheld = useWithheld(held.place, stored?.fields);
+  if (isWithheld) return <Withheld place={held.place} start={start} draft={draft} />;
 
   const submit = async () => {
     const fields = await fieldsOf(draft);
@@ -116,6 +120,9 @@ function EditKey({ spot, stored }: { spot: Spot; stored: Snapshot | null }) {
               Take from {from}
             </Button>
           ))}
+          <Button icon="lock" onClick={() => guardKey(spot)}>
+            Guard…
+          </Button>
           {overrides(spot) && (
             <Button onClick={() => setBatch({ environment, changes: [{ secret, remove: [name] }] })}>Remove the override</Button>
           )}
@@ -136,6 +143,9 @@ function EditKey({ spot, stored }: { spot: Spot; stored: Snapshot | null }) {
 
 export async function editKey(spot: Spot): Promise<void> {
   const { held, name } = spot;
+  const guard = ownGuard(spot);
+  if (guard) return guardKey(spot, guard);
+
   const stored = held.mayRead && held.keys?.has(name) ? await readNewest(held.place) : null;
   show(name, <EditKey spot={spot} stored={stored} />, "wide");
   requestAnimationFrame(() => document.querySelector<HTMLElement>("dialog textarea")?.focus());
@@ -149,6 +159,8 @@ function EditAll({ project, secret, held, stored }: { project: Project; secret: 
   const [draft, setDraft] = useState(first);
   const [batch, setBatch] = useState<Batch | null>(null);
   useDraft(draft !== first);
+  const isWithheld = useWithheld(held.place, stored.fields);
+  if (isWithheld) return <Withheld place={held.place} start={start} draft={draft} />;
 
   const switchTo = (form: "Keys" | ".env") => void draftAs(draft, form === "Keys" ? "Fields" : form).then(setDraft, complain);
   const submit = async () => {

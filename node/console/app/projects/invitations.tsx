@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import type { InvitationSummary, ReadSysInvitationsResponse, WriteSysInvitationsResponse } from "../lib/api-types.ts";
-import { type Answer, read, remove } from "../lib/api.ts";
+import { type Answer, deletion, read } from "../lib/api.ts";
 import type { Data } from "../lib/derived.ts";
 import { items } from "../lib/format.ts";
 import { dataOf, failureOf } from "../lib/knowledge.ts";
@@ -11,7 +11,8 @@ import { ifAllowed } from "../lib/rights.ts";
 import { go } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
 import { Await, Badge, Button, Card, Copyable, Facts, Notice, Time, Warnings } from "../ui/basics.tsx";
-import { closeDialog, confirmThen, DialogForm, prompt, show } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { closeDialog, DialogForm, prompt, show } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { post, ROLES } from "./api.ts";
 import { PickSome } from "./parts.tsx";
@@ -95,7 +96,7 @@ function revoke({ id, name, reset }: InvitationSummary): void {
     `Revoke the invitation of ${name}`,
     reset ? "The link stops working. The old password does not come back." : "The link stops working, for all its projects.",
     "Revoke",
-    () => remove(`${PATH}/${id}`),
+    deletion(`${PATH}/${id}`),
     "Revoked",
   );
 }

@@ -2,11 +2,13 @@
 
 import { ReachLink } from "../access/principals.tsx";
 import type { ProjectGroup, ProjectMember, ProjectTeam } from "../lib/api-types.ts";
+import { posting } from "../lib/api.ts";
 import { useRights } from "../lib/load.ts";
 import { me } from "../lib/session.ts";
 import { teamInput, teamLink } from "../teams/api.ts";
 import { Badge, Button, Card, Empty, Menu } from "../ui/basics.tsx";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { prompt } from "../ui/dialog.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { type Details, post, postExactly, projectPath } from "./api.ts";
 import { Invitations } from "./invitations.tsx";
@@ -71,7 +73,7 @@ function unmapGroup(project: string, { name, mount }: ProjectGroup): void {
     `Remove the group ${name}`,
     `The group's members lose its role in ${project}.`,
     "Remove",
-    () => post(projectPath(project, "groups"), { name, mount, role: "none" }),
+    posting(projectPath(project, "groups"), { name, mount, role: "none" }),
     `Removed ${name}`,
   );
 }

@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import type { ProjectEnvironment } from "../lib/api-types.ts";
-import { cutOff, queryText } from "../lib/api.ts";
+import { type Answer, cutOff, posting, queryText } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { manages, permanentEnvironments, projectLink } from "../lib/projects.ts";
 import { route } from "../lib/router.ts";
@@ -10,7 +10,8 @@ import { refreshSession } from "../lib/session.ts";
 import { useStore } from "../lib/store.ts";
 import { Author } from "../ui/author.tsx";
 import { Button, Card, Empty, Menu, Notice, Time } from "../ui/basics.tsx";
-import { confirmThen, prompt, show } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { prompt, show } from "../ui/dialog.tsx";
 import { type Input, optionsOf } from "../ui/form.tsx";
 import { Reviewed } from "../ui/reviewed.tsx";
 import { Select } from "../ui/select.tsx";
@@ -24,11 +25,13 @@ const PATH = "sys/previews";
 const TTLS = [1, 3, 7, 14, 30, 90].map((days): [string, string] => [`${days}d`, counted(days, "day")]);
 const TTL: Input = { label: "Expires in", value: "7d", options: TTLS };
 
-async function send(path: string, body: object, outcome: string) {
-  finished(await postExactly(path, body));
+async function conclude(answer: Answer<unknown>, outcome: string) {
+  finished(answer);
   await refreshSession();
   return outcome;
 }
+
+const send = async (path: string, body: object, outcome: string) => conclude(await postExactly(path, body), outcome);
 
 function create(project: string, parents: string[]): void {
   prompt("New preview environment", {
@@ -65,8 +68,12 @@ function Extend({ project, name }: { project: string; name: string }) {
 function PreviewMenu({ project, name }: { project: string; name: string }) {
   const extend = () => show(`Extend ${name}`, <Extend project={project} name={name} />);
   const discard = () =>
-    confirmThen(`Remove ${name}`, "The preview's own secrets go to the trash, and its own services are removed.", "Remove", () =>
-      send(`${PATH}/remove`, { project, name }, `Removed ${name}`),
+    confirmThen(
+      `Remove ${name}`,
+      "The preview's own secrets go to the trash, and its own services are removed.",
+      "Remove",
+      posting(`${PATH}/remove`, { project, name }),
+      (answer) => conclude(answer, `Removed ${name}`),
     );
   const items = [
     { name: "Extend…", run: extend },

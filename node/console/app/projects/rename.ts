@@ -1,7 +1,9 @@
 //! Renaming a project or an environment, and releasing its former names.
 
 import type { ChangeHarm } from "../lib/api-types.ts";
+import { posting } from "../lib/api.ts";
 import { me, refreshSession } from "../lib/session.ts";
+import { confirmWrite } from "../ui/confirm.tsx";
 import { prompt } from "../ui/dialog.tsx";
 import { optionsOf } from "../ui/form.tsx";
 import { review } from "../ui/reviewed.tsx";
@@ -37,16 +39,17 @@ export function rename(project: string, environment?: string): void {
 }
 
 export function releaseName(project: string, kind: "project" | "environment", formerNames: string[]): void {
-  prompt("Release a former name", {
-    text: "The name stops working. First update the services, scripts and .conclave.toml files that still use it.",
-    inputs: { name: { label: "Former name", options: optionsOf(formerNames) } },
-    verb: "Release",
-    isDanger: true,
-    override: me().isAdministrator && "Force: release the name although it is in use",
-    submit: async ({ name }) => {
-      await post(projectPath(project, "release-name"), { name, environment: kind === "environment" });
-      await refreshSession();
-      return `Released ${name}`;
-    },
-  });
+  const release = (name: string) =>
+    confirmWrite(`Release ${name}`, {
+      text: "The name stops working. First update the services, scripts and .conclave.toml files that still use it.",
+      verb: "Release",
+      override: me().isAdministrator && "Force: release the name although it is in use",
+      write: posting(projectPath(project, "release-name"), { name, environment: kind === "environment" }),
+      done: async () => {
+        await refreshSession();
+        return `Released ${name}`;
+      },
+    });
+  const inputs = { name: { label: "Former name", options: optionsOf(formerNames) } };
+  prompt("Release a former name", { inputs, verb: "Review", submit: ({ name }) => release(name) });
 }

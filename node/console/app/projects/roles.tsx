@@ -1,14 +1,15 @@
 //! Giving a person or a team a role in projects, changing it and taking it away.
 
 import { useState } from "preact/hooks";
-import { remove } from "../lib/api.ts";
+import { deletion } from "../lib/api.ts";
 import { counted } from "../lib/format.ts";
 import { changed } from "../lib/live.ts";
 import { notify } from "../lib/notices.ts";
 import { manages } from "../lib/projects.ts";
 import { me } from "../lib/session.ts";
 import { Badge, type MenuItem } from "../ui/basics.tsx";
-import { confirmThen, DialogForm, show } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { DialogForm, show } from "../ui/dialog.tsx";
 import type { Input } from "../ui/form.tsx";
 import { Reviewed } from "../ui/reviewed.tsx";
 import { Select } from "../ui/select.tsx";
@@ -60,7 +61,7 @@ export function roleItems(project: string, grantee: Grantee, present: string): M
       ? "The team's members lose this role immediately. They keep any role that they have directly, or through another team or group."
       : `${name} loses this role immediately, but keeps their account and any role through a team or group.`;
   const discard = () =>
-    confirmThen(`Remove ${name} from ${project}`, effect, "Remove", () => remove(grantPath(project, grantee)), `Removed ${name}`);
+    confirmThen(`Remove ${name} from ${project}`, effect, "Remove", deletion(grantPath(project, grantee)), `Removed ${name}`);
   return [
     { name: "Change role…", run: change },
     { name: "Remove…", isDanger: true, run: discard },

@@ -2,12 +2,13 @@
 
 import { useState } from "preact/hooks";
 import { messageOf } from "../lib/advice.ts";
-import { type Answer, call, remove } from "../lib/api.ts";
+import { type Answer, call, deletion } from "../lib/api.ts";
 import { useRights } from "../lib/load.ts";
 import { permanentEnvironments, type Project } from "../lib/projects.ts";
 import { Author } from "../ui/author.tsx";
 import { Badge, Button, Card, Check, Choice, Empty, Failure, Menu, Time } from "../ui/basics.tsx";
-import { confirmThen, DialogForm, Outcome, show } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { DialogForm, Outcome, show } from "../ui/dialog.tsx";
 import type { Input } from "../ui/form.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { type Details, finished, post, projectPath, type Service } from "./api.ts";
@@ -124,8 +125,8 @@ function ServiceActions({ project, service: { name, environment, method } }: { p
       `Remove ${title}`,
       "The service's tokens are revoked, so running instances lose their access immediately.",
       "Remove",
-      async () => finished(await remove(path)),
-      `Removed ${title}`,
+      deletion(path),
+      (answer) => finished(answer) && `Removed ${title}`,
     );
   return (
     <>

@@ -1,16 +1,19 @@
 //! The environments of a project, what they demand and what is shared with them, and renaming or deleting the project.
 
+import { useState } from "preact/hooks";
 import type { OutgoingShare, ProjectEnvironment } from "../lib/api-types.ts";
-import { remove } from "../lib/api.ts";
+import { deletion, posting } from "../lib/api.ts";
 import { permanentEnvironments, type Project } from "../lib/projects.ts";
 import { go, link } from "../lib/router.ts";
 import { me, refreshSession } from "../lib/session.ts";
 import { type Grounds, reasonInputs } from "../requests/ask.ts";
 import { Badge, Button, Card, Facts, Menu, Notice } from "../ui/basics.tsx";
-import { prompt } from "../ui/dialog.tsx";
+import { confirmWrite } from "../ui/confirm.tsx";
+import { prompt, show } from "../ui/dialog.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
-import { optionsOf } from "../ui/form.tsx";
-import { review } from "../ui/reviewed.tsx";
+import { type Input } from "../ui/form.tsx";
+import { type Plan, planWrite, review, Reviewed, type ReviewedProps } from "../ui/reviewed.tsx";
+import { Select } from "../ui/select.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
 import { type Details, loadProject, projectPath } from "./api.ts";
 import { addEnvironment, reorder } from "./order.tsx";
@@ -21,13 +24,48 @@ import { trial } from "./trial.ts";
 type List = "environments" | "production" | "approve_changes";
 
 const SHARED = "Key, secret or folder";
-const UNSHARE = { verb: "Stop sharing", isDanger: true, override: "Force: stop sharing although services lose their access" };
 const EMERGENCY = {
   nobody: "Nobody",
   maintainers: "Maintainers",
   "developers-read": "Maintainers, and developers to read",
   developers: "Maintainers and developers",
 };
+
+/** The review of a request that ends a share. `inputs` ask for the grounds, if the change may need approval. */
+function unsharing(route: string, fields: object, inputs: Record<string, Input>): ReviewedProps<Plan, string> {
+  const body = { ...fields, force: false };
+  return {
+    verb: "Stop sharing",
+    isDanger: true,
+    override: "Force: stop sharing although services lose their access",
+    inputs,
+    question: body,
+    // The reason is not typed yet, and the harms do not depend on it.
+    dryRun: () => planWrite(posting(route, { ...body, ...(inputs.reason && { reason: "a dry run" }) })),
+    submit: (_, typed) => changeShare(route, body, typed),
+  };
+}
+
+function Unshare({
+  route,
+  environment,
+  shared,
+  grounds,
+}: {
+  route: string;
+  environment: string;
+  shared: string[];
+  grounds: Record<string, Input>;
+}) {
+  const [path, setPath] = useState(shared[0] ?? "");
+  const above = (
+    <>
+      <p>The members and services of {environment} can then no longer read any secret that refers to it.</p>
+      <Select label={SHARED} options={shared} value={path} onChange={setPath} />
+    </>
+  );
+  return <Reviewed {...unsharing(route, { path, remove: true }, grounds)} above={above} />;
+}
 
 /** The server takes whole lists. They are made from its newest state, since the screen may lack a colleague's change. */
 async function withListed(project: string, list: List, environment: string, isListed: boolean) {
@@ -68,8 +106,6 @@ function EnvironmentMenu({ of, environment }: { of: Project; environment: Projec
         }),
     };
   const grounds = needsApproval ? reasonInputs(of) : {};
-  const setShared = (typed: Grounds & { path: string }, options: object) =>
-    changeShare(projectPath(project, "shared", name), { path: typed.path.trim(), ...options }, typed);
   const share = () =>
     prompt(`Share with ${project}/${name}`, {
       text: `Secrets in ${name} can then refer to what you share, and all members and services that read ${name} get its value. You must be a maintainer of the source's project, or an administrator.`,
@@ -82,15 +118,13 @@ function EnvironmentMenu({ of, environment }: { of: Project; environment: Projec
         ...grounds,
       },
       verb: "Share",
-      submit: (typed) => setShared(typed, {}),
+      submit: (typed: Grounds & { path: string }) => changeShare(projectPath(project, "shared", name), { path: typed.path.trim() }, typed),
     });
   const unshare = () =>
-    prompt(`Stop sharing with ${project}/${name}`, {
-      ...UNSHARE,
-      text: `The members and services of ${name} can then no longer read any secret that refers to it.`,
-      inputs: { path: { label: SHARED, options: optionsOf(shared) }, ...grounds },
-      submit: (typed) => setShared(typed, { remove: true, force: false }),
-    });
+    show(
+      `Stop sharing with ${project}/${name}`,
+      <Unshare route={projectPath(project, "shared", name)} environment={name} shared={shared} grounds={grounds} />,
+    );
   const former = environment.former_names;
   const items = [
     { name: "Rename…", run: () => rename(project, name) },
@@ -146,14 +180,15 @@ function edit({ name, description, emergency }: Project): void {
 }
 
 function discard({ name, mount }: Project): void {
-  prompt(`Delete ${name}`, {
+  confirmWrite(`Delete ${name}`, {
     text: `Its members lose their access at once. Remove its services first. The secrets stay in ${mount}${name}/.`,
     inputs: { typed: { label: "The project's name" } },
     verb: "Delete",
-    isDanger: true,
-    submit: async ({ typed }) => {
+    write: deletion(projectPath(name)),
+    check: ({ typed }) => {
       if (typed.trim() !== name) throw new Error(`Type ${name} to delete it.`);
-      await remove(projectPath(name));
+    },
+    done: async () => {
       go(link("projects"));
       await refreshSession();
       return `Deleted ${name}`;
@@ -205,11 +240,9 @@ function Shares({ project }: { project: Details }) {
     hint: "Needed if changes to that environment need approval. Otherwise the share is removed immediately.",
   };
   const stop = (share: OutgoingShare) =>
-    prompt<string>(`Stop sharing with ${share.environment}`, {
-      ...UNSHARE,
-      text: `Its members and services can then read neither ${share.path} nor the secrets that refer to it.`,
-      inputs: { ...reasonInputs(project), reason },
-      submit: (typed) => changeShare(projectPath(project.name, "unshare"), { ...share, force: false }, typed),
+    review(`Stop sharing with ${share.environment}`, {
+      ...unsharing(projectPath(project.name, "unshare"), share, { ...reasonInputs(project), reason }),
+      above: <p>Its members and services can then read neither {share.path} nor the secrets that refer to it.</p>,
     });
   if (shares.length === 0) return null;
   return (

@@ -3,9 +3,9 @@
 import { useState } from "preact/hooks";
 import { useAction } from "../lib/action.ts";
 import { messageOf } from "../lib/advice.ts";
-import { read, write } from "../lib/api.ts";
+import { posting, read, write } from "../lib/api.ts";
 import { useDraft } from "../lib/drafts.ts";
-import { harmsOf } from "../lib/errors.ts";
+import { harmsOf, isHarm } from "../lib/errors.ts";
 import { duration } from "../lib/format.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { secretLink } from "../lib/kv.ts";
@@ -14,10 +14,26 @@ import { useLoad } from "../lib/load.ts";
 import { projectLink } from "../lib/projects.ts";
 import { link } from "../lib/router.ts";
 import { me } from "../lib/session.ts";
-import { Await, Badge, Button, Card, CopyButton, Empty, Facts, Failure, Notice, PRIVATE, tell, Time, type Tone } from "../ui/basics.tsx";
+import {
+  Await,
+  Badge,
+  Button,
+  Card,
+  CopyButton,
+  Empty,
+  Facts,
+  Failure,
+  Notice,
+  PRIVATE,
+  tell,
+  Time,
+  type Tone,
+  Warnings,
+} from "../ui/basics.tsx";
 import { EnvironmentBadge } from "../ui/environment.tsx";
 import { Harms } from "../ui/harms.tsx";
 import { Page } from "../ui/page.tsx";
+import { type Plan, planWrite } from "../ui/reviewed.tsx";
 import { Table } from "../ui/table.tsx";
 import { describeChange, type Request, requestLink, requestPath, type State } from "./api.ts";
 import { Proposal } from "./proposal.tsx";
@@ -89,7 +105,11 @@ function Decision({ of }: Of) {
   const [comment, setComment] = useState("");
   const action = useAction("Decide");
   useDraft(comment !== "" && of.state === "pending");
-  const harms = harmsOf(action.error);
+  const mayApprove = of.state === "pending" && of.can_approve && !isStale(of);
+  const tryApproval = async () => (mayApprove ? planWrite(posting(`${requestPath(of.id)}/approve`)) : {});
+  const plan: Plan | undefined = dataOf(useLoad([of.id, mayApprove], tryApproval, { once: true }));
+  // A refusal is newer than the dry run.
+  const harms = isHarm(action.error) ? harmsOf(action.error) : (plan?.harms?.map(({ text }) => text) ?? []);
   const decide = (verb: string, accepted?: string[]) => () =>
     action.run(async () => {
       // Also after a failure: somebody else may have been faster.
@@ -100,7 +120,8 @@ function Decision({ of }: Of) {
   const decides = of.state === "pending" && of.can_refuse && !of.is_mine;
   return (
     <>
-      <Failure error={harms.length > 0 ? null : action.error} />
+      <Failure error={isHarm(action.error) ? null : action.error} />
+      <Warnings texts={plan?.warnings} />
       <Harms of={harms.map((text) => ({ text }))} />
       {decides && (
         <div class="decision">
@@ -114,12 +135,12 @@ function Decision({ of }: Of) {
           <Button busy={action.busy} onClick={decide("refuse")}>
             Refuse
           </Button>
-          {of.can_approve && !isStale(of) && (
-            <Button kind="primary" icon="check" busy={action.busy} onClick={decide("approve")}>
+          {mayApprove && (
+            <Button kind="primary" icon="check" busy={action.busy} disabled={harms.length > 0} onClick={decide("approve")}>
               {of.kind === "change" ? "Approve and write" : "Approve"}
             </Button>
           )}
-          {harms.length > 0 && (
+          {mayApprove && harms.length > 0 && (
             <Button kind="danger" onClick={decide("approve", harms)}>
               Approve despite the harm
             </Button>
@@ -182,13 +203,14 @@ function Course({ of }: Of) {
   );
 }
 
+function wishOf(of: Request): string {
+  if (of.kind === "access") return `to read all secrets of ${of.environment} for ${duration(of.ttl ?? 0)}`;
+  if (of.share) return `to ${of.share.remove ? "stop sharing" : "share"} ${of.share.path} with ${of.environment}`;
+  if (of.sync) return `to send all values of ${of.environment} to ${of.sync}, now and after each change`;
+  return `for the ${describeChange(of)}`;
+}
+
 function Details({ of }: Of) {
-  const wish =
-    of.kind === "access"
-      ? `to read all secrets of ${of.environment} for ${duration(of.ttl ?? 0)}`
-      : of.share
-        ? `to ${of.share.remove ? "stop sharing" : "share"} ${of.share.path} with ${of.environment}`
-        : `for the ${describeChange(of)}`;
   return (
     <>
       {of.emergency && <Notice tone="warn">This was an emergency: it took effect without an approval, and raised an alert.</Notice>}
@@ -196,11 +218,11 @@ function Details({ of }: Of) {
       <div class="split">
         <div class="stack">
           <div class="card padded">
-            <strong>{of.requester}</strong> {of.state === "pending" ? "asks" : "asked"} {wish}:
+            <strong>{of.requester}</strong> {of.state === "pending" ? "asks" : "asked"} {wishOf(of)}:
             <blockquote class="reason">{of.reason}</blockquote>
           </div>
           {of.share?.warning && <Notice tone="warn">{of.share.warning}.</Notice>}
-          {of.kind === "change" && !of.share && <Proposal key={of.state} of={of} />}
+          {of.kind === "change" && !of.share && !of.sync && <Proposal key={of.state} of={of} />}
           {(of.state === "active" || of.state === "ended") && <Reads of={of} />}
           <Decision key={`decision when ${of.state}`} of={of} />
         </div>

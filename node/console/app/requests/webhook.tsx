@@ -1,12 +1,13 @@
 //! The webhook that tells the approvers of all projects about requests.
 
 import type { AlertWebhookResponse, WebhookKey } from "../lib/api-types.ts";
-import { read, remove, write } from "../lib/api.ts";
+import { deletion, read, write } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { Await, Button, Card, Copyable } from "../ui/basics.tsx";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { prompt } from "../ui/dialog.tsx";
 
 const PATH = "sys/requests/webhook";
 
@@ -37,13 +38,7 @@ function edit(old: AlertWebhookResponse | null): void {
 }
 
 const discard = () =>
-  confirmThen(
-    "Remove the webhook",
-    "Approvers will no longer be notified of requests.",
-    "Remove",
-    () => remove(PATH),
-    "Removed the webhook",
-  );
+  confirmThen("Remove the webhook", "Approvers will no longer be notified of requests.", "Remove", deletion(PATH), "Removed the webhook");
 
 export function Webhook() {
   const may = useRights(PATH);

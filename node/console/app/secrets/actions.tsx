@@ -2,7 +2,7 @@
 
 import { messageOf } from "../lib/advice.ts";
 import type { SecretMetadata, TrashList } from "../lib/api-types.ts";
-import { call, callForAll, read, remove, write } from "../lib/api.ts";
+import { call, callForAll, deletion, perform, read, write } from "../lib/api.ts";
 import { ApiError, hasReason, isHarm } from "../lib/errors.ts";
 import { assign, merge } from "../lib/fields.ts";
 import { counted, duration } from "../lib/format.ts";
@@ -113,20 +113,31 @@ export function discard(place: Place): void {
     go(secretLink(parentOf(place.path)));
     return `Deleted ${counted(secrets.length, "secret")}`;
   };
-  confirmChange(place, { title: `Delete ${place.path}`, verb: "Delete", isDanger: true, dryRun, run });
+  const single = !place.path.endsWith("/") && { write: deletion(place.api("metadata")) };
+  confirmChange(place, { title: `Delete ${place.path}`, verb: "Delete", isDanger: true, dryRun, ...single, run });
 }
 
 /** A caller who may not delete proposes it. */
 export function discardNewest(place: Place, newest: number | undefined, mayRun: boolean): void {
+  const request = deletion(place.api("data"));
   const run = async () => {
-    await remove(place.api("data"));
+    await perform(request);
     go(secretLink(parentOf(place.path)));
     return "Deleted the newest version";
   };
   const proposed = { action: "delete", base_version: newest } as const;
   confirmChange(
     place,
-    { title: `Delete ${place.path}`, verb: "Delete", isDanger: true, dryRun: () => planDeletion(place), run, proposed, mayRun },
+    {
+      title: `Delete ${place.path}`,
+      verb: "Delete",
+      isDanger: true,
+      dryRun: () => planDeletion(place),
+      write: request,
+      run,
+      proposed,
+      mayRun,
+    },
     "This deletes the newest version. Nobody can read it until it is undeleted. Older versions and the name stay.",
   );
 }

@@ -36,6 +36,7 @@ import { isOnRequest } from "./environment.tsx";
 import { askForReference } from "./references.tsx";
 import { Review } from "./review.tsx";
 import { type Edit, taken } from "./saving.ts";
+import { useWithheld, Withheld } from "./withheld.tsx";
 
 type Props = {
   /** The secret, or the folder of a new one. */
@@ -138,6 +139,8 @@ export function Editor({ place, start, isBlind = false, proposes = false, adds, 
   const [edit, setEdit] = useState<Edit | null>(null);
   const action = useAction("Review");
   useDraft(isTouched || given.fields !== null || name !== given.name);
+  const isWithheld = useWithheld(place, isBlind ? null : base.fields);
+  if (isWithheld) return <Withheld place={place} start={base.fields} draft={draft} />;
 
   const review = async () => {
     const prepare = (mine: Fields) => {

@@ -5,7 +5,7 @@ import { useEffect } from "preact/hooks";
 import { accessEnded, expectAccessEnd } from "../lib/access-end.ts";
 import { messageOf } from "../lib/advice.ts";
 import type { ChangeResult } from "../lib/api-types.ts";
-import { call, cutOff } from "../lib/api.ts";
+import { call, cutOff, type Write } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import type { Place } from "../lib/kv.ts";
@@ -16,7 +16,7 @@ import { listRequests, requestLink } from "../requests/api.ts";
 import { askForAccess, proposalTarget, propose, type Proposed, reasonInputs, type Target } from "../requests/ask.ts";
 import { Button, Time } from "../ui/basics.tsx";
 import { Icon } from "../ui/icon.tsx";
-import { type Plan, planOf, review } from "../ui/reviewed.tsx";
+import { type Plan, planOf, planWrite, review } from "../ui/reviewed.tsx";
 
 const SOON_MS = 60_000;
 
@@ -88,6 +88,8 @@ type Change<P> = {
   isDanger?: boolean;
   /** Finds out what the change does. `shown` is displayed below the dialog's text. */
   dryRun?: () => Promise<P & Plan & { shown?: ComponentChildren }>;
+  /** The request that `run` sends, if it is a single one. The guard's dry run of it finds the harms. */
+  write?: Write;
   /** Makes the change directly. */
   run: (plan: P) => Promise<unknown>;
   /** What is asked for instead, where the change needs approval or the caller may not make it. */
@@ -96,7 +98,7 @@ type Change<P> = {
 };
 
 export function confirmChange<P = unknown>(place: Place, change: Change<P>, ...content: ComponentChildren[]): void {
-  const { title, verb, isDanger = false, dryRun, run, proposed, mayRun } = change;
+  const { title, verb, isDanger = false, dryRun, write, run, proposed, mayRun } = change;
   const target = proposed && proposalTarget(place, mayRun);
   const above = [
     <EnvironmentBand key="band" path={place.path} />,
@@ -104,7 +106,8 @@ export function confirmChange<P = unknown>(place: Place, change: Change<P>, ...c
   ];
   const tryOut = async () => {
     const own = (await dryRun?.()) as P & Plan & { shown?: ComponentChildren };
-    return { ...(target ? await planProposal(target, proposed) : own), own };
+    if (target) return { ...(await planProposal(target, proposed)), own };
+    return { ...own, ...(write && (await planWrite(write))), own };
   };
   review(
     title,

@@ -9,11 +9,11 @@ import { type Grounds, reasonInputs } from "../requests/ask.ts";
 import { Author } from "../ui/author.tsx";
 import { Button, Check, Masked, Notice, tell } from "../ui/basics.tsx";
 import { Dialog } from "../ui/dialog.tsx";
-import { Reviewed } from "../ui/reviewed.tsx";
+import { planWrite, Reviewed } from "../ui/reviewed.tsx";
 import { Changes, KeyName, Value } from "./changes.tsx";
 import { EnvironmentBand, planProposal } from "./environment.tsx";
 import { referrerWarning } from "./references.tsx";
-import { type Conflict, type Edit, proposalOf, type Rebased, save, turned } from "./saving.ts";
+import { type Conflict, type Edit, proposalOf, type Rebased, save, turned, writeOf } from "./saving.ts";
 
 type Props = {
   edit: Edit;
@@ -82,14 +82,14 @@ export function Review({ edit: first, versions, onSaved, onClose }: Props) {
   const edited = changes(base.fields, mine);
   const isGone = edit !== first && base.fields.size === 0;
 
-  // The key-value engine has no dry run. Its guard names the harms when it refuses the write.
+  const plan = async (whole: Edit) => {
+    if (!target) return planWrite(await writeOf(whole));
+    return edited.length > 0 ? planProposal(target, proposalOf(whole)) : null;
+  };
   const dryRun = async () => {
     const effect = edited.some(({ after }) => after === undefined) ? "remove" : "edit";
-    const [plan, referrers] = await Promise.all([
-      target && edited.length > 0 ? planProposal(target, proposalOf({ ...edit, mine })) : null,
-      base.fields.size > 0 && referrerWarning(place, effect),
-    ]);
-    return { ...plan, referrers };
+    const [found, referrers] = await Promise.all([plan({ ...edit, mine }), base.fields.size > 0 && referrerWarning(place, effect)]);
+    return { ...found, referrers };
   };
   const submit = async (_: unknown, grounds: Grounds) => {
     const outcome = await save({ ...edit, mine }, grounds, (rebased) => {

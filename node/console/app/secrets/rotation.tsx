@@ -1,13 +1,14 @@
 //! How a secret or the password of a static role is rotated, and which consumers have the newest version.
 
 import type { KvRotationStatus, WebhookKey } from "../lib/api-types.ts";
-import { read, write } from "../lib/api.ts";
+import { posting, read, write } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
 import { duration } from "../lib/format.ts";
 import type { Place } from "../lib/kv.ts";
 import { useLoad, useRights } from "../lib/load.ts";
 import { Await, Badge, Button, Card, Copyable, Empty, Facts, Notice, Time } from "../ui/basics.tsx";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { prompt } from "../ui/dialog.tsx";
 import { Table } from "../ui/table.tsx";
 
 /** A static role has only some of the members. */
@@ -131,14 +132,13 @@ export function SecretRotation({ place, newest }: { place: Place; newest: number
       </Empty>
     </Card>
   );
-  const askToRotate = () =>
-    confirmThen("Rotate now", "The secret gets a new value.", "Rotate", () => write(rotate), "The rotation has begun");
+  const askToRotate = () => confirmThen("Rotate now", "The secret gets a new value.", "Rotate", posting(rotate), "The rotation has begun");
   const askToConfirm = () =>
     confirmThen(
       "Revoke the previous value",
       "Consumers that still use it will fail.",
       "Revoke it",
-      () => write(confirm),
+      posting(confirm),
       "The previous value is being revoked",
     );
   return (

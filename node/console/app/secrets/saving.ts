@@ -1,11 +1,11 @@
 //! Saves the edit of a secret. What somebody else has saved meanwhile is merged in, and only a field that both have changed is a conflict.
 
-import { ask } from "../lib/api.ts";
+import { ask, type Write } from "../lib/api.ts";
 import { hasReason, unless } from "../lib/errors.ts";
 import { changes, type Fields, isClientEncrypted, merge } from "../lib/fields.ts";
 import { currentIntention } from "../lib/intention.ts";
 import { plain } from "../lib/json.ts";
-import { encryptedRefusal, isConflict, patchSecret, type Place, readNewest, type Snapshot, writeSecret } from "../lib/kv.ts";
+import { encryptedRefusal, isConflict, type Place, readNewest, secretPatch, secretWrite, sendVersion, type Snapshot } from "../lib/kv.ts";
 import { ifAllowed, rightsOn } from "../lib/rights.ts";
 import { type Grounds, propose, type Proposed, type Target } from "../requests/ask.ts";
 
@@ -52,21 +52,24 @@ export function proposalOf(edit: Edit): Omit<Proposed, "secret"> {
   return { set, remove, base_version: edit.base.version, references: edit.references };
 }
 
+/** Returns the request that writes an edit directly. */
+export async function writeOf(edit: Edit): Promise<Write> {
+  const { place, base, mine, references } = edit;
+  const data = place.api("data");
+  const exists = place.isVersioned && base.fields.size > 0;
+  const may = await rightsOn(exists ? [data] : []);
+  return may(data, "patch") && !may(data, "update")
+    ? secretPatch(place, { ...base, fields: patchedFields(edit) }, mine, references)
+    : secretWrite(place, mine, base.version, exists ? base.version : undefined, references ?? (base.references || undefined));
+}
+
 async function send(edit: Edit, grounds: Grounds): Promise<Outcome> {
-  const { place, base, mine, references, target } = edit;
+  const { target } = edit;
   if (target) {
     await propose(target, [{ ...proposalOf(edit), secret: target.secret }], grounds);
     return { kind: "proposed" };
   }
-
-  const data = place.api("data");
-  const exists = place.isVersioned && base.fields.size > 0;
-  const may = await rightsOn(exists ? [data] : []);
-  const { version } =
-    may(data, "patch") && !may(data, "update")
-      ? await patchSecret(place, { ...base, fields: patchedFields(edit) }, mine, references)
-      : await writeSecret(place, mine, base.version, exists ? base.version : undefined, references ?? (base.references || undefined));
-  return { kind: "saved", version };
+  return { kind: "saved", version: (await sendVersion(await writeOf(edit))).version };
 }
 
 /** Returns the secret as it is now, or `null` if the caller may not read it. */

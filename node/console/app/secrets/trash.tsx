@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import { askForPart, PART } from "../history/part.tsx";
 import type { TrashEntry, TrashList } from "../lib/api-types.ts";
-import { callForAll, write } from "../lib/api.ts";
+import { callForAll, posting } from "../lib/api.ts";
 import { counted, duration } from "../lib/format.ts";
 import { parentOf } from "../lib/kv.ts";
 import { POLLED, useLoad, useRights } from "../lib/load.ts";
@@ -11,7 +11,8 @@ import { go, link } from "../lib/router.ts";
 import { me, refreshSession } from "../lib/session.ts";
 import { Author } from "../ui/author.tsx";
 import { Await, Button, Card, Check, Empty, Menu, Time } from "../ui/basics.tsx";
-import { confirmThen, show } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { show } from "../ui/dialog.tsx";
 import { Page } from "../ui/page.tsx";
 import { planOf, Reviewed } from "../ui/reviewed.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
@@ -112,7 +113,7 @@ function Actions({ entry }: { entry: TrashEntry }) {
       `Purge ${path}`,
       "This erases the item permanently. Only backups still have it.",
       "Purge",
-      () => write(purge, { id }),
+      posting(purge, { id }),
       `Purged ${path}`,
     );
   return (

@@ -2,9 +2,9 @@
 
 import { useState } from "preact/hooks";
 import type { SecretMetadata, VersionMetadata } from "../lib/api-types.ts";
-import { write } from "../lib/api.ts";
+import { perform, posting, write } from "../lib/api.ts";
 import { changes } from "../lib/fields.ts";
-import { isConflict, isDeleted, type Place, readNewest, readRaw, secretLink, writeSecret } from "../lib/kv.ts";
+import { isConflict, isDeleted, type Place, readNewest, readRaw, secretLink, secretWrite, sendVersion } from "../lib/kv.ts";
 import { useLoad, VALUES } from "../lib/load.ts";
 import type { Rights } from "../lib/rights.ts";
 import { proposalTarget } from "../requests/ask.ts";
@@ -59,8 +59,9 @@ function Comparison({ place, readable, older, newer }: ComparisonProps) {
 
 export async function rollBack(place: Place, number: number): Promise<void> {
   const [old, newest] = await Promise.all([readRaw(place, number), readNewest(place)]);
+  const request = secretWrite(place, old.fields, newest.version, number, old.references);
   const run = async () => {
-    const { version } = await writeSecret(place, old.fields, newest.version, number, old.references).catch((error: unknown) => {
+    const { version } = await sendVersion(request).catch((error: unknown) => {
       throw isConflict(error) ? new Error("There is a newer version by now. Close this, and look at it first.") : error;
     });
     return `Version ${version} has the fields of version ${number}`;
@@ -68,7 +69,7 @@ export async function rollBack(place: Place, number: number): Promise<void> {
   const proposed = { action: "rollback", version: number, base_version: newest.version } as const;
   confirmChange(
     place,
-    { title: `Roll back to version ${number}`, verb: "Roll back", run, proposed },
+    { title: `Roll back to version ${number}`, verb: "Roll back", write: request, run, proposed },
     `This writes its exact value as a new version, and so undoes all changes after version ${number}. The history stays.`,
     <Changes changes={changes(newest.fields, old.fields)} expands={old.references} />,
   );
@@ -92,9 +93,10 @@ export function Versions({ place, metadata, may }: { place: Place; metadata: Sec
     const isOpen = mayRead && isReadable(version);
     const isCurrent = number === metadata.current_version;
     const ending = (action: "delete" | "destroy", verb: string, text: string, done: string) => {
-      const run = () => write(place.api(action), { versions: [number] }).then(() => `${done} version ${number}`);
+      const request = posting(place.api(action), { versions: [number] });
+      const run = () => perform(request).then(() => `${done} version ${number}`);
       const proposed = action === "destroy" ? { action, version: number } : { action, base_version: number };
-      const change = { title: `${verb} version ${number}`, verb, isDanger: true, run, proposed };
+      const change = { title: `${verb} version ${number}`, verb, isDanger: true, write: request, run, proposed };
       const ask = () => confirmChange(place, { ...change, ...(isCurrent && { dryRun: () => planDeletion(place) }) }, text);
       return may(place.api(action), "update") && { name: `${verb}…`, isDanger: true, run: ask };
     };

@@ -1,10 +1,10 @@
 //! Reading teams, and changing who is in one.
 
 import type { TeamDetails, TeamList } from "../lib/api-types.ts";
-import { cutOff, read } from "../lib/api.ts";
+import { cutOff, posting, read } from "../lib/api.ts";
 import { link } from "../lib/router.ts";
 import { checkName, post } from "../projects/api.ts";
-import { confirmThen } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
 import { type Input, optionsOf } from "../ui/form.tsx";
 
 export const teamPath = (name: string): string => `sys/teams/${checkName(name)}`;
@@ -33,7 +33,7 @@ export function removeFromTeam(team: string, name: string, id: string): void {
     `Remove ${name} from the team ${team}`,
     `${name} immediately loses the team's roles, in all of its projects.`,
     "Remove",
-    () => post(teamPath(team), { mode: "update", remove: [id] }),
+    posting(teamPath(team), { mode: "update", remove: [id] }),
     `Removed ${name}`,
   );
 }

@@ -2,7 +2,7 @@
 
 import { ReachLink } from "../access/principals.tsx";
 import type { TeamDetails } from "../lib/api-types.ts";
-import { cutOff, remove } from "../lib/api.ts";
+import { cutOff, deletion } from "../lib/api.ts";
 import { items } from "../lib/format.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { POLLED, useLoad } from "../lib/load.ts";
@@ -12,7 +12,8 @@ import { post } from "../projects/api.ts";
 import { Invitations, inviteToTeam } from "../projects/invitations.tsx";
 import { addToProjects, managedProjects, roleBadge, roleItems, teamGrantee } from "../projects/roles.tsx";
 import { Await, Badge, Badges, Button, Card, Empty, Menu } from "../ui/basics.tsx";
-import { confirmThen, prompt } from "../ui/dialog.tsx";
+import { confirmThen } from "../ui/confirm.tsx";
+import { prompt } from "../ui/dialog.tsx";
 import { Page } from "../ui/page.tsx";
 import { NotFound } from "../ui/section.tsx";
 import { ACTIONS, Table } from "../ui/table.tsx";
@@ -37,11 +38,16 @@ function newTeam(): void {
 }
 
 function deleteTeam(name: string): void {
-  confirmThen(`Delete the team ${name}`, "Its members immediately lose the team's roles, and keep their accounts.", "Delete", async () => {
-    await remove(teamPath(name));
-    go(link("teams"));
-    return `Deleted ${name}`;
-  });
+  confirmThen(
+    `Delete the team ${name}`,
+    "Its members immediately lose the team's roles, and keep their accounts.",
+    "Delete",
+    deletion(teamPath(name)),
+    () => {
+      go(link("teams"));
+      return `Deleted ${name}`;
+    },
+  );
 }
 
 export function Teams() {

@@ -124,15 +124,6 @@ export function prompt<Name extends string>(title: string, { text, ...props }: F
   show(title, <DialogForm {...props}>{text && <p>{text}</p>}</DialogForm>);
 }
 
-/** Asks before something that takes away. */
-export function confirmThen(title: string, text: ComponentChildren, verb: string, work: () => Promise<unknown>, done?: string): void {
-  const submit = async () => {
-    const outcome = await work();
-    return done ?? outcome;
-  };
-  prompt(title, { text, verb, isDanger: true, submit });
-}
-
 /** Tells what a button without a dialog has done, and has the views load again. */
 export function succeed(text: string): void {
   changed.set(null);

@@ -27,8 +27,6 @@ export type FormProps<Name extends string> = Children & {
   inputs?: Record<Name, Input>;
   verb: string;
   isDanger?: boolean;
-  /** Between a failure and the buttons. */
-  below?: ComponentChildren;
   /** The label of the checkbox that accepts the harms of a refused change, or `false` if the user may not accept them. */
   override?: string | false;
   /** The harms that a dry run has found. The user must accept them before the form is sent. */
@@ -112,7 +110,7 @@ function Control({ name, input }: { name: string; input: Input }) {
 
 /** A failure is shown in the form, which keeps what was typed. Harms are listed, and a checkbox accepts exactly those. */
 export function Form<Name extends string>(props: FormProps<Name> & Layout) {
-  const { inputs, verb, isDanger, submit, isRow, focuses, clears, beside, below, override = OVERRIDE, disabled, onEdit, children } = props;
+  const { inputs, verb, isDanger, submit, isRow, focuses, clears, beside, override = OVERRIDE, disabled, onEdit, children } = props;
   const scope = useContext(DraftScope);
   const action = useAction(verb);
   const form = useRef<HTMLFormElement>(null);
@@ -192,7 +190,6 @@ export function Form<Name extends string>(props: FormProps<Name> & Layout) {
           </Check>
         )}
       </Harms>
-      {below}
       <div class="actions" onClickCapture={confirmLeaving}>
         {beside}
         <Button submits kind={isDanger ? "danger" : "primary"} busy={action.busy} disabled={disabled}>

@@ -1,7 +1,10 @@
 //! The last step before a change: shows the server's dry run, and then makes the change that was shown.
 
 import type { ComponentChildren } from "preact";
+import { messageOf } from "../lib/advice.ts";
+import { tryOut, type Write } from "../lib/api.ts";
 import { hasReason } from "../lib/errors.ts";
+import { Abandoned } from "../lib/intention.ts";
 import { dataOf } from "../lib/knowledge.ts";
 import { useLoad } from "../lib/load.ts";
 import { Await, Notice, Warnings } from "./basics.tsx";
@@ -26,6 +29,17 @@ export function planOf(answers: { data: object; warnings?: string[] | null }[]):
     harms: [...new Map(harms.map((harm) => [harm.text, harm])).values()],
     warnings: [...new Set(answers.flatMap(({ warnings }) => warnings ?? []))],
   };
+}
+
+/** Returns the guard's dry run of a write. Its failure is only a warning, because it must never hold up a revocation. */
+export async function planWrite(write: Write): Promise<Plan> {
+  try {
+    return { harms: (await tryOut(write))?.map((text) => ({ text })) };
+  } catch (error) {
+    if (error instanceof Abandoned) throw error;
+    // The write itself merges what was saved meanwhile, or names the conflict.
+    return hasReason(error, "cas_mismatch") ? {} : { warnings: [`The trial of this change has failed. ${messageOf(error)}`] };
+  }
 }
 
 export type ReviewedProps<P extends Plan, Name extends string> = Pick<FormProps<Name>, "isDanger" | "override" | "inputs"> & {
