@@ -25,6 +25,7 @@ mod net;
 mod node;
 mod percentiles;
 mod pressure;
+mod provider;
 mod random;
 mod recorder;
 mod report;

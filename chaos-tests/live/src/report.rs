@@ -72,6 +72,8 @@ pub struct Compared {
     /// Refusals of withdrawn credentials, and decryptions of earlier ciphertexts, after a restore.
     pub still_withdrawn: u64,
     pub still_decrypted: u64,
+    /// Responses of a provider in which a guarded key was masked.
+    pub guarded_uses: u64,
 }
 
 impl Compared {
@@ -84,6 +86,7 @@ impl Compared {
         self.revocations += other.revocations;
         self.still_withdrawn += other.still_withdrawn;
         self.still_decrypted += other.still_decrypted;
+        self.guarded_uses += other.guarded_uses;
         self.transfers.iter_mut().zip(other.transfers).for_each(|(own, other)| *own += other);
     }
 
@@ -98,6 +101,7 @@ impl Compared {
             revocations,
             still_withdrawn,
             still_decrypted,
+            guarded_uses,
         } = self;
         let [moves, undeletions, restores] = transfers;
         writeln!(
@@ -107,7 +111,8 @@ impl Compared {
              audit logs verified, against {trail_anchors} heads that the clusters had recorded. All versions of a \
              folder were read back after {moves} moves, {undeletions} restores from the trash and {restores} from a \
              backup. OCSP confirmed a revocation {revocations} times. After whole restores, withdrawn credentials were \
-             refused {still_withdrawn} times, and earlier ciphertexts decrypted {still_decrypted} times.\n"
+             refused {still_withdrawn} times, and earlier ciphertexts decrypted {still_decrypted} times. A guarded \
+             key was used and masked {guarded_uses} times.\n"
         )
     }
 }

@@ -14,8 +14,8 @@ use crate::agents::Agents;
 use crate::availability::ModestClients;
 use crate::calm::Calm;
 use crate::client::{
-    Agent, Application, AwsKey, Client, Consumer, Custodian, Holder, KeyOwner, Mover, Shared, Subscriber,
-    Watcher, Witness as _,
+    Agent, Application, AwsKey, Client, Consumer, Custodian, Holder, KeyOwner, KeyUser, Mover, Shared,
+    Subscriber, Watcher, Witness as _,
 };
 use crate::cluster::{Cluster, Variable, Way};
 use crate::crash::{self, Hits};
@@ -23,7 +23,7 @@ use crate::database::Database;
 use crate::episode::{self, Event};
 use crate::failover;
 use crate::fault::Kind;
-use crate::invariant::secrecy::Canary;
+use crate::invariant::secrecy::{Canary, GUARDED_VALUE};
 use crate::invariant::{audit_logs, external_users, serves, states};
 use crate::judge::judge;
 use crate::logs;
@@ -201,6 +201,7 @@ fn add_counts(compared: &mut Compared, shared: &Shared) {
     compared.revocations = shared.revocations_seen.load(Ordering::Relaxed);
     compared.still_withdrawn = shared.still_withdrawn.load(Ordering::Relaxed);
     compared.still_decrypted = shared.still_decrypted.load(Ordering::Relaxed);
+    compared.guarded_uses = shared.guarded_uses.load(Ordering::Relaxed);
     compared.transfers = shared.transfers.each_ref().map(|count| count.load(Ordering::Relaxed));
 }
 
@@ -269,6 +270,8 @@ async fn start_clients(
             clients.spawn(Consumer::new(id, shared, database, settings.seed)?.run());
         }
     }
+
+    clients.spawn(KeyUser::start(cluster, shared.clone(), GUARDED_VALUE, settings.seed).await?.run());
 
     let shared = shared.clone();
     clients.spawn(async move {

@@ -8,6 +8,7 @@ mod consumer;
 mod custodian;
 mod gate;
 mod indexes;
+mod key_user;
 mod mounts;
 mod mover;
 mod recent;
@@ -24,6 +25,7 @@ pub use aws::AwsKey;
 pub use certificates::{CERTIFICATES_KEPT, Subscriber};
 pub use consumer::Consumer;
 pub use custodian::Custodian;
+pub use key_user::KeyUser;
 pub use mounts::create_mounts;
 pub use mover::Mover;
 pub use rights::Holder;
@@ -45,6 +47,7 @@ use serde_json::Value;
 
 use crate::agents::Agents;
 use crate::database::Database;
+use crate::invariant::secrecy;
 use crate::random::Random;
 use crate::recorder::Recorder;
 use answer::Raw;
@@ -114,6 +117,8 @@ pub struct Shared {
     pub still_withdrawn: AtomicU64,
     /// How often an earlier ciphertext was decrypted after a restore.
     pub still_decrypted: AtomicU64,
+    /// How often a provider has answered a request with a guarded key.
+    pub guarded_uses: AtomicU64,
     pub rewinds: Rewinds,
     /// Counts the eras that may have lost all acknowledged writes, including revocations. The count is odd
     /// from the loss of a cluster until it is restored.
@@ -154,6 +159,7 @@ impl Shared {
             revocations_seen: AtomicU64::new(0),
             still_withdrawn: AtomicU64::new(0),
             still_decrypted: AtomicU64::new(0),
+            guarded_uses: AtomicU64::new(0),
             rewinds: Rewinds::default(),
             losses: AtomicU64::new(0),
             violations: Mutex::default(),
@@ -342,6 +348,8 @@ async fn send(request: RequestBuilder) -> Result<Raw, reqwest::Error> {
     let status = response.status().as_u16();
     let header = |name: &str| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
     let (index, stale_for) = (header("X-Conclave-Index"), header("X-Conclave-Stale-For"));
+    let path = response.url().path().to_owned();
     let text = response.text().await?;
+    secrecy::search_answer(&path, text.as_bytes());
     Ok(Raw { status, index, stale_for, body: serde_json::from_str(&text).unwrap_or(Value::Null) })
 }

@@ -7,6 +7,8 @@ use anyhow::Context as _;
 use reqwest::Method;
 use serde_json::Value;
 
+use crate::invariant::secrecy;
+
 /// Port of the API in each node's namespace.
 pub const API_PORT: u16 = 8200;
 /// How long one request may take. A paused node accepts a request and does not answer.
@@ -140,7 +142,9 @@ impl Api {
     pub async fn download(&self, path: &str) -> anyhow::Result<Vec<u8>> {
         let request = self.http.get(format!("{}/v1/{path}", self.base)).timeout(TIMEOUT);
         let response = request.header("X-Vault-Token", &self.token).send().await?;
-        Ok(response.error_for_status()?.bytes().await?.to_vec())
+        let bytes = response.error_for_status()?.bytes().await?;
+        secrecy::search_answer(path, &bytes);
+        Ok(bytes.to_vec())
     }
 
     /// Sends one request to restore a snapshot; returns its status.
@@ -210,6 +214,7 @@ impl Api {
         let response = request.send().await.with_context(|| format!("{path} at {}", self.base))?;
         let status = response.status().as_u16();
         let text = response.text().await?;
+        secrecy::search_answer(path, text.as_bytes());
         // Not all answers have a body.
         Ok((status, serde_json::from_str(&text).unwrap_or(Value::Null)))
     }

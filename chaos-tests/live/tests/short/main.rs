@@ -65,14 +65,16 @@ fn checked(report: &str) -> Result<String, String> {
     let tried = report["rights"]["uses"].as_u64().unwrap_or(0);
     let undeleted = report["compared"]["transfers"][1].as_u64().unwrap_or(0);
     let revoked = report["compared"]["revocations"].as_u64().unwrap_or(0);
+    let masked = report["compared"]["guarded_uses"].as_u64().unwrap_or(0);
     let [judged, starved] =
         ["judged", "starved"].map(|count| report["availability"]["all"][count].as_u64().unwrap_or(0));
     let summary = format!(
         "{counted} faults, {answered} requests answered, tokens used {tried} times, {verified} lines of audit logs, \
          {undeleted} folders moved and restored from the trash, {revoked} revocations confirmed by OCSP, \
+         a guarded key used {masked} times, \
          availability judged for {judged} requests, and not for {starved} on a starved machine"
     );
-    if [counted, answered, verified, tried, undeleted, revoked, judged + starved].contains(&0) {
+    if [counted, answered, verified, tried, undeleted, revoked, masked, judged + starved].contains(&0) {
         return Err(summary);
     }
     Ok(summary)
