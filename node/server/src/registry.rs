@@ -8,7 +8,7 @@ use conclave_system::credentials::Credentials;
 
 pub const ENGINES: Engines = Engines(&[
     &conclave_kv::V1,
-    &conclave_kv::V2,
+    &conclave_kv::V2 { undelivered: conclave_teams::sync::undelivered },
     &conclave_transit::Transit,
     &conclave_totp::Totp,
     &conclave_database::Database,

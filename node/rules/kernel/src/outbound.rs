@@ -9,13 +9,13 @@ use conclave_proto::log::Txn;
 use conclave_schema::payload::Payload;
 use conclave_schema::{Request, Response};
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
 use url::{Host, Url};
 use zeroize::Zeroizing;
 
 use crate::context::Context;
 use crate::crypto::{Kind, plain_key};
 use crate::error::Error;
+pub use crate::external_call::Outbound;
 use crate::external_call::networks::{canonical, is_public, local_range};
 use crate::external_call::{ExternalRequest, OutboundCall, Task};
 use crate::plan::{Plan, Reply};
@@ -24,14 +24,6 @@ use crate::{stored, webhook};
 /// Why a destination is refused, and what to do about it.
 pub const CLOSED: &str = "its address is not public. An administrator can open a private network: \
                           conclave write sys/config/outbound allowed_networks=CIDR";
-
-/// The settings. They are stored only since storage format 11.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outbound {
-    allowed_networks: Vec<IpNet>,
-    /// CAs that are trusted besides those of the node's system, as PEM.
-    pub authorities: String,
-}
 
 #[derive(Request)]
 pub struct OutboundRequest {

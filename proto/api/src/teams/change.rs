@@ -20,6 +20,9 @@ pub struct ChangeRequest<'a> {
     /// `references` and `replace_references`; `promote` takes `keys` and `from_version`; `rollback` takes `version`, `keys` and `follow_renames`; `rename` takes `key` and `to`;
     /// `destroy` takes `version`; `delete`, `rotate` and `confirm-rotation` take nothing. With `seen_version` (0 for no secret) and that version's
     /// `seen_time`, or a promotion's `seen_from_version`, the change is refused only if one of its own keys has changed since.
+    /// `patch` and `put` also take `guard`: for each key that nobody shall read, a `preset` or `hosts`, and `headers`, `allow` and `deny`.
+    /// With `key`, `rotate`, `confirm-rotation` and `stop-rotation` are for one key. `rotate` then takes `at_once` after a leak, and `rotation` with `rotator`, `url`,
+    /// `secret_key`, `account`, `api_url`, `admin_key`, `rotation_period` and `grace_period`.
     #[api(kind = Objects)]
     pub changes: Option<&'a Value>,
     /// For one transaction over several environments: the `environment`, `changes`, `from` and `missing_only` of each. One with
@@ -54,6 +57,8 @@ pub struct EditRequest<'a> {
     pub secret: Option<String>,
     pub base_version: Option<u64>,
     pub set: Option<&'a Object>,
+    /// A [`GuardRequest`](crate::guarded::GuardRequest) for each key to guard.
+    pub guard: Option<&'a Object>,
     pub remove: Vec<String>,
     pub references: Option<bool>,
     pub replace_references: Option<bool>,
@@ -62,6 +67,9 @@ pub struct EditRequest<'a> {
     pub version: Option<u64>,
     pub key: String,
     pub to: String,
+    pub at_once: Option<bool>,
+    /// [`KeyRotationSettings`](crate::rotation::KeyRotationSettings).
+    pub rotation: Option<&'a Object>,
 }
 
 #[derive(Response)]

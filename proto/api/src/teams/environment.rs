@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use conclave_proto::key_name;
 use conclave_schema::{Choice, Object, OneOf, Request, Response};
 
+use crate::guarded::GuardedKey;
 use crate::kv::KeyOrigins;
 
 /// The API path that resolves an environment, and tells a service which environment it was added to.
@@ -63,6 +64,9 @@ pub struct ResolvedEnvironment {
     /// With `values`: the API paths whose events can change the result. A path that ends in a slash stands for all below it.
     #[api(omit_empty)]
     pub watched_paths: Vec<String>,
+    /// With `values`: the versions of the secrets with rotated keys, by the API paths at which a running program reports them.
+    #[api(omit_empty)]
+    pub reported_versions: BTreeMap<String, u64>,
     /// The keys that several of the secrets have. Unless the secrets are named, their values cannot be resolved.
     #[api(omit_empty)]
     pub duplicates: Vec<String>,
@@ -98,6 +102,12 @@ pub struct ResolvedSecret {
     /// Whether a client has encrypted the secret as a whole. `values` then has the ciphertext.
     #[api(omit_empty)]
     pub encrypted: bool,
+    /// The keys whose values are placeholders of guarded keys.
+    #[api(omit_empty)]
+    pub guarded: Vec<GuardedKey>,
+    /// With `keys`, for a caller who may read the values: the keys whose value has leaked, and is not replaced yet.
+    #[api(omit_empty)]
+    pub leaked: Vec<String>,
     /// With `keys`: the secret's custom metadata.
     #[api(omit_empty)]
     pub labels: BTreeMap<String, String>,

@@ -178,6 +178,7 @@ impl ExternalClient {
             Task::Get | Task::Post(_) | Task::Query(_) | Task::Ldap(_) => {
                 self.ask(external, left, RETRIES).await.map(Arc::new)
             }
+            Task::Outbound(_) => self.ask(external, left, 0).await.map(Arc::new),
             Task::PodFile(file) => Ok(Arc::new(self.read_pod_file(file).await)),
             Task::Challenge(ref probe) => Ok(Arc::new(self.prober.fetch(&external.url, probe, left).await)),
         }
@@ -350,7 +351,7 @@ impl ExternalClient {
         Ok(self.send(external, limit.saturating_sub(began.elapsed()).min(LIMIT), retries).await)
     }
 
-    async fn send(&self, external: &ExternalRequest, limit: Duration, retries: u32) -> ExternalResult {
+    async fn send(&self, external: &ExternalRequest, mut limit: Duration, retries: u32) -> ExternalResult {
         if let Task::Ldap(session) = &external.task {
             // An LDAP session uses the timeouts of its mount.
             let outcome = self.directories.ask(external, session).await;
@@ -366,12 +367,26 @@ impl ExternalClient {
             }
             Task::Post(body) => new(Method::POST).secret_body(body.to_vec()),
             Task::Query(body) => new(Method::POST).secret_body(body.to_vec()).idempotent(),
+            Task::Outbound(call) => {
+                let method = Method::from_bytes(call.method.as_bytes()).map_err(|error| error.to_string())?;
+                if call.body.is_empty() { new(method) } else { new(method).secret_body(call.body.to_vec()) }
+            }
             _ => new(Method::GET),
         };
         let request =
             external.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
 
-        let outcome = self.client(external)?.send(&request.limit(limit).retries(retries)).await;
+        let client = match &external.task {
+            // The time for the name's lookup counts too, because the request must not be sent after its limit.
+            Task::Outbound(call) => {
+                let began = Instant::now();
+                let client = tokio::time::timeout(limit, crate::outbound::client(&url, &call.settings)).await;
+                limit = limit.saturating_sub(began.elapsed());
+                client.map_err(|_| UNANSWERED)??
+            }
+            _ => self.client(external)?,
+        };
+        let outcome = client.send(&request.limit(limit).retries(retries)).await;
         to_result(external, outcome.inspect_err(|error| self.warn(authority(&url), error)))
     }
 

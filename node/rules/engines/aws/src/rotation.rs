@@ -326,7 +326,7 @@ impl Schedule for UnfinishedRotations {
         Ok(true)
     }
 
-    fn rotation_path(&self, _ctx: &Context<'_>, _mount: &Mount, _name: &str) -> Result<String, Error> {
-        Ok("config/root".to_owned())
+    fn rotation_path(&self, _ctx: &Context<'_>, mount: &Mount, _name: &str) -> Result<String, Error> {
+        Ok(format!("{}config/root", mount.path()))
     }
 }

@@ -58,6 +58,19 @@ impl Consumers {
         Ok(true)
     }
 
+    /// Returns the consumers that still report a version before this one.
+    pub fn behind(&self, version: u64, now_ms: u64) -> Vec<&str> {
+        let is_behind = |consumer: &Consumer| {
+            consumer.version < version && now_ms < consumer.seen_ms + FORGOTTEN_AFTER_MS
+        };
+        self.0.iter().filter(|(_, consumer)| is_behind(consumer)).map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// Translates the reported versions, after a restore has given their numbers another meaning.
+    pub fn renumber(&mut self, translate: impl Fn(u64) -> u64) {
+        self.0.values_mut().for_each(|consumer| consumer.version = translate(consumer.version));
+    }
+
     /// Whether at least one consumer reports, and all consumers have this version or a later one.
     pub fn all_have(&self, version: u64) -> bool {
         !self.0.is_empty() && self.0.values().all(|consumer| consumer.version >= version)
@@ -65,6 +78,7 @@ impl Consumers {
 }
 
 /// A consumer's report of the version that it has. Version 0 unregisters the consumer.
+#[derive(Clone)]
 pub struct Report {
     name: String,
     version: u64,

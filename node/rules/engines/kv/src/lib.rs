@@ -8,15 +8,21 @@ pub mod azure;
 pub mod cloud;
 pub mod dialects;
 pub mod diff;
+pub mod earlier_values;
 mod envelope;
 mod expiry;
 pub mod folder;
 pub mod gcp;
+pub mod guarded;
+mod guarded_value;
 pub mod import;
 pub mod inheritance;
 mod key_changes;
 pub mod key_names;
+pub mod key_rotation;
+pub mod known_values;
 pub mod last_read;
+pub mod leaked;
 #[cfg(test)]
 mod listing_tests;
 pub mod member;
@@ -58,7 +64,7 @@ use conclave_kernel::finding::Finding;
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::mount::{GENERIC_TYPE, KV_TYPE};
 use conclave_kernel::{
-    Context, Error, Mount, MountTable, Operation, Plan, PlanOutcome, Reply, Request, webhook,
+    Context, Error, Harm, Mount, MountTable, Operation, Plan, PlanOutcome, Reply, Request, webhook,
 };
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -78,7 +84,12 @@ pub const VERSION: &str = "version";
 /// The engine for mounts without versions.
 pub struct V1;
 /// The engine for mounts with versions.
-pub struct V2;
+pub struct V2 {
+    /// Tells the rotation of a key about syncs, which belong to projects.
+    pub undelivered: key_rotation::Undelivered,
+}
+/// The engine for mounts with versions, where there are no syncs.
+pub const V2: V2 = V2 { undelivered: |_, _, _| Ok(None) };
 
 impl Engine for V1 {
     fn name(&self) -> &'static str {
@@ -172,7 +183,17 @@ impl Engine for V2 {
         findings.extend(references::findings(ctx, table, mount)?);
         findings.extend(unguarded::findings(ctx, table, mount)?);
         findings.extend(expiry::findings(ctx, mount)?);
+        findings.extend(v2::rotation::key::findings(ctx, mount)?);
         Ok(findings)
+    }
+
+    fn harm_of_disabling(
+        &self,
+        ctx: &Context<'_>,
+        txn: &mut Txn,
+        mount: &Mount,
+    ) -> Result<Option<Harm>, Error> {
+        v2::rotation::disabling::harm(ctx, txn, mount)
     }
 
     fn configure(&self, _: &str, options: &mut BTreeMap<String, String>) -> Result<&'static str, Error> {
@@ -271,7 +292,7 @@ impl Schedule for V2 {
         if v2::removal::is_removal(name) {
             return v2::removal::fall_due(ctx, entry, mount_uuid, name);
         }
-        v2::rotation::fall_due(ctx, engines, entry, mount_uuid, name)
+        v2::rotation::fall_due(ctx, (engines, self.undelivered), entry, mount_uuid, name)
     }
 
     fn on_response(
@@ -283,7 +304,7 @@ impl Schedule for V2 {
         outcome: &ExternalResult,
     ) -> Result<Step, Error> {
         let id = request.header(webhook::ID_HEADER).unwrap_or_default();
-        v2::rotation::on_response(ctx, mount_uuid, name, id, outcome)
+        v2::rotation::on_response(ctx, self.undelivered, mount_uuid, name, id, outcome)
     }
 
     fn is_requested(&self, ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {
@@ -291,7 +312,10 @@ impl Schedule for V2 {
     }
 
     fn rotation_path(&self, ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error> {
-        v2::rotation::api_path(ctx, mount, name)
+        match v2::rotation::key::status_path(ctx, mount, name)? {
+            Some(path) => Ok(path),
+            None => Ok([mount.path(), &v2::rotation::api_path(ctx, mount, name)?].concat()),
+        }
     }
 }
 

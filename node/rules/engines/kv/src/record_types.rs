@@ -36,11 +36,14 @@ pub(crate) const V2: &[RecordType] = &[
     RecordType::new(Kind::KvMeta, "secrets", Class::Data(Merge::With(destroyed::merge_metadata)))
         .with_references(references),
     destroyed::RECORDS,
+    crate::guarded_value::RECORDS,
     purged::RECORDS,
     purged::MOVES,
     rotators::RECORDS,
     rotation::RECORDS,
     rotation::ENDED_RECORDS,
+    rotation::key::INDEX,
+    rotation::key::RECORDS,
 ];
 
 /// Returns what a secret depends on: the mounts of its replication, and the principals that its resource

@@ -285,7 +285,7 @@ impl Schedule for Pki {
         Ok(true)
     }
 
-    fn rotation_path(&self, _: &Context<'_>, _: &Mount, _: &str) -> Result<String, Error> {
-        Ok("crl".to_owned())
+    fn rotation_path(&self, _: &Context<'_>, mount: &Mount, _: &str) -> Result<String, Error> {
+        Ok(format!("{}crl", mount.path()))
     }
 }

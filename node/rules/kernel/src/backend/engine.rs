@@ -179,6 +179,17 @@ pub trait Engine: Sync {
         Ok(None)
     }
 
+    /// Returns the harm of disabling `mount`, apart from the loss of its data and the end of its leases. Adds to `txn` the
+    /// preconditions that the answer depends on.
+    fn harm_of_disabling(
+        &self,
+        _ctx: &Context<'_>,
+        _txn: &mut Txn,
+        _mount: &Mount,
+    ) -> Result<Option<Harm>, Error> {
+        Ok(None)
+    }
+
     /// Returns the harms of bringing `mount` back from the trash, beside the mounts of `table`.
     fn harms_of_return(
         &self,
@@ -318,7 +329,7 @@ pub trait Schedule {
         Ok(false)
     }
 
-    /// Returns the path at which operators can read the state of a record's rotation.
+    /// Returns the full API path at which operators can read the state of a record's rotation.
     fn rotation_path(&self, ctx: &Context<'_>, mount: &Mount, name: &str) -> Result<String, Error>;
 }
 

@@ -22,6 +22,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 pub use self::address::{URL_BYTES_MAX, holds_authorities, is_secret, is_url};
@@ -66,12 +68,30 @@ pub enum Task {
     Post(Zeroizing<Vec<u8>>),
     /// A POST that changes nothing, so that it can be repeated after a transient failure.
     Query(Zeroizing<Vec<u8>>),
+    /// Sends a request once, to an address that a member of a project has chosen.
+    Outbound(Box<OutboundCall>),
     /// Reads a file of the pod that the node runs in: no server is asked.
     PodFile(PodFile),
     /// Fetches the proof of an ACME challenge, from a host that an untrusted client has named.
     Challenge(Box<challenge::Probe>),
     /// Talks to an LDAP directory.
     Ldap(Box<ldap::Session>),
+}
+
+/// The settings of `sys/config/outbound`. They are stored only since storage format 11.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outbound {
+    pub(crate) allowed_networks: Vec<IpNet>,
+    /// CAs that are trusted besides those of the node's system, as PEM.
+    pub authorities: String,
+}
+
+/// A request that goes only to the addresses that the settings allow.
+#[derive(Clone, PartialEq, Eq)]
+pub struct OutboundCall {
+    pub method: &'static str,
+    pub body: Zeroizing<Vec<u8>>,
+    pub settings: Outbound,
 }
 
 /// Decides whether a response is a valid answer to a question. Only a valid answer replaces a cached one.
@@ -235,7 +255,10 @@ impl ExternalRequest {
     /// Whether this is sent on behalf of one client request only. Its response may be a secret of that
     /// client, and sending it may have an effect.
     pub fn is_private(&self) -> bool {
-        matches!(self.task, Task::Get | Task::GetEach(_) | Task::Post(_) | Task::Query(_) | Task::Ldap(_))
+        matches!(
+            self.task,
+            Task::Get | Task::GetEach(_) | Task::Post(_) | Task::Query(_) | Task::Outbound(_) | Task::Ldap(_)
+        )
     }
 
     /// Whether `response` is the requested answer, and not an error from the server.

@@ -101,12 +101,12 @@ pub fn rotations(
             let (mount_uuid, name) = name.split_once('/').ok_or_else(stored::unknown)?;
             // Entries of a deleted mount are skipped: they expire soon.
             if let Some(mount) = table.iter().find(|mount| mount.uuid() == mount_uuid) {
-                let below = engines
+                let path = engines
                     .of(mount)?
                     .schedule()
                     .ok_or_else(stored::unknown)?
                     .rotation_path(ctx, mount, name)?;
-                found.push((work, format!("{}{below}", mount.path()), since_ms));
+                found.push((work, path, since_ms));
             }
         }
     }

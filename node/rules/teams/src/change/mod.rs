@@ -136,6 +136,8 @@ fn respond(
     effects: DryRunEffects,
 ) -> Result<Reply<ChangeResult>, Error> {
     let consent = consent(&parts);
+    let needs_newest_format =
+        parts.iter().any(|part| part.proposal.changes_guarded_keys() || part.proposal.has_key_rotation());
     let outcome = [ChangeOutcome::Preview, ChangeOutcome::Proposed, ChangeOutcome::Written]
         .into_iter()
         .find(|outcome| parts.iter().any(|part| part.outcome == *outcome));
@@ -185,7 +187,7 @@ fn respond(
         }
     }
 
-    let reply = Reply { warnings, harms, consent, ..Reply::of(&result) };
+    let reply = Reply { warnings, harms, consent, needs_newest_format, ..Reply::of(&result) };
     for fields in result.values.into_values() {
         drop(WipedValue(fields.into()));
     }

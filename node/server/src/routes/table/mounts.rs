@@ -5,7 +5,7 @@ use conclave_api::system::{MountInfo, Mounts, VisibleMounts};
 use conclave_kernel::Operation::{Delete, List, Patch, Read, Scan, Write};
 use conclave_kernel::mount::AUTH_PREFIX;
 use conclave_kernel::trash::{DELETION, Deletion};
-use conclave_kernel::{Context, Error, MountTable, Reply};
+use conclave_kernel::{Context, Error, MountTable, Plan, Reply};
 use conclave_schema::Either;
 use conclave_system::mount;
 use conclave_system::mount::public::{PublicMount, VisibleQuery};
@@ -55,9 +55,7 @@ pub(super) const ROUTES: &[Route] = &[
         "sys/mounts/{path}",
         "Disable a mount. Its secrets go to the trash, if that is on.",
     )
-    .on(&|ctx, request| {
-        mount::disable(ctx, request.permit, request.mounts, request.captured, &deletion(request)?)
-    })
+    .on(&disable)
     .parameters(&[DELETION]),
     route(Sys, &[Read], "sys/remount/status/{id}", "Read the status of a remount.")
         .on(&|_, request| mount::remount_status(request.mounts, request.captured)),
@@ -131,6 +129,18 @@ fn list_visible(
     let in_full =
         |mounts: Mounts| mounts.into_iter().map(|(path, mount)| (path, Either::Left(mount))).collect();
     Ok(Reply::of(&VisibleMounts { auth: in_full(auth), secret: in_full(secret) }))
+}
+
+fn disable(ctx: &mut Context<'_>, request: &Permitted<'_>) -> Result<Plan, Error> {
+    let mut plan =
+        mount::disable(ctx, request.permit, request.mounts, request.captured, &deletion(request)?)?;
+    // A mount of a type that this release does not know can still be disabled.
+    if let Some(disabled) = request.mounts.find(request.captured)
+        && let Ok(engine) = ENGINES.of(disabled)
+    {
+        plan.reply.harms.extend(engine.harm_of_disabling(ctx, &mut plan.txn, disabled)?);
+    }
+    Ok(plan)
 }
 
 fn deletion(request: &Permitted<'_>) -> Result<Deletion, Error> {

@@ -23,7 +23,7 @@ use crate::pipeline::plan::Permitted;
 use crate::pipeline::route::Label::Sys;
 use crate::pipeline::route::row::{Answering, Route, route};
 use crate::pipeline::{Call, Service};
-use crate::routes::{find_value, trash};
+use crate::routes::{find_value, fingerprints, trash};
 
 pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/secrets/search", "Search secrets by names, field names and custom metadata.")
@@ -47,6 +47,16 @@ pub(super) const ROUTES: &[Route] = &[
     route(
         Sys,
         &[Read],
+        "sys/secrets/fingerprints",
+        "List fingerprints of leaked and replaced values, for scans.",
+    )
+    .filtered(&fingerprints::list)
+    .parameters(&[FolderRequest::FIELDS])
+    .without_recorded_data()
+    .scanning(),
+    route(
+        Sys,
+        &[Read],
         "sys/secrets/diff/{path}",
         "Compare two versions, secrets or folders, without values.",
     )
@@ -56,6 +66,14 @@ pub(super) const ROUTES: &[Route] = &[
     route(Sys, &[Read], "sys/secrets/references/{path}", "List the references from and to a secret.")
         .on(&list_references)
         .parameters(&[ReferencesRequest::FIELDS, PageRequest::FIELDS]),
+    route(
+        Sys,
+        &[Read],
+        "sys/rotations/{path}",
+        "List the rotated keys of a secret or a folder, with their states.",
+    )
+    .filtered(&|ctx, actor, caller, path, _| conclave_kv::key_rotation::list(ctx, caller, actor.mounts, path))
+    .scanning(),
     route(Sys, &[Write], "sys/secrets/copy/{path}", "Copy a secret or a folder, with versions and metadata.")
         .with_payload(&|ctx, request, payload| transfer(ctx, request, payload, false))
         .scanning(),

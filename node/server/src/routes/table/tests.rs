@@ -112,12 +112,16 @@ fn only_these_routes_need_no_policy() {
         "sys/key-files/place Write",
         "sys/key-files/read Write",
         "sys/key-files/write Write",
+        "sys/narrow-tokens Read Write",
+        "sys/narrow-tokens/revoke Write",
         "sys/previews Write",
         "sys/previews/remove Write",
         "sys/projects Read List",
         "sys/projects/{project}/activity Read",
         "sys/requests Read",
         "sys/restarts Read Write",
+        "sys/rotations/{path} Read",
+        "sys/secrets/fingerprints Read",
         "sys/teams Read List",
     ];
     assert_eq!(

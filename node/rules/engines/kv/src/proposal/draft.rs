@@ -18,6 +18,7 @@ use serde::Deserialize as _;
 use serde_json::{Map, Value as Json};
 use zeroize::{Zeroize as _, Zeroizing};
 
+use super::guarding::{Present, Wanted};
 use super::later::Seen;
 use super::{Action, BYTES_PER_STEP, Base, Edit, Proposal, key_labels};
 use crate::approval;
@@ -65,12 +66,16 @@ struct Change<'a> {
     #[api(with = unless_null)]
     replace_references: Deferred<Option<bool>>,
     set: Deferred<Option<&'a Map<String, Json>>>,
+    guard: Deferred<Option<&'a Map<String, Json>>>,
     #[api(kind = Texts, with = key_list)]
     remove: Deferred<Option<BTreeSet<String>>>,
     #[api(kind = Texts, with = key_list)]
     keys: Deferred<Option<BTreeSet<String>>>,
     key: Deferred<String>,
     to: Deferred<String>,
+    #[api(with = unless_null)]
+    at_once: Deferred<Option<bool>>,
+    rotation: Deferred<Option<&'a Map<String, Json>>>,
 }
 
 /// Given a promoted reference whose target is outside the source folder, returns the path that the reference names
@@ -112,7 +117,7 @@ impl Drafter<'_> {
                 return Err(Error::invalid(format!("{} is named twice: join its changes", edit.path)));
             }
             if edit.has_effect() {
-                bytes += edit.fields.len();
+                bytes += edit.stored_bytes();
                 edits.push(edit);
             } else {
                 warnings.extend(edit.warnings);
@@ -222,8 +227,14 @@ impl Drafter<'_> {
         let reader = &WriteBack { ctx, rights: &Rights { caller: self.caller, table: self.table }, origin };
 
         match action {
-            Action::Patch => edit.set(reader, &old, &effective()?, change)?,
-            Action::Put => edit.set(reader, &old, &old, change)?,
+            Action::Patch | Action::Put => {
+                let effective = if action == Action::Put { old.clone() } else { effective()? };
+                edit.set(
+                    reader,
+                    Present { table: self.table, place, value: &old, effective: &effective },
+                    change,
+                )?;
+            }
             Action::Rename => {
                 edit.rename(&old, &effective()?, change)?;
                 if rotation::may_write_key(ctx, mount, &path, &edit.removed.concat())? {
@@ -231,7 +242,10 @@ impl Drafter<'_> {
                 }
             }
             Action::Promote => self.promote(ctx, &mut edit, &effective()?, change)?,
-            Action::Rotate | Action::ConfirmRotation => rotation::check_proposable(ctx, mount, &path)?,
+            Action::Rotate | Action::ConfirmRotation | Action::StopRotation => {
+                let named = (change.key.get()?, change.at_once.get()? == Some(true));
+                edit.order_rotation(ctx, self.caller, place, named, change.rotation.get()?)?;
+            }
             Action::Delete if !base.is_readable => {
                 return Err(Error::unknown_item(format!(
                     "{} does not exist, or is deleted already",
@@ -252,7 +266,9 @@ impl Drafter<'_> {
                 if action == Action::Rollback {
                     edit.is_compared &= found.is_readable(version, ctx.now_ms);
                     let keys = self.keys_to_roll_back(ctx, place, version, change)?;
+                    edit.check_guarded_rollback(ctx, place, version, keys.as_ref().map(|(keys, _)| keys))?;
                     edit.roll_back(&old, (version, &read(ctx, found, version)?), keys)?;
+                    edit.refuse_revoked(ctx, place)?;
                 } else if version == base.version {
                     edit.compare(&old, &without_keys(), |_| true)?;
                 }
@@ -429,6 +445,7 @@ impl Drafter<'_> {
         if self.is_missing_only.unwrap_or(keys.is_none()) {
             edit.leave_alone(&present, &mut chosen, self.target.mount.path());
         }
+        edit.leave_out_guarded(&present, &mut chosen, keys.is_some())?;
         edit.authors.retain(|key, _| chosen.contains_key(key.as_str()));
 
         let replaces_all =
@@ -512,18 +529,20 @@ impl Edit {
         self.check_new_names()
     }
 
-    /// Fills the edit from the fields `set` and `remove` of a patch or put. `effective` is `old` with the
-    /// keys that it inherits.
+    /// Fills the edit from the fields `set`, `guard` and `remove` of a patch or put.
     fn set(
         &mut self,
         reader: &WriteBack<'_, '_>,
-        old: &Value,
-        effective: &Value,
+        secret: Present<'_>,
         change: &Change<'_>,
     ) -> Result<(), Error> {
+        let Present { value: old, effective, .. } = secret;
+        let may_refer = change.references.get()? != Some(false);
+        let wanted = Wanted { set: change.set.get()?, guard: change.guard.get()?, may_refer };
+        let set = self.take_guarded(reader.ctx, secret, &wanted)?;
         let removed = change.remove.get()?.unwrap_or_default();
         let none = Map::new();
-        let set = change.set.get()?.unwrap_or(&none);
+        let set = set.0.as_object().unwrap_or(&none);
         if set.is_empty() && removed.is_empty() {
             return Err(Error::invalid(format!("name the keys to set or to remove in {}", self.path)));
         }
@@ -577,6 +596,7 @@ impl Edit {
         }
 
         self.compare(old, &new, removes)?;
+        self.note_guarded_as_changed();
         // An inherited key can be removed too, although the secret does not have it itself.
         self.removed.extend(removed.into_iter().filter(|key| own.0.get(key).is_none()));
         self.check_new_names()
@@ -638,18 +658,20 @@ fn parse_action(change: &Map<String, Json>) -> Result<Action, Error> {
     let action = action
         .map_err(|_| {
             Error::invalid(
-                "action must be patch, put, promote, rename, rollback, delete, destroy, rotate or confirm-rotation",
+                "action must be patch, put, promote, rename, rollback, delete, destroy, rotate, confirm-rotation or stop-rotation",
             )
         })?
         .unwrap_or_default();
 
     let own: &[&str] = match action {
-        Action::Patch | Action::Put => &["set", "remove", "references", "replace_references"],
+        Action::Patch | Action::Put => &["set", "guard", "remove", "references", "replace_references"],
         Action::Promote => &["keys", "from_version", "seen_from_version"],
         Action::Rename => &["key", "to"],
         Action::Rollback => &["version", "keys", "follow_renames"],
         Action::Destroy => &["version"],
-        Action::Delete | Action::Rotate | Action::ConfirmRotation => &[],
+        Action::Rotate => &["key", "at_once", "rotation"],
+        Action::ConfirmRotation | Action::StopRotation => &["key"],
+        Action::Delete => &[],
     };
     let known = [&["secret", "action", "base_version", "seen_version", "seen_time"], own].concat();
     if change.iter().any(|(name, value)| !value.is_null() && !known.contains(&name.as_str())) {

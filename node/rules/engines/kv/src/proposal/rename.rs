@@ -18,7 +18,7 @@ use crate::rights::{self, Place};
 use crate::store::Secret;
 use crate::v2::reference_target::present_path;
 use crate::v2::value::Value;
-use crate::v2::{Author, Slot, data};
+use crate::v2::{Author, Slot, data, rotation};
 use crate::{reference_syntax, whole};
 
 const TOO_LARGE: &str = "this key has too many references to update in one change: add the new key, change \
@@ -175,6 +175,16 @@ impl Rewriter<'_> {
             }
             let (plan, meta) = data::next_version(ctx, slot, &renamed, None, &self.author)?;
             txn.append(plan.txn);
+            if inherits {
+                let names = Some([key.from.as_str(), key.to.as_str()]);
+                rotation::key::follow_edit(
+                    ctx,
+                    txn,
+                    (&mount, &referrer.path),
+                    |name| name == key.from,
+                    names,
+                )?;
+            }
             self.followed.updated.insert(referrer.shown());
             self.proposal.followers.push(TargetRead {
                 path: referrer.shown(),

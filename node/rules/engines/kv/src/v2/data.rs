@@ -2,20 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use conclave_api::guarded::may_have_placeholder;
 use conclave_api::kv::{SecretVersion, VersionedSecret, WriteSecretRequest};
 use conclave_kernel::json_text::JsonText;
 use conclave_kernel::{Consent, Context, Error, Harm, HarmKind, Mount, Plan, Reply, Request, fields};
-use conclave_schema::{Payload, Request};
+use conclave_schema::{Encode as _, Payload, Request};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
 use super::details::VersionDetails;
 use super::expansion::{self, Origin, Targets};
+use super::guards;
 use super::meta::{Meta, Version, VersionJson};
 use super::replacing::{Replaced, Writing};
 use super::value::Value;
 use super::{Author, Slot, value_authors};
 use crate::envelope;
+use crate::wiped::WipedValue;
 use crate::{records, reference_syntax, text_reply};
 
 /// Estimated size of a read's response without the secret, in bytes. Custom metadata can make it larger.
@@ -52,7 +55,10 @@ struct WithTargets<'a> {
     #[serde(flatten)]
     version: VersionJson<'a>,
     /// The version of each target by its API path, for caches.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     targets: BTreeMap<&'a str, u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    guarded: Option<serde_json::Value>,
 }
 
 /// Reads a version. The response is built around the stored text.
@@ -85,6 +91,16 @@ pub(super) fn read(
         stored = Some(value.json);
     }
 
+    // Most secrets have neither guarded keys nor targets, and their text is not searched.
+    let mut guarded = Vec::new();
+    if (!meta.guards.is_empty() || !targets.0.is_empty())
+        && let Some((json, rights)) = stored.as_ref().zip(request.read_rights)
+        && str::from_utf8(json).is_ok_and(may_have_placeholder)
+    {
+        let place = (mount, path, Some(meta));
+        guarded = guards::describe(ctx, rights.mounts(), place, &WipedValue::parse(json)?.0, &targets.0)?;
+    }
+
     // Splice the text into the response. A deleted or destroyed version gets a 404 that still has its
     // metadata.
     let data: &[u8] = stored.as_ref().map_or(b"null", |stored| stored.as_slice());
@@ -96,11 +112,12 @@ pub(super) fn read(
     text.push(data);
     text.push(b",\"metadata\":");
     let version = VersionJson { meta, version };
-    if targets.0.is_empty() {
+    if targets.0.is_empty() && guarded.is_empty() {
         text.push_json(&version);
     } else {
         let targets = targets.0.iter().map(|target| (target.data_path.as_str(), target.version.unwrap_or(0)));
-        text.push_json(&WithTargets { version, targets: targets.collect() });
+        let guarded = (!guarded.is_empty()).then(|| guarded.to_json());
+        text.push_json(&WithTargets { version, targets: targets.collect(), guarded });
     }
     if let Some(templates) = &templates {
         text.push(b",\"templates\":");
@@ -198,11 +215,16 @@ pub(crate) fn write_from(
     let references_option = write.options.references.get()?;
     let mut value = value.with_references(references_option == Some(true));
     expansion::check_write(ctx, request.read_rights, (slot.mount, slot.path), &mut value)?;
+    guards::check_stand_ins(ctx, request.read_rights, &slot, &value)?;
 
     // The author of an edit has seen the current version, and so knows which keys the write leaves out.
     let is_edit = base.is_some() && base == meta.map(Meta::current);
     let is_rollback = base.is_some() && !is_edit;
-    let harms = if is_rollback { Vec::new() } else { harms_of_write(ctx, &slot, data, references_option)? };
+    let harms = if is_rollback {
+        Vec::from_iter(super::rotation::key::rollback_harm(ctx, (slot.mount, slot.path), &value, |_| true)?)
+    } else {
+        harms_of_write(ctx, &slot, data, references_option)?
+    };
     if !envelope::has_marks(data) {
         slot.writing = Writing::after(meta, request.is_by_own_client);
     }

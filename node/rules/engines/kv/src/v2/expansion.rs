@@ -41,8 +41,8 @@ pub(crate) const BYTES_PER_STEP: usize = 256;
 /// Index, among the sources of an expansion, of the secret that is being read.
 const ORIGIN: usize = 0;
 
-pub(crate) const NOT_ROTATED: &str = "a secret cannot both have references and be rotated: put the rotated value into a separate secret, and \
-     refer to that secret";
+pub(crate) const NOT_ROTATED: &str = "a secret cannot both have references and be rotated: rotate single keys instead, with \
+     'conclave key rotate'";
 
 impl Meta {
     /// Refuses to rotate a replica, or a secret whose current version has references. A rotator has no rights

@@ -5,6 +5,7 @@ use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 
+use super::guards;
 use super::{Author, Meta, Slot, data, referrers, removal, rotation};
 use crate::whole::WholeSecret;
 use crate::{last_read, records, v1};
@@ -24,6 +25,7 @@ pub(crate) fn export(
     let Some(meta) = &slot.meta else { return Ok(None) };
     let rotation = rotation::Suspended::export(ctx, mount, path)?;
     let mut whole = WholeSecret { metadata: Some(meta.to_payload()), rotation, ..WholeSecret::default() };
+    whole.placeholders.extend(meta.guards.iter().map(|guard| guard.placeholder.clone()));
     for number in meta.stored_versions() {
         whole.add(ctx, number, data::read_version(ctx, &slot, number)?.payload)?;
     }
@@ -45,7 +47,7 @@ pub(crate) fn create(
 ) -> Result<(), Error> {
     mount.check_no_approval(Some(path.as_str()), ARRIVAL)?;
 
-    let slot = Slot::load(ctx, mount, path)?;
+    let mut slot = Slot::load(ctx, mount, path)?;
     let mut meta = match &secret.metadata {
         Some(payload) => Meta::from_payload(payload)?,
         None => {
@@ -58,6 +60,8 @@ pub(crate) fn create(
     // The new secret takes no part in the replication of its original.
     meta.primary = None;
     meta.replicas = Vec::new();
+    guards::adopt(ctx, txn, (mount, path), secret, &mut meta)?;
+    slot.guards = guards::Guards::from_meta(&meta, ctx.now_ms);
 
     // A copy must not escape the mount's automatic deletion.
     if mount.kv_config().delete_version_after_s > 0 {
@@ -75,7 +79,8 @@ pub(crate) fn create(
     txn.require(slot.address.key.clone(), 0);
     removal::reprieve(&mut meta, ctx.now_ms);
     removal::reschedule(ctx, txn, (mount, path), None, meta.removal_ms())?;
-    slot.put_meta(ctx, txn, &meta)?;
+    slot.put_own_meta(ctx, txn, &meta)?;
+    rotation::key::follow_edit(ctx, txn, (mount, path), |_| true, None)?;
     for (number, text) in &secret.versions {
         records::put(ctx, txn, &slot.version_address(ctx, *number), text).map_err(crate::reword_too_large)?;
     }
@@ -110,11 +115,13 @@ pub(super) fn remove_loaded(ctx: &mut Context<'_>, txn: &mut Txn, slot: &Slot<'_
     // Remove what other records say about the secret.
     referrers::reindex(ctx, &mut deletion, slot, None)?;
     rotation::end(ctx, &mut deletion, mount, path)?;
+    rotation::key::follow_edit(ctx, &mut deletion, (mount, path), |_| true, None)?;
     removal::reschedule(ctx, &mut deletion, (mount, path), meta.removal_ms(), None)?;
     last_read::forget(ctx, &mut deletion, mount, path)?;
     // The secret may have been overwritten before its mount got versions.
     v1::replaced::purge(ctx, &mut deletion, mount, path)?;
     txn.append(deletion);
+    guards::end_all(ctx, txn, (mount, path), meta)?;
     Ok(true)
 }
 

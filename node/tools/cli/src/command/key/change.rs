@@ -2,9 +2,11 @@
 
 use clap::Args;
 use conclave_api::teams::{
-    ChangeRequest, ChangeResult, EditRequest, ProjectSummary, ResolvedEnvironment, SECRET_ITSELF,
+    ChangeOutcome, ChangeRequest, ChangeResult, EditRequest, ProjectSummary, ResolvedEnvironment,
+    SECRET_ITSELF,
 };
 use conclave_client::{Answer, Client, ErrorCode};
+use conclave_schema::OneOf;
 use conclave_toolkit::failure::Failure;
 use serde_json::Value;
 
@@ -45,7 +47,16 @@ pub struct Change {
 impl Change {
     /// Writes or proposes `edits`. If the server requires check-and-set or reports a conflict, tries again
     /// with the current versions.
-    pub async fn apply(mut self, scope: &Scope, mut edits: Vec<EditRequest<'_>>) -> Result<Report, Failure> {
+    pub async fn apply(self, scope: &Scope, edits: Vec<EditRequest<'_>>) -> Result<Report, Failure> {
+        Ok(self.apply_with_outcome(scope, edits).await?.0)
+    }
+
+    /// Like [`Self::apply`], and also returns whether the edits were written.
+    pub async fn apply_with_outcome(
+        mut self,
+        scope: &Scope,
+        mut edits: Vec<EditRequest<'_>>,
+    ) -> Result<(Report, OneOf<ChangeOutcome>), Failure> {
         let mut uses_cas = false;
 
         // Most changes need no preview, because the names have told whether they need approval.
@@ -54,7 +65,9 @@ impl Change {
             match self.send(scope, &edits, Some(needs_approval)).await {
                 Err(failure) if may_pass_after_preview(&failure) => uses_cas = is_about_versions(&failure),
                 outcome => {
-                    return outcome.map(|(answer, result, diff)| proposal::report(&answer, &result, &diff));
+                    return outcome.map(|(answer, result, diff)| {
+                        (proposal::report(&answer, &result, &diff), result.outcome)
+                    });
                 }
             }
         }
@@ -74,12 +87,12 @@ impl Change {
         scope: &Scope,
         edits: &mut [EditRequest<'_>],
         uses_cas: bool,
-    ) -> Result<Report, Failure> {
+    ) -> Result<(Report, OneOf<ChangeOutcome>), Failure> {
         // A dry run tells what would change, and whether that needs approval.
         edits.iter_mut().for_each(|edit| edit.base_version = None);
         let (answer, preview, diff) = self.send(scope, edits, None).await?;
         if self.dry_run || preview.changes.is_empty() {
-            return Ok(proposal::report(&answer, &preview, &diff));
+            return Ok((proposal::report(&answer, &preview, &diff), preview.outcome));
         }
 
         if preview.needs_approval && self.flags.reason.is_none() {
@@ -97,7 +110,7 @@ impl Change {
         }
 
         let (answer, result, diff) = self.send(scope, edits, Some(preview.needs_approval)).await?;
-        Ok(proposal::report(&answer, &result, &diff))
+        Ok((proposal::report(&answer, &result, &diff), result.outcome))
     }
 
     /// Sends the edits, and returns the response with its diff as text. While it is not known whether they need

@@ -21,6 +21,7 @@ use serde_json::Value;
 use super::api;
 use crate::command::common::destination::{Destination, check_data_files};
 use crate::command::common::pages::{cell, counted};
+use crate::command::key::guard;
 use crate::command::kv::{diff, references};
 use crate::command::trimmed;
 use crate::input;
@@ -426,6 +427,7 @@ fn heading(row: &ChangeRow) -> String {
     let base = edit.base_version;
     let version = cell(&edit.version);
     let mut notes = vec![match edit.action.known() {
+        _ if !edit.rotation.is_empty() => printable(&edit.rotation),
         Some(EditAction::Delete) => format!("delete version {base}"),
         Some(EditAction::Destroy) => format!("destroy version {version} permanently"),
         Some(EditAction::Rotate) => format!("rotate version {base}"),
@@ -461,11 +463,15 @@ fn heading(row: &ChangeRow) -> String {
         .promoted_references
         .iter()
         .map(|one| format!("  {} refers to {}\n", key_name::shown(&one.key), key_name::visible(&one.to)));
+    let guarded = edit.guarded.iter().map(|(key, destination)| {
+        format!("  Guarded: {} {}\n", key_name::shown(key), key_name::visible(&guard::describe(destination)))
+    });
     let unguarded = edit.unguarded_targets.iter();
     let warnings: Vec<_> = unguarded
         .map(|path| format!("! This secret will follow {}, whose changes need no approval\n", cell(path)))
         .chain(row.warnings.iter().map(|warning| format!("! {}\n", cell(warning))))
         .chain(promoted)
+        .chain(guarded)
         .collect();
     format!("{} ({})\n{}", cell(&edit.path), notes.join(", "), warnings.concat())
 }

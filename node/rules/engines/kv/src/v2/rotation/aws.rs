@@ -213,7 +213,7 @@ impl Rotation {
 
     /// Cancels the rotation that is under way. A webhook's unused value is revoked. A function's value keeps
     /// its label, as in AWS.
-    fn cancel(&mut self, ctx: &Context<'_>) {
+    pub(super) fn cancel(&mut self, ctx: &Context<'_>) {
         self.plan_next(ctx);
         self.recover();
 

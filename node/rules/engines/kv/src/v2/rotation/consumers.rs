@@ -3,9 +3,10 @@
 use conclave_api::rotation::ConsumerReport;
 use conclave_credentials::consumers::Report;
 use conclave_kernel::{Context, Error, Mount, Plan, Reply, Request};
+use conclave_proto::log::Txn;
 use conclave_schema::Payload;
 
-use super::{load, put, record_name};
+use super::{key, load, put, record_name};
 use crate::v2::path_to_change;
 
 /// Records a consumer's report. Once all consumers have the newest value, the grace period of the earlier value ends.
@@ -21,13 +22,24 @@ pub fn report(
     let path = &path_to_change(request)?;
     let report = Report::parse(payload.json())?;
     let record = record_name(path);
-    let mut found = load(ctx, mount.uuid(), &record)?
-        .filter(|found| found.value.settings.confirmed_by_consumers)
-        .ok_or(Error::NotFound)?;
+    let whole = load(ctx, mount.uuid(), &record)?.filter(|found| found.value.settings.confirmed_by_consumers);
+    let keys = key::of_secret(ctx, mount, path)?;
+    if whole.is_none() && keys.is_empty() {
+        return Err(Error::NotFound);
+    }
 
+    // For a key, reports can only prolong the grace period.
+    let mut txn = mount.guarded_txn(ctx);
+    for mut found in keys {
+        if found.value.consumers.note(report.clone(), ctx.now_ms)? {
+            key::put(ctx, &mut txn, mount, found)?;
+        }
+    }
+
+    let Some(mut found) = whole else { return Ok(accepted(txn)) };
     let rotation = &mut found.value;
     if !rotation.consumers.note(report, ctx.now_ms)? {
-        return Ok(Reply::no_content().into());
+        return Ok(accepted(txn));
     }
     if let Some((_, newest)) = &rotation.completed
         && rotation.consumers.all_have(*newest)
@@ -36,7 +48,10 @@ pub fn report(
         retiring.ends_ms = ctx.now_ms.min(retiring.ends_ms);
     }
 
-    let mut txn = mount.guarded_txn(ctx);
     put(ctx, &mut txn, mount.uuid(), &record, found)?;
-    Ok(Plan { txn, reply: Reply::no_content() })
+    Ok(accepted(txn))
+}
+
+fn accepted(txn: Txn) -> Plan {
+    Plan { txn, reply: Reply::no_content() }
 }

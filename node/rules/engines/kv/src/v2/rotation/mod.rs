@@ -8,7 +8,7 @@
 //!
 //! Instead of using a webhook, a secret can follow a database's static role, which has steps of its own
 //! (`following.rs`). It can also be rotated by a function that was written for AWS (`function.rs`), or get
-//! random values (`random.rs`).
+//! random values (`random.rs`). A single key of a secret can have a rotation of its own (`key/`).
 //!
 //! The leader runs the steps (`steps.rs`, `conclave_kernel::due`). Each step's request is repeated with the
 //! same values until it gets a response, even by the next leader. A value that was made but is never used is
@@ -26,8 +26,10 @@
 pub(crate) mod aws;
 mod carried;
 mod consumers;
+pub(crate) mod disabling;
 mod following;
 mod function;
+pub(crate) mod key;
 mod random;
 pub(crate) mod rotators;
 mod settings;
@@ -113,6 +115,9 @@ pub struct Rotation {
     /// Set once AWS's API has changed the rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     aws: Option<aws::Aws>,
+    /// Set if only one key of the secret is rotated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key: Option<Box<key::RotatedKey>>,
     /// When the next rotation is planned, or `u64::MAX` for never.
     planned_ms: u64,
     /// When the next rotation begins. After a failure, this is later than planned.
@@ -158,7 +163,7 @@ struct Run {
     /// The secret's full path when the rotation began. For a function, the secret's ARN.
     secret_id: String,
     /// The version that is being replaced. Once a webhook's new value is published, the version that holds
-    /// that value.
+    /// that value. For a key, the digest of the value that is being replaced stands for the version.
     version: u64,
     step: Step,
     /// The new value, or `None` while it is being made.
@@ -243,6 +248,7 @@ impl Rotation {
         match (&self.run, &self.retiring) {
             (Some(_), _) => 0,
             (None, Some(retiring)) => self.revocation_ms(retiring),
+            (None, None) if self.key.as_ref().is_some_and(|key| key.postpones_rotation()) => u64::MAX,
             (None, None) => self.begins_ms,
         }
     }
@@ -281,11 +287,12 @@ impl Rotation {
 }
 
 /// Returns the key of a record. `name` is [`AREA`] followed by the secret's path, [`ENDED`] followed by an
-/// ID, or a rotator's path.
+/// ID, the area of keys followed by an ID, or a rotator's path.
 fn record_key(barrier: &Barrier, mount_uuid: &str, name: &str) -> Vec<u8> {
     let mut segments = name.split('/');
     let row = match segments.next() {
         Some(ENDED) => &ENDED_RECORDS,
+        Some(key::AREA) => &key::RECORDS,
         Some(rotators::AREA) => &rotators::RECORDS,
         _ => &RECORDS,
     };
@@ -335,13 +342,17 @@ fn put(
 
     // Each record has an entry in the index. Its time is capped, because an entry that is never due would
     // outlast its mount.
-    let due_ms = rotation.next_ms().clamp(ctx.now_ms, ctx.now_ms + RECHECK_MS);
+    let review_ms = rotation.key.as_ref().map_or(u64::MAX, |key| key.review_ms);
+    let due_ms = rotation.next_ms().min(review_ms).clamp(ctx.now_ms, ctx.now_ms + RECHECK_MS);
     txn.require(key.clone(), revision);
     if revision != 0 && rotation.due_ms != due_ms {
         txn.delete(due::key(ctx.barrier, rotation.due_ms, &item));
     }
     rotation.due_ms = due_ms;
     rotation.is_requested &= rotation.step(ctx.now_ms).is_some();
+    if let Some(rotated) = &mut rotation.key {
+        rotated.update_index(ctx, txn, mount_uuid)?;
+    }
 
     let full_name = format!("{mount_uuid}/{name}");
     if let Some(ended) = rotation.ended_failure.take() {
@@ -361,8 +372,11 @@ fn delete_record(ctx: &Context<'_>, txn: &mut Txn, mount_uuid: &str, name: &str,
     txn.require(key.clone(), found.revision);
     txn.delete(key);
     txn.delete(due::key(ctx.barrier, found.value.due_ms, &item(mount_uuid, name)));
-    if let Some(failure) = &found.value.failure {
+    for failure in found.value.failure.iter().chain(&found.value.ended_failure) {
         failing::unlist(ctx.barrier, txn, Work::Rotation, &format!("{mount_uuid}/{name}"), failure);
+    }
+    if let Some(rotated) = &found.value.key {
+        rotated.delete_index(ctx, txn, mount_uuid);
     }
 }
 

@@ -21,14 +21,17 @@ use crate::wiped::WipedValue;
 /// and the session keys of web frameworks.
 const VALUE_BYTES: usize = 32;
 
+/// Returns the name of the field that holds a field's previous value.
+pub(super) fn previous_name(name: &str) -> String {
+    let suffix = if name.contains(char::is_lowercase) { "_previous" } else { "_PREVIOUS" };
+    [name, suffix].concat()
+}
+
 impl Settings {
     /// Returns each rotated field, together with the name of the field that holds its previous value.
     pub(super) fn random_fields(&self) -> impl Iterator<Item = (&str, String)> {
         let names = self.field.split(',').map(str::trim).filter(|name| !name.is_empty());
-        names.map(|name| {
-            let suffix = if name.contains(char::is_lowercase) { "_previous" } else { "_PREVIOUS" };
-            (name, [name, suffix].concat())
-        })
+        names.map(|name| (name, previous_name(name)))
     }
 
     fn random_value(&self, ctx: &mut Context<'_>) -> Result<Value, Error> {
@@ -97,7 +100,7 @@ impl Rotation {
 
         self.recover();
         self.completed = Some((new_uuid(ctx), version));
-        self.retiring = None;
+        self.note_revoked();
         self.retry_ms = 0;
 
         if rotates {
@@ -108,6 +111,7 @@ impl Rotation {
                 fields: "null".to_owned().into(),
                 ends_ms: self.settings.grace_ends_ms(ctx.now_ms),
             });
+            self.note_new_key(ctx, "", "{}".to_owned().into(), version);
             self.note(ctx.now_ms, Some(version), None);
             self.plan_next(ctx);
         }
@@ -128,6 +132,7 @@ impl Rotation {
         let fields = WipedValue::parse(&present.value.json)?;
         let mut patch = WipedValue(Value::Null);
         let mut lacks_field = false;
+        let is_leaked = self.key.as_ref().is_some_and(|key| key.is_urgent);
         for (field, previous) in self.settings.random_fields() {
             let before = fields.0.get(field).filter(|value| !value.is_null() && *value != "");
             lacks_field |= before.is_none();
@@ -135,7 +140,7 @@ impl Rotation {
                 Some(before) if !rotates => before.clone(),
                 _ => self.settings.random_value(ctx)?,
             };
-            patch.0[previous] = before.unwrap_or(&patch.0[field]).clone();
+            patch.0[previous] = before.filter(|_| !is_leaked).unwrap_or(&patch.0[field]).clone();
         }
 
         let merged = webhook::apply_patch(&present.value.json, &patch.0)

@@ -7,6 +7,7 @@ use conclave_kernel::context::new_uuid;
 use conclave_kernel::due::{self, Entry};
 use conclave_kernel::external_call::{ExternalRequest, ExternalResult};
 use conclave_kernel::failing::Failure;
+use conclave_kernel::outbound::Outbound;
 use conclave_kernel::{Context, Error, Mount, MountTable, Stored, stored};
 use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
@@ -14,6 +15,7 @@ use conclave_proto::variable;
 use conclave_proto::wire::RECORD_BYTES_MAX;
 use zeroize::Zeroizing;
 
+use super::key::{Place, Undelivered};
 use super::settings::Settings;
 use super::webhook::{self, Message, Step, Verdict};
 use super::{AREA, Fields, Retiring, Rotation, Run, delete_record, following, load, put};
@@ -32,6 +34,8 @@ const PAUSE_MS_MAX: u64 = 10 * 60 * 1_000;
 const FIELDS_BYTES_MAX: usize = 128 * 1024;
 const LACKS_KEY: &str =
     "the new value lacks a key, and other secrets refer to this one: have the webhook keep all keys";
+const EXPOSED: &str = "the key is no longer guarded as it was, so a new value would get further than intended: guard it as \
+    before, or end the rotation with -stop and set it up anew";
 const _: () = assert!(4 * FIELDS_BYTES_MAX < RECORD_BYTES_MAX);
 
 /// Identifies a rotation, and the secret that it rotates.
@@ -40,13 +44,15 @@ pub struct Target<'a> {
     pub name: &'a str,
     /// The secret's path, or `None` if the secret is gone or no longer rotated.
     pub path: Option<SecretPath>,
+    /// Set if only one key is rotated. That key then stands for the secret.
+    key: Option<Place>,
 }
 
 /// The current version of a rotated secret.
 pub struct CurrentVersion {
     pub version: u64,
     pub value: Value,
-    is_used_by_clouds: bool,
+    pub is_used_by_clouds: bool,
 }
 
 impl CurrentVersion {
@@ -90,7 +96,12 @@ impl CurrentVersion {
 impl<'a> Target<'a> {
     pub fn new(mount: &'a Mount, name: &'a str) -> Self {
         let path = name.strip_prefix(AREA).and_then(|path| path.strip_prefix('/'));
-        Self { mount, name, path: path.and_then(|path| SecretPath::parse(path).ok()) }
+        Self { mount, name, path: path.and_then(|path| SecretPath::parse(path).ok()), key: None }
+    }
+
+    fn of(mount: &'a Mount, name: &'a str, rotation: &Rotation) -> Result<Self, Error> {
+        let Some(key) = &rotation.key else { return Ok(Self::new(mount, name)) };
+        Ok(Self { mount, name, path: Some(key.place.secret(mount)?), key: Some(key.place.clone()) })
     }
 
     pub fn meta(&self, ctx: &Context<'_>) -> Result<Option<Meta>, Error> {
@@ -107,6 +118,9 @@ impl<'a> Target<'a> {
         value: &Value,
         id: Option<String>,
     ) -> Result<u64, Error> {
+        if let Some(key) = &self.key {
+            return key.write_secret(ctx, txn, self.mount, value);
+        }
         let mount = self.mount.approved();
         let slot = Slot::load(ctx, &mount, self.path.as_ref().ok_or(Error::NotFound)?)?;
         let (plan, meta) = data::next_version(ctx, slot, value, id.as_deref(), &Author::rotation())?;
@@ -133,6 +147,9 @@ impl<'a> Target<'a> {
 
     /// Reads the current version. Returns `None` if it is deleted, or the secret was never written.
     pub fn present(&self, ctx: &Context<'_>) -> Result<Option<CurrentVersion>, Error> {
+        if let Some(key) = &self.key {
+            return key.as_secret(ctx, self.mount);
+        }
         let Some(path) = &self.path else { return Ok(None) };
         let slot = Slot::load(ctx, self.mount, path)?;
         let version = slot.meta.as_ref().and_then(|meta| meta.version(meta.current()));
@@ -148,7 +165,7 @@ impl<'a> Target<'a> {
 /// Plans the next step of a rotation that has fallen due.
 pub fn fall_due(
     ctx: &mut Context<'_>,
-    engines: Engines,
+    (engines, undelivered): (Engines, Undelivered),
     entry: &Entry,
     mount_uuid: &str,
     name: &str,
@@ -166,17 +183,17 @@ pub fn fall_due(
         return Ok(due::Step::Commit(txn));
     };
 
-    let target = Target::new(mount, name);
     if found.value.follows.is_some() {
-        return following::fall_due(ctx, engines, entry, &target, found);
+        return following::fall_due(ctx, engines, entry, &Target::new(mount, name), found);
     }
     let txn = mount.guarded_txn(ctx);
-    advance(ctx, txn, &target, found)
+    advance(ctx, txn, (mount, name), found, undelivered)
 }
 
 /// Records the response to the request with this ID, and plans the next step.
 pub fn on_response(
     ctx: &mut Context<'_>,
+    undelivered: Undelivered,
     mount_uuid: &str,
     name: &str,
     id: &str,
@@ -188,20 +205,30 @@ pub fn on_response(
         return Ok(due::Step::Settled);
     };
 
-    let target = Target::new(mount, name);
     let rotation = &mut found.value;
+    let target = Target::of(mount, name, rotation)?;
     let present = target.present(ctx)?;
     let Some(message) = message(rotation, present.as_ref()).filter(|message| message.id() == id) else {
         // The rotation has moved to another step, so this response is out of date.
         return Ok(due::Step::Settled);
     };
     let step = message.step;
-    let verdict = message.verdict(outcome);
-    drop(message);
+    let verdict = if rotation.has_provider() {
+        drop(message);
+        rotation.provider_verdict(ctx, mount, outcome)?
+    } else {
+        let verdict = message.verdict(outcome);
+        drop(message);
+        Some(verdict)
+    };
 
     let mut txn = mount.guarded_txn(ctx);
     rotation.is_asked = false;
     rotation.retry_ms = 0;
+    let Some(verdict) = verdict else { return advance(ctx, txn, (mount, name), found, undelivered) };
+
+    // A key's rotation never gives up a revocation, because no person is told the value.
+    let may_give_up = rotation.key.is_none() || step != Step::Revoke;
     match (verdict, rotation.settings.is_function()) {
         (Verdict::Done(answer), false) => {
             rotation.complete(ctx, &mut txn, &target, present, step, &answer)?
@@ -211,35 +238,42 @@ pub fn on_response(
                 rotation.retry_later(ctx.now_ms, reason);
             }
         }
-        (Verdict::Refused(reason), false) => rotation.refuse(ctx.now_ms, step, reason),
+        (Verdict::Refused(reason), false) if may_give_up => rotation.refuse(ctx.now_ms, step, reason),
         (Verdict::Refused(reason) | Verdict::Failed(reason), _) => rotation.retry_later(ctx.now_ms, reason),
     }
-    advance(ctx, txn, &target, found)
+    advance(ctx, txn, (mount, name), found, undelivered)
 }
 
 /// Stores the rotation's progress, and returns the next request with it if one is due.
 fn advance(
     ctx: &mut Context<'_>,
     mut txn: Txn,
-    target: &Target<'_>,
+    (mount, name): (&Mount, &str),
     mut found: Stored<Rotation>,
+    undelivered: Undelivered,
 ) -> Result<due::Step, Error> {
-    let uuid = target.mount.uuid();
+    let uuid = mount.uuid();
     let rotation = &mut found.value;
+    rotation.review_key(ctx, &mut txn, mount, undelivered)?;
+    let target = &Target::of(mount, name, rotation)?;
     if rotation.settings.is_random {
         rotation.advance_random(ctx, &mut txn, target)?;
-    }
-
-    // The record of an ended rotation is deleted once it has nothing left to revoke.
-    if target.path.is_none() && rotation.run.is_none() && rotation.retiring.is_none() {
-        delete_record(ctx, &mut txn, uuid, target.name, &found);
-        return Ok(due::Step::Commit(txn));
+        rotation.review_key(ctx, &mut txn, mount, undelivered)?;
     }
 
     // A pass can change the state without giving a request, so repeat while something is due.
     let mut request = None;
-    while !rotation.settings.is_random && request.is_none() && rotation.next_ms() <= ctx.now_ms {
+    while !rotation.settings.is_random && !rotation.is_over(ctx, target) && rotation.next_ms() <= ctx.now_ms {
         request = rotation.next_request(ctx, target)?;
+        if request.is_some() {
+            break;
+        }
+        rotation.review_key(ctx, &mut txn, mount, undelivered)?;
+    }
+
+    if rotation.is_over(ctx, target) {
+        delete_record(ctx, &mut txn, uuid, name, &found);
+        return Ok(due::Step::Commit(txn));
     }
     if request.is_some() {
         rotation.is_asked = true;
@@ -278,6 +312,16 @@ fn message<'r>(rotation: &'r Rotation, present: Option<&CurrentVersion>) -> Opti
 }
 
 impl Rotation {
+    /// Whether the rotation has ended and has nothing left to revoke, so that its record can be deleted.
+    fn is_over(&self, ctx: &Context<'_>, target: &Target<'_>) -> bool {
+        let has_ended = self.key.as_ref().map_or(target.path.is_none(), |key| key.is_over(ctx.now_ms));
+        has_ended && self.run.is_none() && self.retiring.is_none()
+    }
+
+    fn has_provider(&self) -> bool {
+        self.key.as_ref().is_some_and(|key| key.has_provider())
+    }
+
     /// Returns the next request to the rotator, or `None` if there is none to send. May change the rotation's state in
     /// either case.
     fn next_request(
@@ -296,6 +340,7 @@ impl Rotation {
         }
         if self.run.as_ref().is_some_and(|run| run.is_cancelled && run.step != Step::Create) {
             self.give_up(ctx.now_ms);
+            return Ok(None);
         }
 
         let version = present.as_ref().map(|present| present.version);
@@ -309,6 +354,20 @@ impl Rotation {
         }
 
         let Some(message) = message(self, present.as_ref()) else { return Ok(None) };
+        if let Some(key) = &self.key {
+            let id = message.id();
+            return match key.check_author(ctx)? {
+                None if key.has_provider() => self.provider_request(ctx, target.mount, &id),
+                None => {
+                    Ok(Some(Outbound::load(ctx)?.restrict(message.request(ctx, &self.settings.address)?)))
+                }
+                Some(reason) => {
+                    self.is_asked = false;
+                    self.retry_later(ctx.now_ms, reason);
+                    Ok(None)
+                }
+            };
+        }
         let Some(named) = &self.settings.named else {
             return message.request(ctx, &self.settings.address).map(Some);
         };
@@ -365,6 +424,7 @@ impl Rotation {
     /// Begins a webhook's rotation, or records a failure if the current version cannot be rotated.
     fn begin(&mut self, ctx: &mut Context<'_>, target: &Target<'_>, present: Option<&CurrentVersion>) {
         let usable = match (present, &target.path) {
+            _ if self.key.as_ref().is_some_and(|key| key.is_exposed) => Err(EXPOSED.to_owned()),
             (Some(present), Some(path)) if present.value.json.len() <= FIELDS_BYTES_MAX => {
                 Ok((present, path))
             }
@@ -392,6 +452,7 @@ impl Rotation {
     fn abandon_for_version(&mut self, ctx: &Context<'_>, version: Option<u64>) {
         self.give_up(ctx.now_ms);
         let reason = match version {
+            _ if self.key.is_some() => "the key was changed meanwhile, and that change is kept".to_owned(),
             Some(version) => format!("version {version} was written meanwhile, and is kept"),
             None => "the version that was to be replaced was deleted meanwhile".to_owned(),
         };
@@ -413,23 +474,31 @@ impl Rotation {
         match (step, self.run.as_mut()) {
             (Step::Create, Some(_)) => self.accept_new_value(ctx, target, present, answer)?,
             (Step::Set, Some(run)) => run.step = Step::Test,
-            (Step::Test, Some(_)) => self.publish(ctx, txn, target, present)?,
-            (Step::Finish, Some(run)) => {
-                let version = run.version;
-                self.run = None;
-                self.recover();
-                self.note(ctx.now_ms, Some(version), None);
-            }
+            (Step::Test, Some(_)) => match self.publish(ctx, txn, target, present) {
+                Ok(()) => {}
+                Err(error @ (Error::Corrupt(_) | Error::View(_))) => return Err(error),
+                Err(error) => {
+                    self.retry_later(ctx.now_ms, format!("the new value cannot be stored: {error}"))
+                }
+            },
+            (Step::Finish, Some(_)) => self.finish(ctx.now_ms),
             _ => {
                 // The rotator has revoked the earlier value. A failure stays listed if it has delayed the next
                 // rotation.
-                self.retiring = None;
+                self.note_revoked();
                 if self.begins_ms == self.planned_ms {
                     self.recover();
                 }
             }
         }
         Ok(())
+    }
+
+    /// Ends a run whose new value is in use.
+    pub fn finish(&mut self, now_ms: u64) {
+        let version = self.run.take().map(|run| run.version);
+        self.recover();
+        self.note(now_ms, version, None);
     }
 
     /// Takes the new value from the webhook's response to `createSecret`, or generates one, and moves the run
@@ -442,7 +511,15 @@ impl Rotation {
         answer: &[u8],
     ) -> Result<(), Error> {
         let is_by_aws = self.aws.is_some();
-        let fields = match new_fields(ctx, &self.settings, present.as_ref(), answer, is_by_aws) {
+        let fields =
+            new_fields(ctx, &self.settings, present.as_ref(), answer, is_by_aws).and_then(|fields| {
+                target
+                    .key
+                    .as_ref()
+                    .map_or(Ok(()), |key| key.check_new_value(ctx, present.as_ref(), &fields))?;
+                Ok(fields)
+            });
+        let fields = match fields {
             Ok(fields) => fields,
             Err(reason) => {
                 self.refuse(ctx.now_ms, Step::Create, reason);
@@ -457,6 +534,11 @@ impl Rotation {
                 }
                 Err(reason) => Some(reason),
             };
+        }
+        if let Some(key) = &target.key
+            && !self.has_provider()
+        {
+            refusal = refusal.or_else(|| key.check_only_field(&fields));
         }
 
         // The value may now exist at the service, so it is recorded first, and revoked if it cannot be used.
@@ -485,14 +567,15 @@ impl Rotation {
         if present.version != run.version {
             return Ok(());
         }
-        let Some(pending) = &run.pending else { return Ok(()) };
+        let Some(pending) = run.pending.clone() else { return Ok(()) };
 
         let id = self.aws.as_ref().map(|_| run.token.clone());
         let value = present.value.with_new_credential(pending.as_bytes().to_vec().into());
         run.version = target.put_version(ctx, txn, &value, id)?;
         run.step = Step::Finish;
 
-        self.completed = Some((run.token.clone(), run.version));
+        let (token, version) = (run.token.clone(), run.version);
+        self.completed = Some((token.clone(), version));
 
         // The replaced value stays valid for the grace period.
         self.retiring = Some(Retiring {
@@ -501,12 +584,13 @@ impl Rotation {
             fields: to_fields(present.value.json)?,
             ends_ms: self.settings.grace_ends_ms(ctx.now_ms),
         });
+        self.note_new_key(ctx, &token, pending, version);
         self.plan_next(ctx);
         Ok(())
     }
 
     /// Records that a step cannot be done, and will not be retried.
-    fn refuse(&mut self, now_ms: u64, step: Step, reason: String) {
+    pub fn refuse(&mut self, now_ms: u64, step: Step, reason: String) {
         let version = self.run.as_ref().map(|run| run.version);
         match step {
             Step::Create if self.run.as_ref().is_some_and(|run| run.is_cancelled) => self.run = None,
@@ -528,7 +612,7 @@ impl Rotation {
         }
     }
 
-    fn retry_later(&mut self, now_ms: u64, reason: String) {
+    pub fn retry_later(&mut self, now_ms: u64, reason: String) {
         self.retry_ms = now_ms + self.note_failure(now_ms, reason);
     }
 

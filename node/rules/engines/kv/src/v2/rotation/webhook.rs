@@ -7,7 +7,7 @@ use conclave_kernel::webhook::Receiver;
 use conclave_kernel::{Context, Error};
 use conclave_schema::Choice;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::settings::Address;
@@ -109,7 +109,8 @@ impl Message<'_> {
             ));
         }
 
-        let reason = shorten(&self.without_secrets(&reason(&response.body)));
+        let values = Vec::from_iter(self.values.iter().filter_map(|(_, text)| WipedValue::parse(text).ok()));
+        let reason = redacted_reason(&response.body, &values);
         let report = format!("the webhook answered {step} with status {status}: {reason}");
         if (400..500).contains(&status) && !RETRY_STATUSES.contains(&status) {
             Verdict::Refused(report)
@@ -117,15 +118,13 @@ impl Message<'_> {
             Verdict::Failed(report)
         }
     }
+}
 
-    /// Redacts from a receiver's error message the values that it may quote.
-    fn without_secrets(&self, message: &str) -> String {
-        let mut report = message.to_owned();
-        for value in self.values.iter().filter_map(|(_, text)| WipedValue::parse(text).ok()) {
-            redact(&value.0, &mut report);
-        }
-        report
-    }
+/// Returns the reason in an error response, on one line and without the `secrets` that it may quote.
+pub fn redacted_reason(body: &[u8], secrets: &[WipedValue]) -> String {
+    let mut report = reason(body);
+    secrets.iter().for_each(|secret| redact(&secret.0, &mut report));
+    shorten(&report)
 }
 
 /// Replaces each string of `value` that occurs in `message`.
@@ -142,8 +141,9 @@ fn redact(value: &Value, message: &mut String) {
 
 /// Extracts a receiver's reason for refusing: the message of a JSON error object, or else the body as text.
 fn reason(body: &[u8]) -> String {
-    let object: Map<String, Value> = serde_json::from_slice(body).unwrap_or_default();
-    let named = ["error", "errorMessage", "message"].into_iter().find_map(|name| object.get(name)?.as_str());
+    let object: Value = serde_json::from_slice(body).unwrap_or_default();
+    let places = ["/error", "/errorMessage", "/message", "/error/message", "/errors/0/message"];
+    let named = places.into_iter().find_map(|place| object.pointer(place)?.as_str());
     let text = named.map_or_else(|| String::from_utf8_lossy(body).into_owned(), str::to_owned);
     match text.trim() {
         "" => "it gives no reason".to_owned(),
