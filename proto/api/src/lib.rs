@@ -38,6 +38,7 @@ macro_rules! nested_request {
 pub mod auth;
 pub mod cluster;
 pub mod database;
+pub mod guarded;
 pub mod identity;
 pub mod kv;
 pub mod pki;

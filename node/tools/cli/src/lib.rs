@@ -97,6 +97,10 @@ pub fn run(args: impl IntoIterator<Item = OsString>, local: &Local) -> ExitCode 
     if global.non_interactive || global.previews() {
         terminal::never_ask();
     }
+    // A header without a value is that of a guarded key.
+    if matches!(command, Command::Set(_)) {
+        global.header.retain(|header| header.contains('='));
+    }
     let properties = Properties::of(&command);
     if properties.force_means_no_data {
         global.force = false;

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use conclave_schema::{Deferred, Invalid, Object, Request, Response, Value, lenient};
 
+use crate::guarded::GuardedKey;
+
 #[derive(Request)]
 #[api(client, ignored = "path version")]
 pub struct WriteSecretRequest<'a> {
@@ -72,6 +74,9 @@ pub struct SecretVersion {
     /// In a read: the versions of the secrets that its references have led to, by their API paths.
     #[api(omit_empty)]
     pub targets: BTreeMap<String, u64>,
+    /// In a read: the keys whose values are placeholders of guarded keys.
+    #[api(omit_empty)]
+    pub guarded: Vec<GuardedKey>,
 }
 
 #[derive(Response)]

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use super::spelling::{canonical, whole_object};
 
 /// The path segments between a versioned mount and the path of a secret.
-pub(super) const FOLDERS: [&str; 12] = [
+pub(super) const FOLDERS: [&str; 13] = [
     "data",
     "metadata",
     "delete",
@@ -19,6 +19,7 @@ pub(super) const FOLDERS: [&str; 12] = [
     "rotate",
     "confirm-rotation",
     "consumers",
+    "use",
 ];
 
 /// The paths that a query selects.

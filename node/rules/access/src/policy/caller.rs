@@ -101,6 +101,11 @@ impl Caller {
             let scope = scope(&access)?;
             let verdict = self.decide(&access, &scope);
 
+            if verdict.is_allowed() && self.acl.read_that_grants_use(&access).is_some() {
+                names.push(name);
+                continue;
+            }
+
             let grant = self.acl.find(access.path, operation);
             let restriction = grant.and_then(|grant| self.acl.restriction(&access, grant));
             if restriction.is_some_and(|rule| rule.capabilities.denies()) {

@@ -21,6 +21,7 @@ pub(super) type Row = (&'static str, &'static str, &'static [&'static str]);
 const BELOW: &str = "/{path}";
 const NAME: &str = "/{name}";
 const PASSWORD: &str = "change-password";
+const USE: &str = "use";
 const REMOVE_PEER: &[&str] = &["sys/storage/raft/remove-peer"];
 const SNAPSHOT: &[&str] = &["sys/storage/raft/snapshot"];
 
@@ -111,6 +112,7 @@ pub(super) fn rows_for_mount(mount: &Mount) -> &'static [Row] {
             ("rotate", BELOW, &["data/{}"]),
             ("rotation", BELOW, &["data/{}"]),
             ("rotators", BELOW, &["config"]),
+            (USE, BELOW, &["data/{}"]),
         ],
         "database" => &[
             ("confirm-rotation", NAME, &["rotate-role/{}"]),
@@ -178,6 +180,11 @@ impl OwnRoute {
             let position = mount.matches('/').count() + name.matches('/').count();
             Some(Self { name, position, counterparts: filled.collect() })
         })
+    }
+
+    /// If this route uses the guarded keys of a secret, returns the API path at which that secret is read.
+    pub(super) fn guarded_secret(&self) -> Option<&str> {
+        if self.name == USE { self.counterparts.first().map(String::as_str) } else { None }
     }
 
     /// Whether a pattern spells out the route's name, which shows that its author meant this route.

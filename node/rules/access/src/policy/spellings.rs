@@ -8,7 +8,7 @@ use conclave_kernel::{Mount, MountTable};
 use super::pattern::{Pattern, Segment};
 
 /// The first segments of the API paths in a KV v2 mount.
-pub const KV_FOLDERS: [&str; 14] = [
+pub const KV_FOLDERS: [&str; 15] = [
     "config",
     "confirm-rotation",
     "consumers",
@@ -23,6 +23,7 @@ pub const KV_FOLDERS: [&str; 14] = [
     "rotators",
     "subkeys",
     "undelete",
+    "use",
 ];
 
 const PROJECTS: &str = "sys/projects/";

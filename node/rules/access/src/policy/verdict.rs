@@ -17,7 +17,8 @@ use super::acl::{Acl, Grant};
 use super::capability::Capability;
 use super::iam::{self, Asker, Effect, Evaluation, Question, RESOURCE_POLICY, Truth};
 use super::name;
-use super::scope::Scope;
+use super::scope::{NO_SECRET, Scope};
+use super::shared_key;
 
 /// A decision with its reasons. Only the caller or an administrator may see these.
 pub struct Verdict<'a> {
@@ -55,9 +56,10 @@ pub(super) fn decide<'a>(
         _ => Evaluation { denied: Truth::Yes, ..Evaluation::default() },
     };
 
-    let needed = access.needed();
+    let project_read = acl.read_that_grants_use(access);
+    let needed = if project_read.is_some() { Capability::Read } else { access.needed() };
     let needs_sudo = access.root_protected || question.is_some_and(|question| question.needs_sudo);
-    let grant = if acl.is_root() { None } else { acl.deciding(access) };
+    let grant = if acl.is_root() { None } else { project_read.or_else(|| acl.deciding(access)) };
     let rule = match grant.map(|grant| grant.capabilities) {
         None if acl.is_root() => Ok(()),
         None => Err(Reason::NoRule),
@@ -82,6 +84,7 @@ pub(super) fn decide<'a>(
         statements,
         obstacle,
     }
+    .within_bound(access)
 }
 
 /// Returns the reason why statements cannot allow the access, if there is one.
@@ -97,6 +100,27 @@ fn obstacle(acl: &Acl, access: &Access<'_>, question: &Question) -> Option<&'sta
 }
 
 impl Verdict<'_> {
+    /// Takes away what the ACL's bound does not allow, and adds the bound's conditions.
+    fn within_bound(mut self, access: &Access<'_>) -> Self {
+        let Some(bound) = self.acl.bound.as_deref() else { return self };
+
+        // Members have no rule for inheriting keys. They read the secrets that a preview inherits from.
+        let path = shared_key::inherited_path(access.path).unwrap_or(access.path);
+        let of_bound = decide(bound, None, &Access { path, ..*access }, &NO_SECRET);
+        match of_bound.allowed() {
+            Truth::Yes => {
+                let bound_page = of_bound.conditions.unwrap_or_default();
+                self.conditions = self.conditions.map(|page| page.or(bound_page));
+            }
+            Truth::Maybe => self.conditions = self.conditions.and(Err(Reason::ConditionsUnknown)),
+            Truth::No => {
+                self.rule = self.rule.and(Err(Reason::Lacks(self.needed)));
+                self.obstacle = Some("the maker of this token may not do this");
+            }
+        }
+        self
+    }
+
     /// Joins the parts of the decision by the formula at the top of this file.
     pub fn allowed(&self) -> Truth {
         let conditions = match self.conditions {

@@ -24,6 +24,8 @@ pub struct Probe {
     pub targets: Vec<(Probe, BTreeSet<String>)>,
     /// The API paths of the secrets whose references lead to this secret, or `None` if they are not known.
     pub referrers: Option<Vec<String>>,
+    /// The secret's guarded keys. A share of one lets its holder use it.
+    pub guarded_keys: Vec<String>,
 }
 
 pub fn answer(
@@ -105,7 +107,7 @@ fn row(
     let acl = caller.acl();
     let mut statements = Vec::new();
 
-    for Probe { verb, right, scope, targets, referrers } in probes {
+    for Probe { verb, right, scope, targets, referrers, guarded_keys } in probes {
         let verdict = caller.decide(&right.access(), scope);
         let is_granted = verdict.is_by_rule();
         let grant = verdict.grant;
@@ -141,6 +143,11 @@ fn row(
             for share in named.filter_map(|(path, key)| verdict.key_share(path, key)).chain(inheritance) {
                 push_new(&mut may, "read-key");
                 sources.extend(&share.sources);
+            }
+            let is_named = |key: &String| acl.named_keys().any(|named| named == (&*right.path, &**key));
+            let is_shared = |key: &String| is_named(key) && verdict.key_share(&right.path, key).is_some();
+            if guarded_keys.iter().any(|key| inheritance.is_some() || is_shared(key)) {
+                push_new(&mut may, "use-key");
             }
         }
 

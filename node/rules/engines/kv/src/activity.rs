@@ -146,7 +146,7 @@ impl SecretHistory<'_> {
         let mut keys = ChangedFields::default();
         for name in BTreeSet::from_iter(names).into_iter().filter(|name| !inherits || *name != ALL_KEYS) {
             match (old.0.get(name), new.0.get(name)) {
-                (old, new) if old == new => {}
+                (old, new) if old == new && !versions.meta.is_guard_changed(new, number - 1, number) => {}
                 // In a secret that inherits, null hides the key.
                 (_, Some(Value::Null)) if inherits => keys.removed.push(name.clone()),
                 (None, _) => keys.added.push(name.clone()),
@@ -157,7 +157,10 @@ impl SecretHistory<'_> {
 
         // Equal fields do not prove that nothing changed for the clouds' clients. They may get the value in another
         // form, such as bytes instead of text, or may have pinned another version.
-        let is_same = number != Meta::FIRST && old.0 == new.0 && !versions.meta.is_used_by_clouds();
+        let is_same = number != Meta::FIRST
+            && old.0 == new.0
+            && keys.changed.is_empty()
+            && !versions.meta.is_used_by_clouds();
         Ok(Some(Comparison { keys, renamed: key_changes::find_rename(&old.0, &new.0), is_same }))
     }
 }

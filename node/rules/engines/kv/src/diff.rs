@@ -236,13 +236,21 @@ fn compare(
 
     let names: BTreeSet<&String> =
         [&old, &new].into_iter().filter_map(|side| side.0.as_object()).flat_map(Map::keys).collect();
+    let is_guard_changed = |value: &Value| match sides {
+        [Some((secret, one)), Some((_, other))] if paths[0] == paths[1] => {
+            secret.meta.as_ref().is_some_and(|meta| meta.is_guard_changed(Some(value), one, other))
+        }
+        _ => false,
+    };
     let mut fields = ChangedFields::default();
     let mut unchanged = Vec::new();
     for field in names {
         match (old.0.get(field), new.0.get(field)) {
             (None, _) => fields.added.push(field.clone()),
             (_, None) => fields.removed.push(field.clone()),
-            (Some(old), Some(new)) if old != new => fields.changed.push(field.clone()),
+            (Some(old), Some(new)) if old != new || is_guard_changed(new) => {
+                fields.changed.push(field.clone())
+            }
             _ => unchanged.push(field.clone()),
         }
     }
@@ -348,7 +356,7 @@ fn key_history(
         let new = later.0.get(name);
         let renamed =
             renames.made_by(version.number).filter(|rename| rename.from == name || rename.to == name);
-        if old != new || renamed.is_some() {
+        if old != new || renamed.is_some() || meta.is_guard_changed(new, earlier_number, version.number) {
             let mut fields = ChangedFields::default();
             // In a secret that inherits, null hides the key.
             let is_hidden = later.0[name].is_null() && reference_syntax::parent(&later.0).is_some();

@@ -15,7 +15,7 @@ pub const HOUR_MS: u64 = 3_600_000;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Read {
     pub mount_uuid: String,
-    /// The secret's path below the mount, or a [`mark`].
+    /// The secret's path below the mount, a [`mark`], or the name of a guarded key's use.
     pub path: String,
     /// The start of the hour of the read, in Unix milliseconds.
     pub hour_ms: u64,
@@ -51,6 +51,9 @@ pub fn plan_note(ctx: &mut Context<'_>, table: &MountTable, reads: &[Read]) -> R
     let mut txn = Txn::default();
     for read in reads {
         let Some(mount) = table.iter().find(|mount| mount.uuid() == read.mount_uuid) else { continue };
+        if crate::guarded_value::note_use(ctx, &mut txn, mount, &read.path, read.hour_ms)? {
+            continue;
+        }
         if read.path.starts_with('/') {
             if !is_marked(ctx, mount, &read.path)? {
                 let key = mark_key(ctx, mount, &read.path);

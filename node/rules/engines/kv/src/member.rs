@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use conclave_access::policy::{Access, Caller, Right};
+use conclave_api::guarded::GuardedKey;
 use conclave_api::kv::KeyOrigins;
 use conclave_api::teams::SECRET_ITSELF;
 use conclave_kernel::backend::read_rights::TargetRead;
@@ -20,10 +21,11 @@ use crate::reference_syntax::{self, ALL_KEYS};
 use crate::references::Rights;
 use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
-use crate::v2::Meta;
 use crate::v2::expansion::{self, BYTES_PER_STEP, Origin};
+use crate::v2::guards;
 use crate::v2::subkeys::key_origins;
 use crate::v2::value::Value;
+use crate::v2::{Meta, leaked};
 use crate::wiped::WipedValue;
 use crate::{envelope, statements};
 
@@ -42,6 +44,8 @@ pub struct Expanded {
     pub bytes: usize,
     pub targets: Vec<TargetRead>,
     pub is_encrypted: bool,
+    /// The keys whose values contain placeholders.
+    pub guarded: Vec<GuardedKey>,
 }
 
 /// What can be said about the current version of a member without showing a value.
@@ -52,6 +56,7 @@ pub struct Outline {
     pub origins: KeyOrigins,
     pub targets: Vec<TargetRead>,
     pub is_encrypted: bool,
+    pub guarded: Vec<GuardedKey>,
     /// Why the references cannot be expanded.
     pub problem: Option<Message>,
     /// Whether the secret inherits keys that `keys` lacks, because its parent cannot be read.
@@ -115,6 +120,11 @@ impl<'a> Member<'a> {
     pub fn deleted_version(&self, ctx: &Context<'_>) -> Option<u64> {
         let newest = self.secret.meta.as_ref().map(Meta::current)?;
         (newest > 0 && self.version(ctx).is_none()).then_some(newest)
+    }
+
+    /// Returns the keys that need a new value, because theirs has leaked. This is no read of the secret.
+    pub fn leaked_keys(&self, ctx: &Context<'_>) -> Result<Vec<String>, Error> {
+        self.secret.holder().map_or(Ok(Vec::new()), |holder| leaked::held_keys(ctx, holder))
     }
 
     pub fn labels(&self) -> BTreeMap<String, String> {
@@ -194,6 +204,7 @@ impl<'a> Member<'a> {
         let fields = WipedValue::parse(&value.json)?;
         Ok(Expanded {
             is_encrypted: envelope::has_marks(&fields.0),
+            guarded: guards::describe(ctx, rights.table, self.place().into_owner(), &fields.0, &targets)?,
             fields,
             bytes: value.json.len(),
             targets,
@@ -252,11 +263,16 @@ impl<'a> Member<'a> {
                 continue;
             }
             outline.keys.push(key.clone());
-            if value.is_null() || variable::is_blank(value) {
+            if value.is_null() || variable::is_blank(value) || leaked::is_erased(value) {
                 outline.origins.empty.push(key.clone());
             }
         }
-        outline.targets = expanded.map(|expanded| expanded.targets).unwrap_or_default();
+        (outline.guarded, outline.targets) = match expanded {
+            Some(expanded) => (expanded.guarded, expanded.targets),
+            None => {
+                (guards::describe(ctx, rights.table, self.place().into_owner(), written, &[])?, Vec::new())
+            }
+        };
         Ok(outline)
     }
 }

@@ -28,6 +28,7 @@ use crate::store::{Location, Secret};
 use crate::v2::value_authors::{self, WRITTEN, WRITTEN_ELSEWHERE};
 use crate::v2::{Meta, value};
 use crate::wiped::WipedValue;
+pub use crate::wiped::has_text;
 use crate::{rights, trashed};
 
 /// Maximum number of words in a search, because each word is looked for in every name.
@@ -38,7 +39,7 @@ const PART_BYTES_MIN: usize = 8;
 
 /// The secrets that a caller may list: all of them, or those at and below the request's field `path`.
 pub struct Scope<'a> {
-    caller: &'a Caller,
+    pub(crate) caller: &'a Caller,
     table: &'a MountTable,
     only: Option<Location<'a>>,
 }
@@ -54,7 +55,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the mounts or the folder to search, as far as the caller can reach them.
-    fn locations(&self) -> Vec<Location<'a>> {
+    pub(crate) fn locations(&self) -> Vec<Location<'a>> {
         let mut locations = match &self.only {
             Some(only) => vec![only.clone()],
             None => self
@@ -319,7 +320,8 @@ impl<'a> Scope<'a> {
                 && is_readable
                 && let Some(meta) = &secret.meta
             {
-                reason = value_authors::reason_to_know(ctx, (secret.mount, &secret.path), meta, entity_ids)?;
+                let keys = value_authors::keys_by(ctx, (secret.mount, &secret.path), meta, entity_ids)?;
+                reason = keys.into_values().next();
             }
 
             if let Some(reason) = reason {
@@ -441,6 +443,16 @@ impl<'a> Scope<'a> {
             let fields =
                 parsed.0.as_object().into_iter().flatten().filter(|(_, field)| has_text(field, &holds));
             let mut names: Vec<&String> = fields.map(|(name, _)| name).collect();
+            // Of a guarded key, only the whole value is compared, for every caller.
+            for guard in secret.meta.iter().flat_map(|meta| meta.live_guards(ctx.now_ms)) {
+                if trash_id.is_none()
+                    && secret.readable_version(ctx.now_ms) == Some(number)
+                    && let Some(found) = crate::v2::guards::find(ctx, secret.mount, &secret.path, &guard.key)?
+                    && found.value.matches(wanted.as_bytes())
+                {
+                    names.push(&guard.key);
+                }
+            }
             if names.is_empty() && is_whole {
                 names.extend(parsed.0.as_object().into_iter().flat_map(Map::keys));
             }
@@ -501,7 +513,7 @@ impl<'a> Scope<'a> {
 }
 
 /// Returns the numbers of the stored versions that one of these entities has written.
-fn versions_by(secret: &Secret<'_>, entity_ids: &BTreeSet<String>) -> Vec<u64> {
+pub(crate) fn versions_by(secret: &Secret<'_>, entity_ids: &BTreeSet<String>) -> Vec<u64> {
     let Some(meta) = &secret.meta else { return Vec::new() };
     let is_theirs =
         |number: &u64| meta.author(*number).is_some_and(|author| entity_ids.contains(&author.entity_id));
@@ -518,18 +530,6 @@ fn field_hashes(ctx: &Context<'_>, json: &[u8]) -> Result<Vec<String>, Error> {
         ctx.barrier.token_hash(&text) + if text.len() < 2 * PART_BYTES_MIN { name } else { "" }
     };
     Ok(fields.0.as_object().into_iter().flatten().map(hash).collect())
-}
-
-/// Whether `holds` accepts any string or number in `value`. The recursion is bounded by the depth that a
-/// request's body may have.
-pub fn has_text(value: &Value, holds: &dyn Fn(&str) -> bool) -> bool {
-    match value {
-        Value::String(text) => holds(text),
-        Value::Number(number) => holds(number.as_str()),
-        Value::Array(items) => items.iter().any(|item| has_text(item, holds)),
-        Value::Object(members) => members.values().any(|member| has_text(member, holds)),
-        Value::Null | Value::Bool(_) => false,
-    }
 }
 
 /// Whether a response may name an API path. Only the path of a secret that the caller may not list is hidden.

@@ -178,6 +178,11 @@ impl<'a> Secret<'a> {
         format!("{}{}", self.mount.path(), self.path.as_str())
     }
 
+    /// Returns `None` for a secret without versions.
+    pub(crate) fn holder(&self) -> Option<v2::leaked::Holder<'_>> {
+        Some(v2::leaked::Holder { mount: self.mount, path: &self.path, meta: self.meta.as_ref()? })
+    }
+
     pub(crate) fn former_paths(&self) -> &[String] {
         self.meta.as_ref().map_or(&[], |meta| &meta.former_paths)
     }
@@ -216,6 +221,7 @@ impl<'a> Secret<'a> {
         meta.former_paths.push(shown);
         meta.former_paths.drain(..meta.former_paths.len().saturating_sub(crate::records::FORMER_PATHS_MAX));
         whole.metadata = Some(meta.to_payload());
+        whole.moved_from = Some(self.path.as_str().to_owned());
     }
 
     /// Returns the number of the version that a read returns, unless that version is deleted or destroyed.
@@ -302,6 +308,8 @@ impl<'a> Secret<'a> {
         whole: &WholeSecret,
         author: &Author,
     ) -> Result<(), Error> {
+        let without_leaks = v2::leaked::for_arrival(ctx, self.holder(), (mount, path), whole)?;
+        let whole = without_leaks.as_ref().unwrap_or(whole);
         if mount.is_versioned() {
             return v2::whole::create(ctx, txn, (mount, path), whole, author);
         }

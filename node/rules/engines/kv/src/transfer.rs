@@ -12,6 +12,7 @@ use std::ops::ControlFlow;
 use conclave_access::policy::Caller;
 use conclave_access::policy::iam::Action;
 use conclave_access::review::lifted;
+use conclave_api::guarded::left_out_warning;
 use conclave_api::kv::{TransferBatch, TransferRequest, TransferResponse, TransferSurvey};
 use conclave_kernel::plan::Requester;
 use conclave_kernel::{
@@ -25,8 +26,9 @@ use conclave_schema::payload::Payload;
 use crate::references::Rights;
 use crate::rights::Place;
 use crate::store::{Location, Secret};
+use crate::v2::guards;
 use crate::v2::{self, Author, Meta, Slot, data, expansion, value_authors};
-use crate::{last_read, rights, v1};
+use crate::{guarded, last_read, rights, v1};
 
 /// A batch ends after this many secrets, or with the secret that brings it to `BATCH_BYTES`.
 const BATCH_SECRETS: usize = 256;
@@ -163,6 +165,7 @@ impl<'a> Transfer<'a> {
 
                 if survey.warnings.len() < WARNINGS_MAX {
                     survey.warnings.extend(self.at_source(ctx, |ctx| self.describe_loss(ctx, secret))?);
+                    survey.warnings.extend(self.describe_guarded(ctx, secret, &path)?);
                 }
                 if harms.len() < WARNINGS_MAX {
                     self.add_harms(ctx, secret, &path, harms)?;
@@ -222,6 +225,21 @@ impl<'a> Transfer<'a> {
             harms.push(Harm::new(HarmKind::LostKeys, text));
         }
         Ok(())
+    }
+
+    /// Names the guarded keys that the copy of a secret at `path` lacks, if there are any.
+    fn describe_guarded(
+        &self,
+        ctx: &mut Context<'_>,
+        secret: &Secret<'_>,
+        path: &SecretPath,
+    ) -> Result<Option<String>, Error> {
+        if self.moves || secret.meta.as_ref().is_none_or(|meta| meta.guards.is_empty()) {
+            return Ok(None);
+        }
+        let mut whole = self.at_source(ctx, |ctx| secret.export(ctx))?;
+        let keys = guards::leave_out(ctx, &mut whole, (self.target.mount, path), self.backup.is_some())?;
+        Ok((!keys.is_empty()).then(|| format!("{}: {}", secret.shown(), left_out_warning(&keys))))
     }
 
     /// Describes a secret of a backup if somebody has erased any of its values since.
@@ -288,6 +306,8 @@ impl<'a> Transfer<'a> {
                         (self.target.mount, &path),
                     )?;
                 }
+            } else {
+                guards::leave_out(ctx, &mut whole, (self.target.mount, &path), self.backup.is_some())?;
             }
             secret.copy_to(ctx, &mut txn, (self.target.mount, &path), &whole, &author)?;
 
@@ -536,11 +556,13 @@ impl<'a> Transfer<'a> {
         };
         let explain = |reason: &str| format!("{} cannot be overwritten: {reason}", existing.shown());
         let refusal = |reason| Err(Error::invalid(explain(reason)));
-        let mut value = match (current(secret)?, current(existing)?) {
+        let old = current(existing)?;
+        let as_copied = |new| guards::without_placeholders(new, secret.meta.as_ref(), old.as_ref());
+        let mut value = match (current(secret)?.map(as_copied).transpose()?, &old) {
             (None, None) => return Ok(None),
             (None, Some(_)) => return refusal("its source is deleted. Undelete the source, or delete both"),
             // Only a caller who may read learns that the values are equal, because that confirms a guess.
-            (Some(new), Some(old)) if rights::may_read(caller, place, "data") && new.is_same(&old) => {
+            (Some(new), Some(old)) if rights::may_read(caller, place, "data") && new.is_same(old) => {
                 return Ok(None);
             }
             (Some(new), _) => new,
@@ -573,6 +595,7 @@ impl<'a> Transfer<'a> {
         rights::require_delete(self.caller, secret.into())?;
         secret.mount.check_deletable(secret.path.as_str())?;
         secret.mount.check_no_approval(Some(secret.path.as_str()), "a secret is moved away")?;
+        guarded::check_move(ctx, self.caller, secret, self.target.mount)?;
 
         if *new_path != secret.path && secret.is_client_encrypted(ctx)? {
             return Err(Error::invalid(format!(
@@ -627,6 +650,7 @@ impl<'a> Transfer<'a> {
         for (&our, &their) in ours.iter().zip(&theirs) {
             let value = self.at_source(ctx, |ctx| source.value(ctx, &our_details, our))?;
             let other = target.value(ctx, &their_details, their)?;
+            let value = guards::without_placeholders(value, source.meta.as_ref(), Some(&other))?;
             let is_same =
                 if target.meta.is_some() { value.is_same(&other) } else { value.json == other.json };
             if !is_same || source.is_readable(our, now_ms) != target.is_readable(their, now_ms) {

@@ -215,6 +215,11 @@ impl<'a> Selection<'a> {
             }
 
             rights::require_copy(self.caller, &secret, (target.mount, &new_path), ctx.now_ms)?;
+            if whole.moved_from.is_some() {
+                crate::guarded::check_move(ctx, self.caller, &secret, target.mount)?;
+                // The values are those in the trash, and never those of a secret that has the path by now.
+                whole.moved_from = None;
+            }
             crate::references::check_copy(ctx, self.caller, &secret, &whole, target.mount)?;
             if secret.meta.is_some() && !target.mount.is_versioned() {
                 return Err(Error::invalid(format!(
@@ -332,7 +337,9 @@ impl<'a> Selection<'a> {
                 let (mount, place) = (self.source.mount, (self.source.mount, path));
                 match entry.value.metadata(ctx, mount)? {
                     Some(payload) => {
-                        destroyed::note_purge(ctx, &mut txn, place, crate::v2::Meta::from_payload(&payload)?)?
+                        let meta = crate::v2::Meta::from_payload(&payload)?;
+                        crate::v2::guards::purge(ctx, &mut txn, mount, &meta)?;
+                        destroyed::note_purge(ctx, &mut txn, place, meta)?;
                     }
                     None => crate::v1::purged::note(ctx, &mut txn, place, &entry.value.load(ctx, mount)?)?,
                 }

@@ -67,6 +67,7 @@ pub(crate) fn keep_as(
     };
 
     let secret = load(ctx)?;
+    crate::guarded_value::to_trash(ctx, txn, (mount, path), &secret, purge_ms)?;
     let id = new_uuid(ctx);
     put(ctx, txn, (mount, path), (id, deletion.by), &secret, purge_ms)?;
     let hint = undo_hint(&format!("{}{}", mount.path(), path.as_str()), purge_ms);

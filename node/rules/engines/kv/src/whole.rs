@@ -20,6 +20,10 @@ pub(crate) struct WholeSecret {
     pub(crate) bytes: usize,
     /// The secret's rotation, as JSON text. Only the trash keeps it: a copy is not rotated.
     pub(crate) rotation: Option<Zeroizing<String>>,
+    /// The placeholders of the guarded keys that the secret owns. Empty for a secret from the trash.
+    pub(crate) placeholders: Vec<String>,
+    /// For a secret that is being moved, its former path below the mount.
+    pub(crate) moved_from: Option<String>,
 }
 
 impl WholeSecret {

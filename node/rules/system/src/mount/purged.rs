@@ -114,12 +114,14 @@ fn batch_for(
         return Ok(txn);
     };
 
-    // The mount's type is forgotten by now, so the record types of all engines and login methods are tried. KV is
-    // left out, because destroyed secrets are meant to come back from a backup.
-    let engines =
-        engines.iter().filter(|engine| !engine.types().iter().any(|name| name.starts_with(KV_TYPE)));
+    // The mount's type is forgotten by now, so the record types of all engines and login methods are tried. KV's
+    // revocations are left out, because destroyed secrets are meant to come back from a backup.
+    let of_engines = engines.iter().flat_map(|engine| {
+        let is_kv = engine.types().iter().any(|name| name.starts_with(KV_TYPE));
+        engine.record_types().iter().filter(move |row| !is_kv || ends_with_its_record(row))
+    });
     let of_methods = methods.iter().flat_map(|method| method.record_types());
-    for row in engines.flat_map(|engine| engine.record_types()).chain(of_methods) {
+    for row in of_engines.chain(of_methods) {
         if txn.is_empty() && (ends_with_its_record(row) || matches!(row.class, Class::Revocation(_))) {
             txn = replace_records(ctx, uuid, &id, row)?;
         }

@@ -6,8 +6,8 @@ use conclave_access::policy::{Caller, OwnRoute, Right};
 use conclave_access::review::who::Probe;
 use conclave_kernel::Operation::{self, Delete, List, Patch, Read, Write};
 use conclave_kernel::{Context, Error, MountTable};
-use conclave_kv::Location;
 use conclave_kv::statements::Lookup;
+use conclave_kv::{Location, guarded};
 use conclave_teams::project::names;
 
 use crate::pipeline::access::{only_updates, path_properties};
@@ -37,6 +37,9 @@ const VERSIONED: &[Way] = &[
     ("write-metadata", "metadata/", Write, false),
     ("write-metadata", "metadata/", Patch, false),
 ];
+
+/// The way that only a secret with guarded keys has.
+const USE: Way = ("use", "use/", Write, false);
 
 const PLAIN: &[Way] = &[
     ("read", "", Read, false),
@@ -79,7 +82,9 @@ pub fn for_path(
         };
         (is_possible, (verb, right, None))
     };
-    let mut probes: Vec<_> = ways.iter().map(probe).collect();
+    let guarded_keys = versioned.as_ref().map_or(Ok(Vec::new()), |secret| guarded::keys(ctx, secret))?;
+    let guarded_way = (!guarded_keys.is_empty()).then_some(&USE);
+    let mut probes: Vec<_> = ways.iter().chain(guarded_way).map(probe).collect();
 
     // Drop the probes of operations that are impossible at this path. If none is possible, as before a mount
     // exists, keep them all, so that the review shows what the policies would allow.
@@ -98,7 +103,14 @@ pub fn for_path(
         let path = table.resolve_path(&right.path);
         let scope =
             Lookup::new(ctx, None, right.operation, &path)?.into_scope(ctx, &right.access(), cloud)?;
-        Ok(Probe { verb, scope, right, targets: Vec::new(), referrers: None })
+        Ok(Probe {
+            verb,
+            scope,
+            right,
+            targets: Vec::new(),
+            referrers: None,
+            guarded_keys: guarded_keys.clone(),
+        })
     });
     scoped.collect()
 }

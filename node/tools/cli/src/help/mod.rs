@@ -30,6 +30,7 @@ get DB_PASSWORD
 get -project=orders -env=staging DB_HOST
 set LOG_LEVEL=debug PORT=8080
 set DB_PASSWORD
+set -guard=openai OPENAI_API_KEY
 set -env=prod -propose -reason=timeouts TIMEOUT=9s
 unset LOG_LEVEL
 keys -env=prod

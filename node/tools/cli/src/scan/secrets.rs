@@ -6,12 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use conclave_api::kv::{FolderRequest, SecretReport, VersionedSecret};
+use conclave_api::kv::{
+    EarlierValues, FingerprintedValue, FolderRequest, SecretReport, VersionedSecret, is_ignored_by_scans,
+};
 use conclave_api::policy::{CapabilitiesRequest, ResultantAcl, ResultantRule};
 use conclave_api::system::{MountInfo, VisibleMounts};
 use conclave_client::{Client, Error, ErrorCode, Method, Outcome, Request};
 use conclave_proto::path::SecretPath;
-use conclave_scan::Matcher;
+use conclave_scan::{Fingerprint, Matcher};
 use conclave_schema::Response;
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::{lenient, object};
@@ -32,8 +34,6 @@ const READS_AT_ONCE: usize = 32;
 /// The server's maximum number of paths in one request for capabilities.
 const PATHS_AT_ONCE: usize = 1_000;
 const SECRETS_MAX: usize = 100_000;
-/// The key in a secret's custom metadata that lists the fields that scans ignore. The value `*` stands for all fields.
-const IGNORE_LABEL: &str = "scan-ignore";
 
 /// The secrets that a scan looks for. The type has no `Debug`, since it holds values.
 #[derive(Default)]
@@ -41,6 +41,10 @@ pub struct Known {
     pub matcher: Matcher,
     /// The secret's path and the field's name for each value in the matcher, indexed by the value's number.
     pub fields: Vec<(String, String)>,
+    /// The leaked and the replaced values, indexed by the numbers of their fingerprints.
+    pub earlier: Vec<FingerprintedValue>,
+    /// Whether the cluster has refused to tell those, as one of an earlier release does.
+    pub lacks_earlier: bool,
     /// The paths of all secrets that were read.
     pub secrets: Vec<String>,
     /// The number of secrets that the caller may list, but not read.
@@ -103,7 +107,51 @@ impl Known {
         // The paths in `only` were merely tried as secrets and need not exist, so they do not count as
         // denied.
         denied.retain(|place| only.iter().all(|top| top.trim_matches('/') != place.shown()));
-        self.read_key_names(client, denied).await
+        self.read_key_names(client, denied).await?;
+        self.read_fingerprints(client, &mounts, only).await
+    }
+
+    /// Reads the fingerprints of leaked values, and of the values that the secrets at or below `only` had earlier.
+    async fn read_fingerprints(
+        &mut self,
+        client: &Client,
+        mounts: &Mounts,
+        only: &[String],
+    ) -> Result<(), Failure> {
+        let mut folders = Vec::from_iter(only.iter().map(|path| path.trim_matches('/')));
+        folders.retain(|folder| folder.is_empty() || mounts.has_folder(folder));
+        if only.is_empty() {
+            folders.push("");
+        }
+
+        let mut seen = BTreeSet::new();
+        for folder in folders {
+            let request = Request::get("sys/secrets/fingerprints").query("path", folder).long_running();
+            let listed = match client.send(request).await {
+                Err(error) if error.is_missing() || concerns_one_secret(&error) => {
+                    self.lacks_earlier = true;
+                    continue;
+                }
+                answer => EarlierValues::from_json(answer?.data())?,
+            };
+            if listed.truncated {
+                self.warnings.push(
+                    "not all replaced values are looked for: choose some secrets with -only".to_owned(),
+                );
+            }
+
+            for value in listed.values {
+                let new = value.fingerprints.iter().filter(|text| seen.insert((*text).clone()));
+                let mut all = Vec::from_iter(new.filter_map(|text| Fingerprint::parse(text)));
+                // A value that is still current somewhere is reported once, as that.
+                all.retain(|fingerprint| !self.matcher.has(fingerprint));
+                if !all.is_empty() {
+                    all.into_iter().for_each(|one| self.matcher.add_fingerprint(self.earlier.len(), one));
+                    self.earlier.push(value);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Reads the key names of the secrets whose values the caller may not read. A developer may not read
@@ -170,8 +218,7 @@ impl Known {
         let only: Vec<&str> = only.iter().map(|path| path.trim_matches('/')).collect();
         let mut paths = BTreeSet::new();
         for folder in if only.is_empty() { &[""][..] } else { &only[..] } {
-            let is_valid = SecretPath::parse(folder).is_ok() && mounts.place(&format!("{folder}/")).is_some();
-            if !is_valid && !folder.is_empty() {
+            if !folder.is_empty() && !mounts.has_folder(folder) {
                 continue;
             }
 
@@ -282,6 +329,11 @@ impl Mounts {
         ))
     }
 
+    /// Whether `folder` is a valid path in one of the mounts.
+    fn has_folder(&self, folder: &str) -> bool {
+        SecretPath::parse(folder).is_ok() && self.place(&format!("{folder}/")).is_some()
+    }
+
     fn place<'a>(&'a self, path: &'a str) -> Option<Place<'a>> {
         self.0.iter().find_map(|(mount, &is_versioned)| {
             Some(Place { mount, key: path.strip_prefix(mount)?, is_versioned })
@@ -326,10 +378,11 @@ impl Place<'_> {
 
         let data = if self.is_versioned { &answer.data()["data"] } else { answer.data() };
         let mut fields = client.decrypt_data(self.key, data.as_object().unwrap_or(&Map::new())).await?;
+        // The placeholder of a guarded key is no secret.
+        fields.retain(|_, value| !value.as_str().is_some_and(conclave_api::guarded::is_placeholder));
         let VersionedSecret { metadata, .. } = lenient(answer.data());
-        if let Some(ignored) = metadata.custom_metadata.unwrap_or_default().get(IGNORE_LABEL) {
-            fields.retain(|name, _| !ignored.split([',', ' ']).any(|one| one == name || one == "*"));
-        }
+        let labels = metadata.custom_metadata.unwrap_or_default();
+        fields.retain(|name, _| !is_ignored_by_scans(&labels, name));
         Ok(fields)
     }
 }

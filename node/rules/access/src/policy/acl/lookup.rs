@@ -10,9 +10,10 @@
 use conclave_kernel::Operation;
 
 use super::super::access::Access;
+use super::super::capability::Capability;
 use super::super::grant::{Grant, head_key};
 use super::super::own_routes::OwnRoute;
-use super::super::pattern;
+use super::super::{name, pattern};
 use super::Acl;
 
 /// Returns the part of a grant that a lookup considers, if any.
@@ -37,6 +38,19 @@ impl Acl {
             (canonical, sent) => canonical.or(sent)?,
         };
         Some(self.restriction(access, grant).unwrap_or(grant))
+    }
+
+    /// If `access` uses a secret's guarded keys, returns the rule of a project that lets the caller read that secret. Such a
+    /// rule grants the use too, unless another rule denies it. So the policies of projects need no rules for it, and stay as
+    /// earlier releases have generated them.
+    pub(crate) fn read_that_grants_use(&self, access: &Access<'_>) -> Option<&Grant> {
+        let data_path = access.own_route?.guarded_secret()?;
+        if access.needed() != Capability::Update || self.denies(access.path, access.operation) {
+            return None;
+        }
+        let read = self.find(data_path, Operation::Read)?;
+        let mut sources = read.sources.iter().filter(|source| name::is_generated(&source.policy));
+        sources.any(|source| source.capabilities.has(Capability::Read)).then_some(read)
     }
 
     /// Returns the rule that overrides `grant` at a route that Vault or OpenBao lacks, if there is one.

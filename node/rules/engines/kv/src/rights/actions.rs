@@ -70,7 +70,7 @@ impl SecretRequest<'_> {
         // `unknown` has the condition keys for which this request has no definite value.
         let (needs, unknown): (&[A], &[P]) = match (self.folder, self.operation) {
             (_, List | Scan) => (&[A::ListSecrets], &[]),
-            (None | Some("data" | "subkeys"), Read) | (Some("consumers"), Write) => {
+            (None | Some("data" | "subkeys"), Read) | (Some("consumers" | "use"), Write) => {
                 (&[A::GetSecretValue], &[])
             }
             (None | Some("data"), Write) if self.creates => (&[A::CreateSecret], &[]),

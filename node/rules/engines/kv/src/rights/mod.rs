@@ -39,6 +39,11 @@ impl<'a> Place<'a> {
         Self { mount, path, meta: found.and_then(|secret| secret.meta.as_ref()) }
     }
 
+    /// Returns the secret as the functions of [`crate::v2::guards`] take it.
+    pub(crate) fn into_owner(self) -> (&'a Mount, &'a SecretPath, Option<&'a Meta>) {
+        (self.mount, self.path, self.meta)
+    }
+
     /// Returns the right to perform `operation` on this secret in a folder of KV v2, such as `data`.
     pub(crate) fn right(self, operation: Operation, folder: &str) -> Right {
         Right::new(operation, api_path(self.mount, folder, self.path.as_str()))
@@ -199,7 +204,7 @@ impl Location<'_> {
 }
 
 /// Whether a denial keeps the caller from reading the data. A denial that a more specific rule lifts does not count.
-fn is_read_denied(caller: &Caller, place: Place<'_>) -> bool {
+pub(crate) fn is_read_denied(caller: &Caller, place: Place<'_>) -> bool {
     !may_read(caller, place, "data") && place.denies(caller, &place.right(Operation::Read, "data"), "data")
 }
 

@@ -6,7 +6,7 @@ use conclave_kernel::backend::Endpoint;
 use conclave_kernel::backend::endpoint::{on, with_payload};
 use conclave_kernel::backend::schema::PAGE;
 use conclave_kernel::trash::DELETION;
-use conclave_kernel::{Operation, Request};
+use conclave_kernel::{Error, Operation, Plan, Request};
 
 use super::rotation::rotators;
 use super::{config, data, import, metadata, patch, path_to_change, rotation, subkeys, versions};
@@ -124,6 +124,16 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "consumers/{path}",
         "Tell which version of a rotated secret a consumer has.",
         &[with_payload(Write, &rotation::report)],
+    ),
+    // A node relays such a request before it gets to the engine.
+    Endpoint::new(
+        "use/{path}",
+        "Send a request to a provider with a guarded key of a secret, as 'conclave run' does.",
+        &[on(Write, &|_, _, _| {
+            Err::<Plan, _>(Error::invalid(
+                "a guarded key is used by a program that 'conclave run' has started",
+            ))
+        })],
     ),
 ];
 

@@ -130,6 +130,9 @@ pub(crate) struct Meta {
     /// How the newest version was written. Release 0.6.0 drops the field, which errs on the side of caution.
     #[prost(enumeration = "Writing", tag = "42")]
     pub(crate) writing: i32,
+    /// The guarded keys that stored versions have. Since format 11.
+    #[prost(message, repeated, tag = "47")]
+    pub(crate) guards: Vec<super::guards::Guard>,
 }
 
 /// The metadata of one version.

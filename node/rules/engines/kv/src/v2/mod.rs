@@ -18,8 +18,10 @@ pub(crate) mod divergence;
 mod endpoints;
 pub(crate) mod event;
 pub(crate) mod expansion;
+pub(crate) mod guards;
 pub(crate) mod import;
 pub(crate) mod key_labels;
+pub(crate) mod leaked;
 mod meta;
 mod metadata;
 mod metadata_fields;
@@ -53,6 +55,7 @@ pub(crate) use self::endpoints::{ENDPOINTS, wrong_path_warning};
 pub(crate) use self::meta::Meta;
 use self::metadata_fields::CUSTOM_METADATA_KEY_BYTES_MAX;
 pub use self::metadata_fields::CUSTOM_METADATA_KEYS_MAX;
+use self::guards::Guards;
 use crate::records::{self, Address};
 use crate::v1::Secret;
 
@@ -89,6 +92,8 @@ pub(crate) struct Slot<'a> {
     pub(crate) writing: replacing::Writing,
     /// The authors of the values that the next version takes from another secret.
     pub(crate) copied_authors: value_authors::KeyAuthors,
+    /// The secret's guarded keys, with those that the next version adds.
+    pub(crate) guards: Guards,
     /// Whether any version has references, according to the stored metadata.
     has_references: bool,
     /// Set if the mount was upgraded from KV v1 and the secret is still stored in the old format. The
@@ -128,6 +133,7 @@ impl<'a> Slot<'a> {
         }
 
         let has_references = meta.as_ref().is_some_and(|meta| !meta.references.is_empty());
+        let guards = meta.as_ref().map(|meta| Guards::from_meta(meta, ctx.now_ms)).unwrap_or_default();
         Ok(Self {
             mount,
             path,
@@ -138,6 +144,7 @@ impl<'a> Slot<'a> {
             is_project_change: false,
             writing: replacing::Writing::Unknown,
             copied_authors: value_authors::KeyAuthors::new(),
+            guards,
             has_references,
             unversioned,
         })
@@ -188,8 +195,9 @@ impl<'a> Slot<'a> {
     }
 
     /// Writes the secret's metadata, and updates its replicas. `txn` must already contain the new versions,
-    /// because the replicas get them too.
+    /// because they are checked for leaked values, and the replicas get them too.
     pub(crate) fn put_meta(&self, ctx: &mut Context<'_>, txn: &mut Txn, meta: &Meta) -> Result<(), Error> {
+        leaked::enforce(ctx, txn, self, meta)?;
         replicas::mirror(ctx, txn, self, meta)?;
         self.put_own_meta(ctx, txn, meta)
     }
@@ -218,14 +226,21 @@ impl<'a> Slot<'a> {
         }
     }
 
-    /// Writes the metadata without updating replicas. Also updates the index of referrers and the mount's
-    /// flag for resource policies.
+    /// Writes the metadata without updating replicas. Also updates the index of referrers, the mount's
+    /// flag for resource policies, and the secret's guards.
     fn put_own_meta(&self, ctx: &mut Context<'_>, txn: &mut Txn, meta: &Meta) -> Result<(), Error> {
         self.mount.check_not_moved(self.path.as_str())?;
         self.check_approval(ctx, txn, meta)?;
 
         referrers::reindex(ctx, txn, self, Some(meta))?;
         resource_policy::note(ctx, txn, self.mount, meta)?;
+
+        let guards = self.guards.after_write(ctx, txn, self, meta)?;
+        if guards == meta.guards {
+            return records::put(ctx, txn, &self.address, &meta.to_payload());
+        }
+        let mut meta = meta.clone();
+        meta.guards = guards;
         records::put(ctx, txn, &self.address, &meta.to_payload())
     }
 }

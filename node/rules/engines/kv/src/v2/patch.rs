@@ -54,6 +54,7 @@ pub(super) fn patch(
 
     let mut value = earlier.with_patch(&changes.0, references_option)?;
     expansion::check_write(ctx, request.read_rights, (mount, path), &mut value)?;
+    super::guards::check_stand_ins(ctx, request.read_rights, &slot, &value)?;
 
     let harm = if meta.is_used_by_clouds() { data::form_harm(&earlier, &value) } else { None };
 

@@ -57,6 +57,14 @@ pub(crate) fn keep_versions(
     requester: Requester<'_>,
 ) -> Result<Option<String>, Error> {
     let Some(own) = &slot.meta else { return Ok(None) };
+    if !own.guards.is_empty() {
+        return Err(Error::invalid(format!(
+            "{}{} has guarded keys, which an import would lose: delete the secret first, or leave it out",
+            slot.mount.path(),
+            slot.path.as_str()
+        )));
+    }
+
     let mut lost = own.clone();
     for version in own.versions() {
         if imported.version(version.number).is_some_and(|theirs| theirs.created_ms == version.created_ms) {

@@ -90,6 +90,7 @@ pub(crate) fn as_replica(meta: &Meta, primary: Option<Box<Link>>) -> Meta {
     let mut replica = meta.clone();
     replica.primary = primary;
     replica.replicas = Vec::new();
+    replica.guards = Vec::new();
     replica
 }
 

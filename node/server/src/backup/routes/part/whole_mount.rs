@@ -101,8 +101,13 @@ impl Part<'_> {
     }
 
     fn mount_warnings(&self, stay_ended: &BTreeMap<&str, usize>) -> Vec<String> {
-        if self.mount.is_kv() {
+        if self.mount.is_kv() && stay_ended.is_empty() {
             return Vec::new();
+        }
+        if self.mount.is_kv() {
+            let warning = "Guarded keys that may have changed or ended after the backup come back without their values. \
+                           Set each again with 'conclave set -guard'";
+            return vec![warning.to_owned()];
         }
 
         let mut warnings = vec![match self.is_exact {
@@ -131,8 +136,7 @@ impl Part<'_> {
         key: &[u8],
         record: &view::Record,
     ) -> Result<bool, Error> {
-        let can_end = !self.mount.is_kv()
-            && index.find(key).is_some_and(|range| purged::ends_with_its_record(range.row));
+        let can_end = index.find(key).is_some_and(|range| purged::ends_with_its_record(range.row));
         Ok(can_end && !self.is_exact && !purged::was_valid(ctx, self.mount, key, record)?)
     }
 

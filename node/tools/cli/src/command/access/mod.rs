@@ -30,7 +30,7 @@ pub enum Access {
     ///
     /// Under May, write-policy changes the secret's resource policy, which can grant all the rest.
     /// read-replica reads the values in another region, read-raw gets references only as they are written,
-    /// and read-key gets single keys through a share or a preview. The other words name the requests of KV:
+    /// and read-key gets single keys through a share or a preview. use and use-key are the same for guarded keys. The other words name the requests of KV:
     /// update includes patches and imports, and destroy includes deleting the metadata.
     ///
     /// "With conditions" means that the rule depends on the request, and "if the template fits" that it

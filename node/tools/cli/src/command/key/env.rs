@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
 use conclave_agent::Selection;
+use conclave_api::guarded::left_out_warning;
 use conclave_proto::key_name;
 use conclave_scan::mask::hidden_parts;
 use conclave_toolkit::env_format::Reader;
 use conclave_toolkit::failure::Failure;
+use conclave_toolkit::json::variable_text;
 
 use super::scope::ScopeFlags;
 use crate::output::Report;
@@ -60,9 +62,19 @@ impl From<ReaderName> for Reader {
 
 pub async fn run(args: Env, session: &Session) -> Result<Report, Failure> {
     let reader = Reader::from(args.reader);
-    let variables = args.scope.enter(session, async |scope| scope.variables().await).await?;
-    let mut variables = Vec::from_iter(variables);
+    let resolved = args.scope.enter(session, async |scope| scope.values(None).await).await?;
+    let guarded = resolved.environment.secrets.iter().flat_map(|secret| &secret.guarded);
+    let placeholders = Vec::from_iter(guarded.map(|found| found.placeholder.clone()));
+    let fields = resolved.into_fields().into_iter().map(|(name, value)| (name, variable_text(&value)));
+    let mut variables = Vec::from_iter(BTreeMap::from_iter(fields));
     let mut warnings = args.selection.narrow(&mut variables, |_| false)?;
+
+    let is_guarded =
+        |(_, value): &mut (String, String)| placeholders.iter().any(|own| value.contains(own.as_str()));
+    let left_out = Vec::from_iter(variables.extract_if(.., is_guarded).map(|(name, _)| name));
+    if !left_out.is_empty() {
+        warnings.push(format!("{}. Programs can use them under 'conclave run'", left_out_warning(left_out)));
+    }
     // JSON sets no variable, and may be read as a complete copy.
     if reader != Reader::Json {
         warnings.extend(args.selection.remove_loader_variables(&mut variables, |_| false));

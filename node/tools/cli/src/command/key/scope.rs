@@ -8,7 +8,6 @@ use conclave_api::teams::{ResolvedEnvironment, ResolvedSecret};
 use conclave_client::{Client, Request};
 use conclave_toolkit::environment::{Resolved, Selection};
 use conclave_toolkit::failure::Failure;
-use conclave_toolkit::json::variable_text;
 use conclave_toolkit::project_file;
 use tokio::sync::OnceCell;
 
@@ -92,12 +91,6 @@ impl Scope {
         let resolved = self.selection.values(&self.client, key, false).await?;
         print_notice(&resolved.environment);
         Ok(resolved)
-    }
-
-    /// Reads all keys, with their values as environment variables have them.
-    pub async fn variables(&self) -> Result<BTreeMap<String, String>, Failure> {
-        let fields = self.values(None).await?.into_fields();
-        Ok(fields.into_iter().map(|(name, value)| (name, variable_text(&value))).collect())
     }
 }
 

@@ -12,6 +12,7 @@ use conclave_toolkit::failure::Failure;
 use serde_json::{Map, Value};
 
 use super::change::Change;
+use super::guard::GuardFlags;
 use super::read;
 use super::scope::{Scope, ScopeFlags};
 use crate::command::kv::references;
@@ -30,6 +31,8 @@ pub struct Set {
     /// Replace a reference even if the new value equals its current value [default: such a key keeps its reference]
     #[arg(long)]
     replace_references: bool,
+    #[command(flatten)]
+    guard: GuardFlags,
     #[command(flatten)]
     scope: ScopeFlags,
     #[command(flatten)]
@@ -73,12 +76,18 @@ pub struct KeyRename {
 }
 
 pub async fn set(args: Set, session: &Session) -> Result<Report, Failure> {
-    let Set { pairs, references, replace_references, scope, change } = args;
+    let Set { pairs, references, replace_references, guard, scope, change } = args;
+    let guard_body = guard.to_body()?;
     if pairs.iter().filter_map(|pair| pair.split('=').next()).any(|key| key.contains(char::is_whitespace)) {
         return Err(Failure::usage("the name of a key cannot have spaces: write KEY=VALUE"));
     }
 
+    if guard.keep_value && pairs.iter().any(|pair| pair.contains('=')) {
+        return Err(Failure::usage("with -keep-value, name only the keys"));
+    }
+
     let values = match &pairs[..] {
+        _ if guard.keep_value => Map::new(),
         [key] if !key.is_empty() && !key.contains('=') => {
             Map::from_iter([(key.clone(), input::value_of(key)?.into())])
         }
@@ -97,7 +106,10 @@ pub async fn set(args: Set, session: &Session) -> Result<Report, Failure> {
     }
     let lacks_references = references && !has_any_reference(&values);
 
+    let keys = if guard.keep_value { pairs } else { values.keys().cloned().collect() };
+    let guards = guard_body.map(|body| Map::from_iter(keys.into_iter().map(|key| (key, body.clone()))));
     let options = EditRequest {
+        guard: guards.as_ref(),
         references: Some(references),
         replace_references: replace_references.then_some(true),
         ..EditRequest::default()
@@ -152,7 +164,8 @@ fn literal_values(pairs: &[String]) -> Result<Map<String, Value>, Failure> {
     Ok(pairs.into_iter().map(|(key, value)| (key, value.into())).collect())
 }
 
-/// Sets each key in the secret that it belongs to. `options` says how the edits treat references.
+/// Sets each key in the secret that it belongs to. `options` says how the edits treat references, and which keys they
+/// guard.
 pub async fn set_values(
     scope: &Scope,
     values: Map<String, Value>,
@@ -160,13 +173,17 @@ pub async fn set_values(
     change: Change,
 ) -> Result<Report, Failure> {
     let layout = scope.layout().await?;
-    let mut by_secret = BTreeMap::<_, Map<_, _>>::new();
+    let mut by_secret = BTreeMap::<_, (Map<_, _>, Map<_, _>)>::new();
     for (key, value) in values {
-        by_secret.entry(layout.secret_for(&key)?).or_default().insert(key, value);
+        by_secret.entry(layout.secret_for(&key)?).or_default().0.insert(key, value);
+    }
+    for (key, guard) in options.guard.into_iter().flatten() {
+        by_secret.entry(layout.secret_for(key)?).or_default().1.insert(key.clone(), guard.clone());
     }
 
-    let edits = by_secret.iter().map(|(secret, set)| EditRequest {
+    let edits = by_secret.iter().map(|(secret, (set, guard))| EditRequest {
         set: Some(set),
+        guard: (!guard.is_empty()).then_some(guard),
         references: options.references,
         replace_references: options.replace_references,
         ..edit(EditAction::Patch, secret)
