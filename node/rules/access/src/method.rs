@@ -231,6 +231,10 @@ impl LoginMethods {
     /// Whether the user or role that a token logged in with would now refuse the login. Returns false if that cannot be determined.
     pub fn is_outdated(self, ctx: &Context<'_>, entry: &TokenEntry) -> bool {
         let Some(origin) = &entry.login else { return false };
+        // A narrow token is never renewed, so the terms of its login do not concern it.
+        if entry.limits.narrow.is_some() {
+            return false;
+        }
         // Where another system keeps the users, only a new login could tell.
         let Some(method) = self.of_kind(origin.method).filter(|method| method.group_folder().is_none())
         else {

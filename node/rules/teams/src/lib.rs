@@ -10,7 +10,6 @@ mod draft;
 pub mod grant;
 pub mod invitation;
 pub mod leak;
-pub mod narrow_tokens;
 pub mod preview;
 pub mod project;
 pub mod record_types;

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use conclave_access::token::live::ACCESS_KEY_PATH;
+use conclave_api::token::NARROW_TOKENS_PATH;
 use memchr::memmem::Finder;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -45,7 +46,7 @@ struct Creator {
 
 /// Whether a request to `path` creates a token or an access key.
 fn creates_token(path: &str) -> bool {
-    path.starts_with(CREATE) || path == ACCESS_KEY_PATH
+    path.starts_with(CREATE) || path == ACCESS_KEY_PATH || path == NARROW_TOKENS_PATH
 }
 
 impl Identities {

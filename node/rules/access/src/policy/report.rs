@@ -32,6 +32,9 @@ impl Acl {
     /// Whether the caller may receive events of this type about the secret at `path`. The right to read the
     /// secret suffices. As in Vault, a rule can also grant the events alone.
     pub fn may_subscribe(&self, path: &str, event_type: &str) -> bool {
+        if self.bound.as_ref().is_some_and(|bound| !bound.may_subscribe(path, event_type)) {
+            return false;
+        }
         let Some(grant) = self.find(path, Operation::Read) else { return self.is_root() };
         let has = |capability| grant.capabilities.has(capability);
         let is_granted = |pattern: &TypePattern| pattern.matches(event_type);

@@ -153,7 +153,9 @@ impl PolicySet {
         let timed: Vec<_> = self.timed_policies(principal).collect();
         let mut policies = self.distinct(names);
         policies.extend(self.further_denials(principal));
-        Acl::new(index(policies), &timed, subject, now_ms).unwrap_or_default()
+        let bound = principal.bounding_policies().map(|names| index(self.distinct(names)));
+        let acl = Acl::new(index(policies), &timed, subject, now_ms);
+        acl.and_then(|acl| acl.bounded_by(bound, subject, now_ms)).unwrap_or_default()
     }
 
     /// Whether these policies exceed the limits of a caller. Policies that the set has not compiled count too.
@@ -201,6 +203,11 @@ impl PolicySet {
 
         for policy in self.further_denials(principal) {
             fingerprint.extend([&*policy.name, "*\n"]);
+            is_templated |= policy.varying.is_templated();
+        }
+
+        for policy in self.distinct(principal.bounding_policies().unwrap_or_default()) {
+            fingerprint.extend([&*policy.name, ",\n"]);
             is_templated |= policy.varying.is_templated();
         }
 

@@ -91,6 +91,12 @@ impl Principal {
         entry.limits.denying_policies(&entry.policies, self.identity.as_deref())
     }
 
+    /// Returns the policies that bound the rights of a narrow token, or `None` for any other principal.
+    pub(super) fn bounding_policies(&self) -> Option<BTreeSet<&str>> {
+        let (token, _) = self.token.as_ref()?;
+        Some(token.entry.limits.narrow.as_ref()?.bounding_policies(self.identity.as_deref()))
+    }
+
     /// Returns the roles that an entity has logged in with, as pairs of mount accessor and role.
     pub(super) fn used_roles(&self) -> impl Iterator<Item = (&str, &str)> {
         let identity = if self.kind == PrincipalKind::Entity { self.identity.as_deref() } else { None };
@@ -335,6 +341,9 @@ impl Review<'_> {
 
     /// Describes the holder of a token in words.
     pub(super) fn holder(&self, token: &LiveToken) -> String {
+        if token.entry.limits.narrow.is_some() {
+            return format!("narrow {} of {}", token.entry.display_name, token.entry.maker.name);
+        }
         let Some(login) = &token.lineage.login else {
             return match token.lineage.token_role.as_str() {
                 "" => token.entry.display_name.clone(),

@@ -171,6 +171,9 @@ impl Standing {
 
     /// Whether the account's present policies make no difference to `entry`.
     pub(super) fn leaves_unchanged(&self, entry: &TokenEntry) -> bool {
+        if let Some(narrow) = &entry.limits.narrow {
+            return self.account.policies == narrow.maker_policies;
+        }
         if mirrors_account(entry) {
             return self.account.policies == entry.policies;
         }
@@ -185,6 +188,14 @@ impl Standing {
 
         let present = &self.account.policies;
         let at_login = &self.login.policies;
+        if entry.limits.narrow.is_some() {
+            // The maker's token had the account's policies, or it could not have made this one.
+            let mut followed = TokenEntry::clone(entry);
+            if let Some(narrow) = &mut followed.limits.narrow {
+                narrow.maker_policies.clone_from(present);
+            }
+            return Arc::new(followed);
+        }
         if mirrors_account(entry) {
             return Arc::new(TokenEntry { policies: present.clone(), ..TokenEntry::clone(entry) });
         }

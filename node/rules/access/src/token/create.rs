@@ -433,7 +433,7 @@ fn check_meta(meta: &BTreeMap<String, String>) -> Result<(), Error> {
 
 /// Returns the display name: `token`, followed by the requested name with `-` in place of each character that
 /// is not an ASCII letter or digit.
-fn display_name(asked: &str) -> Result<String, Error> {
+pub(super) fn display_name(asked: &str) -> Result<String, Error> {
     if asked.len() > DISPLAY_NAME_BYTES_MAX {
         return Err(Error::invalid(format!("a display name has at most {DISPLAY_NAME_BYTES_MAX} bytes")));
     }

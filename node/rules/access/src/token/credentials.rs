@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use conclave_api::token::NARROW_TOKENS_PATH;
 use conclave_kernel::Operation::Write;
 use conclave_kernel::credential::{Credential, CredentialType, Selection, Tracking, Visit, revocation};
 use conclave_kernel::crypto::{Kind, plain_key};
@@ -19,7 +20,7 @@ const CREATED_AT: &[(Operation, &str)] =
 
 pub const TOKEN: CredentialType = CredentialType {
     name: "token",
-    issued_at: CREATED_AT,
+    issued_at: &[CREATED_AT[0], CREATED_AT[1], (Write, NARROW_TOKENS_PATH)],
     tracking: Tracking::Stored { each, find: |ctx, _, text, visit| find(ctx, text, is_plain, visit), end },
 };
 

@@ -267,6 +267,10 @@ impl TokenEntry {
 
     /// Whether a person has logged in for this token.
     pub fn is_persons_login(&self) -> bool {
+        // A narrow token has its maker's login, but a program holds it.
+        if self.limits.narrow.is_some() {
+            return false;
+        }
         self.login.as_ref().is_some_and(|login| match login.method {
             Method::Userpass | Method::Ldap | Method::Github => true,
             // Programs present a JWT at `login`, whereas people come back from their identity provider.

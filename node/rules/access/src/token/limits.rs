@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use conclave_faults::{Bug, planted};
 use serde::{Deserialize, Serialize};
 
+use super::narrow::Narrow;
 use crate::identity::ResolvedEntity;
 
 /// The limits of a token beyond its list of policies. The default, which is none, is not stored.
@@ -24,6 +25,9 @@ pub struct Limits {
     /// itself, the token loses them when the user or role does.
     #[serde(rename = "l", skip_serializing_if = "Vec::is_empty")]
     pub later_policies: Vec<String>,
+    /// Set for a [narrow token](super::narrow), which also has a ceiling.
+    #[serde(rename = "w", skip_serializing_if = "Option::is_none")]
+    pub narrow: Option<Box<Narrow>>,
 }
 
 /// Which policies a created token has beside its own.
@@ -60,6 +64,8 @@ impl Limits {
         entity: Option<&'a ResolvedEntity>,
     ) -> BTreeSet<&'a str> {
         let of_entity = entity.filter(|_| self.has_ceiling()).into_iter().flat_map(|entity| &entity.policies);
-        self.denying.iter().chain(of_entity).filter(|name| !own.contains(name)).map(String::as_str).collect()
+        let of_maker = self.narrow.iter().flat_map(|narrow| &narrow.maker_policies);
+        let all = self.denying.iter().chain(of_entity).chain(of_maker);
+        all.filter(|name| !own.contains(name)).map(String::as_str).collect()
     }
 }

@@ -36,6 +36,7 @@ pub mod live;
 pub(crate) mod lookup;
 mod method;
 pub mod mount_root;
+pub mod narrow;
 pub(crate) mod profile;
 mod record_types;
 pub(crate) mod renew;

@@ -15,10 +15,9 @@ use serde_json::{Map, json};
 
 use super::policies::{self, has_rule};
 use super::record::Project;
-use super::{index, moved, sync_record};
+use super::{index, moved, narrow_tokens, sync_record};
 use crate::actor::Actor;
 use crate::draft::{Draft, append_planned};
-use crate::narrow_tokens;
 
 /// Loads a project, and begins a draft which requires that the project stays unchanged.
 pub fn begin<'a>(

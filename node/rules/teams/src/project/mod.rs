@@ -17,6 +17,7 @@ pub(crate) mod lockout;
 pub mod member;
 pub mod moved;
 pub mod names;
+pub mod narrow_tokens;
 mod object;
 pub mod overwrite;
 mod passing_on;

@@ -9,6 +9,7 @@ use std::fmt::Write as _;
 
 use conclave_access::policy::shared_key;
 use conclave_api::teams::Role;
+use conclave_api::token::TokenAccess;
 use conclave_kernel::Error;
 use conclave_schema::Choice as _;
 
@@ -102,17 +103,27 @@ fn of_reader(project: &Project, environment: &Environment) -> String {
 
     if let Some(parent) = project.parent(environment) {
         if environment.preview.as_ref().is_some_and(|preview| preview.is_confined) {
-            rules.allow_folder(
-                &shared_key::inheritance_rule_path(&format!("{}data/", project.mount)),
-                parent,
-                "read",
-            );
-            rules.allow_shares(parent);
+            rules.allow_inheritance(parent);
         } else {
             rules.allow_names(parent);
             rules.allow_values(parent);
         }
         rules.allow_secrets(parent, "consumers", "update");
+    }
+    rules.text()
+}
+
+/// Returns the policy of an environment's narrow tokens. It exists only once such a token was made, so [`of`] lacks it.
+pub fn of_token(project: &Project, environment: &Environment, access: TokenAccess) -> String {
+    let mut rules = Rules::new(project);
+    rules.allow("auth/token/lookup-self", "read");
+    rules.allow("auth/token/revoke-self", "update");
+    rules.allow_names(environment);
+    if access == TokenAccess::Read {
+        rules.allow_values(environment);
+        if let Some(parent) = project.parent(environment) {
+            rules.allow_inheritance(parent);
+        }
     }
     rules.text()
 }
@@ -128,7 +139,7 @@ fn of_writer(project: &Project, environment: &Environment) -> String {
 
 /// Returns an environment and its previews. The environment's services serve the previews too, so that a
 /// preview needs no credential of its own.
-pub(super) fn with_previews<'a>(
+pub(crate) fn with_previews<'a>(
     project: &'a Project,
     environment: &'a Environment,
 ) -> impl Iterator<Item = &'a Environment> {
@@ -184,6 +195,13 @@ impl<'a> Rules<'a> {
     fn allow_values(&mut self, environment: &Environment) {
         self.allow_secrets(environment, "data", "read");
         self.allow_shares(environment);
+    }
+
+    /// Allows the keys that a preview inherits from `parent`, and nothing else of it.
+    fn allow_inheritance(&mut self, parent: &Environment) {
+        let secrets = shared_key::inheritance_rule_path(&format!("{}data/", self.project.mount));
+        self.allow_folder(&secrets, parent, "read");
+        self.allow_shares(parent);
     }
 
     fn allow_shares(&mut self, environment: &Environment) {

@@ -4,6 +4,7 @@
 //! collide. A rename does not change generated names, because tokens, workflows and manifests contain them.
 
 use conclave_api::teams::Role;
+use conclave_api::token::TokenAccess;
 use conclave_kernel::crypto::Kind;
 use conclave_kernel::{Barrier, Context, Error, Mount, MountTable, Stored, stored};
 use conclave_proto::log::Txn;
@@ -256,6 +257,11 @@ impl Project {
     /// Returns the name of the policy for an environment's services that may write.
     pub fn writer_policy(&self, environment: &str) -> String {
         self.generated_name(environment, "write")
+    }
+
+    /// Returns the name of the policy for an environment's narrow tokens.
+    pub fn token_policy(&self, environment: &str, access: TokenAccess) -> String {
+        self.generated_name(environment, &format!("token-{}", access.name()))
     }
 
     /// Returns the name of a service's role at its login mount.

@@ -4,6 +4,7 @@ use conclave_api::teams::{EnvironmentQuery, ResolvedEnvironment, ServiceEnvironm
 use conclave_kernel::{Context, Operation, Reply};
 use conclave_kv::references::Rights;
 use conclave_schema::Either;
+use conclave_teams::project::narrow_tokens;
 use conclave_teams::project::resolution::{self, Denial, Resolution};
 use conclave_teams::service::{own_environment, own_service};
 
@@ -17,11 +18,12 @@ pub(crate) fn read_environment(
     request: &Authenticated<'_>,
 ) -> Result<EnvironmentReply, Failure> {
     let Authenticated { decision, mounts, .. } = *request;
-    let query = EnvironmentQuery::parse(&decision.call.query.fields())?;
+    let mut query = EnvironmentQuery::parse(&decision.call.query.fields())?;
     if query.resolve.is_empty() {
         return Ok(into_either(own_environment(ctx, &request.actor())?));
     }
 
+    narrow_tokens::complete_query(ctx, &request.caller.entry, &mut query)?;
     let rights = Rights { caller: request.rights(ctx)?, table: mounts };
     let service = own_service(ctx, &request.actor())?;
     match resolution::resolve(ctx, decision.view, &rights, service.as_ref(), &query)? {

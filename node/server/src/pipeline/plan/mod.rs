@@ -39,8 +39,8 @@ use conclave_schema::payload::Payload;
 use conclave_system::cubbyhole;
 use conclave_system::mount::public::visible_to_all;
 use conclave_system::seal::ceremony;
-use conclave_teams::project::{advice, names};
-use conclave_teams::{Actor, narrow_tokens};
+use conclave_teams::Actor;
+use conclave_teams::project::{advice, names, narrow_tokens};
 use serde_json::{Map, Value};
 
 pub(crate) use self::environment::read_environment;

@@ -69,6 +69,8 @@ pub struct Acl {
     void: Vec<Source>,
     /// The policies in IAM's language.
     attached: Vec<Attached>,
+    /// For a narrow token: the rights of its maker. Whatever these do not allow, the ACL does not allow either.
+    pub(super) bound: Option<Box<Acl>>,
     expires_ms: Option<u64>,
 }
 
@@ -119,6 +121,19 @@ impl Acl {
         Ok(compiler.finish(index))
     }
 
+    /// Limits the ACL to what the policies in `bound` allow the same subject. Does nothing without a bound.
+    pub(crate) fn bounded_by(
+        self,
+        bound: Option<Arc<RuleIndex>>,
+        subject: &Subject,
+        now_ms: u64,
+    ) -> Result<Self, Error> {
+        let Some(index) = bound else { return Ok(self) };
+        let bound = Self::new(index, &[], subject, now_ms)?;
+        let expires_ms = self.expires_ms.into_iter().chain(bound.expires_ms).min();
+        Ok(Self { bound: Some(Box::new(bound)), expires_ms, ..self })
+    }
+
     /// Estimates the memory of the ACL, without what it shares with others.
     pub(crate) fn own_bytes(&self) -> usize {
         size_of::<Self>()
@@ -126,6 +141,7 @@ impl Acl {
             + size_of_val(&*self.attached)
             + self.own.values().flatten().map(UnitedGrant::bytes).sum::<usize>()
             + self.void.iter().map(Source::bytes).sum::<usize>()
+            + self.bound.as_deref().map_or(0, Self::own_bytes)
     }
 
     pub fn is_root(&self) -> bool {

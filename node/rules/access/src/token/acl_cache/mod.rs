@@ -91,6 +91,13 @@ impl<'a> Held<'a> {
         Ok(Self { whole, denying: limits.denying_policies(own, entity) })
     }
 
+    /// Returns the policies that bound the rights of a narrow token, or `None` for any other token.
+    fn bounding(limits: &'a Limits, entity: Option<&'a ResolvedEntity>) -> Result<Option<Self>, Error> {
+        let Some(narrow) = &limits.narrow else { return Ok(None) };
+        refuse_held_back(&narrow.maker_policies, &[])?;
+        Ok(Some(Self { whole: narrow.bounding_policies(entity), denying: BTreeSet::new() }))
+    }
+
     fn names(&self) -> impl Iterator<Item = &'a str> {
         self.whole.iter().chain(&self.denying).copied()
     }
@@ -221,7 +228,12 @@ impl AclCache {
         let timed = timed_policies(view, barrier, limits, entity, |name| {
             Ok(self.policy(view, barrier, name)?.compiled.clone())
         })?;
-        let acl = match compile(index, &timed, entity, now_ms) {
+        // The bounding policies are among the denying ones, so `mounts` covers them too.
+        let bound = match Held::bounding(limits, entity)? {
+            Some(held) => Some(self.index(view, barrier, epoch, &held)?.0),
+            None => None,
+        };
+        let acl = match compile(index, bound, &timed, entity, now_ms) {
             Err(Error::Invalid(why)) => Err((why, now_ms.saturating_add(REFUSED_MS))),
             acl => Ok(Arc::new(acl?)),
         };
@@ -350,13 +362,16 @@ pub fn acl_of(
     let load = |name: &str| -> Result<Option<Arc<CompiledPolicy>>, Error> {
         Ok(policies::named(view, barrier, name)?.map(|named| Arc::new(CompiledPolicy::new(&named, &meter))))
     };
-    let held = Held::new(&entry.policies, &entry.limits, resolved.as_ref())?;
-    let policies = held.select(held.names().map(load).collect::<Result<Vec<_>, _>>()?);
+    let index_of = |held: Held<'_>| -> Result<Arc<RuleIndex>, Error> {
+        let policies = held.select(held.names().map(load).collect::<Result<Vec<_>, _>>()?);
+        Ok(Arc::new(RuleIndex::new(policies, &meter)))
+    };
+    let index = index_of(Held::new(&entry.policies, &entry.limits, resolved.as_ref())?)?;
+    let bound = Held::bounding(&entry.limits, resolved.as_ref())?.map(index_of).transpose()?;
     let timed = timed_policies(view, barrier, &entry.limits, resolved.as_ref(), load)?;
 
-    let index = Arc::new(RuleIndex::new(policies, &meter));
     let now_ms = now_ms.saturating_add(view.clock_jump().ahead_ms);
-    Ok(Some(Arc::new(compile(index, &timed, resolved.as_ref(), now_ms)?)))
+    Ok(Some(Arc::new(compile(index, bound, &timed, resolved.as_ref(), now_ms)?)))
 }
 
 /// Checks that a new token's policies do not have more rules than a caller can have: such a token
@@ -418,12 +433,14 @@ fn timed_policies(
 
 fn compile(
     index: Arc<RuleIndex>,
+    bound: Option<Arc<RuleIndex>>,
     timed: &[TimedPolicy],
     resolved: Option<&ResolvedEntity>,
     now_ms: u64,
 ) -> Result<Acl, Error> {
     let nobody = Subject::default();
-    Acl::new(index, timed, resolved.map_or(&nobody, |resolved| &resolved.subject), now_ms)
+    let subject = resolved.map_or(&nobody, |resolved| &resolved.subject);
+    Acl::new(index, timed, subject, now_ms)?.bounded_by(bound, subject, now_ms)
 }
 
 #[cfg(test)]

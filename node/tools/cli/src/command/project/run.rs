@@ -31,7 +31,7 @@ pub struct Run {
     /// CONCLAVE_ROLE_ID and CONCLAVE_SECRET_ID log in as]
     #[arg(long, value_name = "PATH")]
     path: Vec<String>,
-    /// The project [default: that of the project file, or of the service that is logged in]
+    /// The project [default: that of the project file, or of the service or the narrow token that is logged in]
     #[arg(long, value_name = "NAME", value_parser = api::name, conflicts_with = "path")]
     project: Option<String>,
     /// Environment of the project, such as staging [env: CONCLAVE_ENV] [default: that of the project file]
@@ -58,12 +58,6 @@ pub async fn run(args: Run, session: &Session) -> Result<Infallible, Failure> {
 
     let flags = ScopeFlags { project: args.project, env: args.env, secret: args.secret };
     let selection = flags.into_selection(session, is_service)?;
-    if !is_service && selection.project_name().is_none() {
-        return Err(Failure::usage(
-            "name a secret with -path or a project with -project, or write a project file: conclave setup PROJECT",
-        ));
-    }
-
     let nearest = session.project_files()?;
     let mut remark = String::new();
     let mut own = None;

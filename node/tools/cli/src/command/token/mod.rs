@@ -1,5 +1,6 @@
 //! `conclave token`: creates, lists, looks up, renews and revokes tokens.
 
+mod narrow;
 mod search;
 
 use clap::{Args, Subcommand};
@@ -8,13 +9,14 @@ use conclave_api::system::LeaseRevokeRequest;
 use conclave_api::token::{
     ByAccessorRequest, ByTokenRequest, Envelope, TokenCreateRequest, TokenRenewRequest,
 };
-use conclave_client::{Answer, Client, Request};
+use conclave_client::{Answer, Client, ErrorCode, Request};
 use conclave_schema::{Deferred, OneOf, Response as _};
 use conclave_toolkit::failure::Failure;
 use conclave_toolkit::json::object;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
+use self::narrow::NarrowScope;
 use self::search::Selection;
 use super::{logical, trimmed};
 use crate::command::common::change;
@@ -24,13 +26,18 @@ use crate::output::{Report, table, value};
 
 /// The warning with which both Vault and Conclave answer the revocation of an unknown accessor.
 const NO_SUCH_ACCESSOR: &str = "No token found with this accessor";
+const NOT_OWN: &str = "You may revoke only your own narrow tokens, which 'conclave token list -mine' shows.";
 
 #[derive(Subcommand)]
 pub enum Token {
     /// Create a token
+    ///
+    /// With -project, -env and -access, every member of a project can create a narrow token for a coding agent or a
+    /// container. It reaches one environment within your own rights, and cannot write, be renewed or create tokens. It
+    /// lasts 8 hours, or up to 30 days with -ttl. It outlasts your logout, and ends with your role.
     Create(Create),
-    /// List all tokens, or those of a user, a role or an entity (needs sudo)
-    List(Selection),
+    /// List all tokens, or those of a user, a role or an entity (needs sudo), or else your own narrow tokens
+    List(List),
     /// Show the properties of a token, by default the current one
     Lookup(TokenRef),
     /// Renew a token, by default the current one
@@ -38,7 +45,7 @@ pub enum Token {
     /// Revoke a token, or all of a user, a role or an entity, with all child tokens
     ///
     /// If no token matches -user, -role or -entity, the exit code is 0, so a cleanup can run twice. It is 2
-    /// only for a name that seems mistyped, because nothing has or had it.
+    /// only for a name that seems mistyped, because nothing has or had it. Everybody may revoke their own narrow tokens.
     Revoke(Revoke),
     /// Show the capabilities of a token at a path, by default of the current one
     Capabilities(Capabilities),
@@ -88,6 +95,17 @@ pub struct Create {
     /// Alias, at the token mount, of the entity to associate the token with; the role must allow it
     #[arg(long, value_name = "NAME", requires = "role")]
     entity_alias: Option<String>,
+    #[command(flatten)]
+    narrow: NarrowScope,
+}
+
+#[derive(Args)]
+pub struct List {
+    #[command(flatten)]
+    selection: Selection,
+    /// Only the narrow tokens that you have made
+    #[arg(long, conflicts_with_all = ["user", "role", "entity", "mount"])]
+    mine: bool,
 }
 
 #[derive(Args)]
@@ -141,12 +159,7 @@ pub struct Capabilities {
 pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
     match token {
         Token::Create(create) => {
-            let path = match (&create.role, create.orphan) {
-                (Some(role), _) => format!("auth/token/create/{role}"),
-                (None, true) => "auth/token/create-orphan".to_owned(),
-                (None, false) => "auth/token/create".to_owned(),
-            };
-            let answer = client.send(change::strict(Request::post(path, create.into_body()?))).await?;
+            let answer = client.send(change::strict(create.request()?)).await?;
             Ok(logical::report(&answer))
         }
         Token::Lookup(which) => {
@@ -164,7 +177,15 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
             }
             Ok(logical::report(&answer))
         }
-        Token::List(selection) => search::list(&selection, client).await,
+        Token::List(List { mine: true, .. }) => narrow::list(client).await,
+        Token::List(List { selection, .. }) => match search::list(&selection, client).await {
+            Err(failure) if selection.is_empty() && narrow::is_forbidden(&failure) => {
+                let mut report = narrow::list(client).await.map_err(|_| failure)?;
+                report.warn("You may not list all tokens, so these are only your own narrow tokens");
+                Ok(report)
+            }
+            listed => listed,
+        },
         Token::Revoke(Revoke { which, own, mode, selection, guard }) if !selection.is_empty() => {
             if which.token.is_some() || which.accessor || own || mode.is_some() {
                 return Err(Failure::usage(
@@ -182,7 +203,17 @@ pub async fn run(token: Token, client: &Client) -> Result<Report, Failure> {
                 _ => "Nothing was revoked: there is no such token".to_owned(),
             };
 
-            let answer = revoke.guard.send(client, revoke.request()?).await?;
+            // A member may revoke only their own narrow tokens, which have a route of their own.
+            let as_own = if revoke.mode.is_none() { narrow::revocation(&revoke.which) } else { None };
+            let answer = match (revoke.guard.send(client, revoke.request()?).await, as_own) {
+                (Err(failure), Some(as_own)) if narrow::is_forbidden(&failure) => {
+                    client.send(as_own).await.map_err(|error| match error.code() {
+                        Some(ErrorCode::NotAllowed) => failure.with_hint(NOT_OWN),
+                        _ => error.into(),
+                    })?
+                }
+                (sent, _) => sent?,
+            };
             if answer.warnings().contains(&NO_SUCH_ACCESSOR) {
                 return Ok(change::unchanged(&answer, &nothing));
             }
@@ -204,7 +235,16 @@ fn granted_s(answer: &Answer) -> Result<Option<i64>, Failure> {
 }
 
 impl Create {
-    fn into_body(self) -> Result<Value, Failure> {
+    fn request(self) -> Result<Request, Failure> {
+        if let Some(request) = self.narrow.request(self.ttl.as_deref(), self.display_name.as_deref()) {
+            return Ok(request);
+        }
+
+        let path = match (&self.role, self.orphan) {
+            (Some(role), _) => format!("auth/token/create/{role}"),
+            (None, true) => "auth/token/create-orphan".to_owned(),
+            (None, false) => "auth/token/create".to_owned(),
+        };
         let request = TokenCreateRequest {
             policies: self.policies,
             no_default_policy: self.no_default_policy,
@@ -220,7 +260,7 @@ impl Create {
             id: self.id.map(Zeroizing::new),
             ..Default::default()
         };
-        Ok(request.to_body())
+        Ok(Request::post(path, request.to_body()))
     }
 }
 
