@@ -10,6 +10,7 @@ import { DRAFTS } from "./drafts.ts";
 import { EDGES } from "./edges.ts";
 import { ENTRY } from "./entry.ts";
 import { GRID } from "./grid.ts";
+import { GUARDED_KEYS } from "./guarded-keys.ts";
 import { HISTORY } from "./history.ts";
 import { KEYBOARD } from "./keyboard.ts";
 import { KEYS } from "./keys.ts";
@@ -18,6 +19,7 @@ import { LEAD } from "./lead.ts";
 import { LISTS } from "./lists.ts";
 import { LOST_ANSWERS } from "./lost-answers.ts";
 import { MEASUREMENTS } from "./measure.ts";
+import { NARROW_TOKENS } from "./narrow-tokens.ts";
 import { OPERATING } from "./operating.ts";
 import { options } from "./options.ts";
 import { OUTAGES } from "./outages.ts";
@@ -32,10 +34,12 @@ import { RIGHTS } from "./rights.ts";
 import { SECOND_WEEK } from "./second-week.ts";
 import { SECRETS } from "./secrets.ts";
 import { seed } from "./seed.ts";
+import { SYNCS } from "./syncs.ts";
 import { VALUES } from "./values.ts";
 
 const WHEN_THINGS_GO_WRONG = [...DRAFTS, ...KNOWING, ...REVIEWS, ...KEYBOARD, ...OUTAGES];
 const ADMINISTRATION = [...LISTS, ...ACTIONS, ...REAL_SERVERS];
+const FOR_PROGRAMS = [...GUARDED_KEYS, ...NARROW_TOKENS, ...SYNCS];
 const all: Journey[] = options.measure
   ? MEASUREMENTS
   : [
@@ -58,13 +62,25 @@ const all: Journey[] = options.measure
       ...ACTIVITY,
       ...SECOND_WEEK,
       ...LEAD,
+      ...FOR_PROGRAMS,
       ...LOST_ANSWERS,
       ...WHEN_THINGS_GO_WRONG,
       ...ADMINISTRATION,
       ...OPERATING,
     ];
 const leftOut = options.daily
-  ? [...ADMINISTRATION, ...WHEN_THINGS_GO_WRONG, ...COLLEAGUES, ...EDGES, ...VALUES, ...RIGHTS, ...SECOND_WEEK, ...LEAD, ...OPERATING]
+  ? [
+      ...ADMINISTRATION,
+      ...WHEN_THINGS_GO_WRONG,
+      ...COLLEAGUES,
+      ...EDGES,
+      ...VALUES,
+      ...RIGHTS,
+      ...SECOND_WEEK,
+      ...LEAD,
+      ...FOR_PROGRAMS,
+      ...OPERATING,
+    ]
   : [];
 const journeys = all.filter((one) => !leftOut.includes(one) && new RegExp(options.only).test(one[0]));
 if (journeys.length === 0) throw new Error(`No journey has ${options.only} in its name.`);

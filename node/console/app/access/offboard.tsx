@@ -2,9 +2,9 @@
 
 import type { CredentialTally, Exposure, OffboardReport } from "../lib/api-types.ts";
 import { call } from "../lib/api.ts";
-import { useDraft } from "../lib/drafts.ts";
 import { unless } from "../lib/errors.ts";
 import { counted } from "../lib/format.ts";
+import { shownName } from "../lib/key-name.ts";
 import { me } from "../lib/session.ts";
 import { download } from "../lib/transfer.ts";
 import { Badge, Button, Card, Facts, Notice } from "../ui/basics.tsx";
@@ -23,7 +23,6 @@ const request = (name: string, body: object) =>
     signal: AbortSignal.timeout(SURVEY_TIMEOUT_MS),
   });
 
-/** It is made first: once the person is gone, what they could read cannot be worked out. */
 async function survey(name: string, mount: string | undefined) {
   const dryRun = (fields: object) => request(name, { dry_run: true, mount, ...fields });
   // A policy may refuse the field, which must not prevent the offboarding.
@@ -68,10 +67,8 @@ function Created({ name, tally }: { name: string; tally: CredentialTally }) {
   );
 }
 
-/** A final list cannot be made again, so its dialog asks before it closes. */
-function ToRotate({ name, secrets, isFinal = false }: { name: string; secrets: Exposure[]; isFinal?: boolean }) {
-  useDraft(isFinal && secrets.length > 0, "secret");
-  const lines = secrets.map(({ path, reason, advice }) => `${path}\t${reason}\t${advice ?? ""}\n`);
+function ToRotate({ name, secrets }: { name: string; secrets: Exposure[] }) {
+  const lines = secrets.map(({ path, reason, advice, keys }) => `${path}\t${reason}\t${advice ?? ""}\t${keys?.join(",") ?? ""}\n`);
   const save = <Button onClick={() => download(`rotate-after-${name}.txt`, new Blob(lines))}>Download the list</Button>;
   const why = ({ reason, reads, advice }: Exposure) => (
     <>
@@ -88,6 +85,7 @@ function ToRotate({ name, secrets, isFinal = false }: { name: string; secrets: E
         textOf={({ path }) => path}
         columns={[
           ["Secret", ({ path }) => <code>{path}</code>],
+          ["Keys", ({ keys }) => keys?.map(shownName).join(", ") ?? <span class="muted">not known</span>],
           ["Why", why],
         ]}
       />
@@ -122,10 +120,15 @@ async function offboard(name: string, mount: string | undefined, { plan, secrets
   return (
     <>
       <Notice tone="good">
-        {name} is offboarded. {secrets.length > 0 && "Keep this list: it cannot be generated again."}
+        {name} is offboarded.{" "}
+        {secrets.length > 0 && (
+          <>
+            To see later what is left to rotate: <code>conclave identity offboard -dry-run {name}</code>
+          </>
+        )}
       </Notice>
       <Created name={plan.entity_id ?? name} tally={answer.data.created} />
-      <ToRotate isFinal name={name} secrets={secrets} />
+      <ToRotate name={name} secrets={secrets} />
     </>
   );
 }

@@ -26,7 +26,7 @@ type Props = { project: Project; row: Row };
 const ALL = "All";
 /** A row with more lines is folded. */
 const UNFOLDED_MAX = 6;
-const ACTION_TONES: Record<string, Tone> = { ...TONES, deleted: "bad", restored: "accent" };
+const ACTION_TONES: Record<string, Tone> = { ...TONES, deleted: "bad", restored: "accent", leaked: "bad", offboarded: "bad" };
 
 const keysIn = ({ keys }: ActivityEntry) => KINDS.flatMap((kind) => keys?.[kind].map((key) => ({ kind, key })) ?? []);
 
@@ -100,7 +100,7 @@ function linesOf(project: Project, entry: ActivityEntry, place: string | false) 
       <li key={`${environment} ${name}`}>
         <Badge tone={ACTION_TONES[action] ?? "plain"}>{keys ? "saved" : action}</Badge>
         <span>
-          {kind} <strong>{name || path}</strong> {detailsOf(entry)} {place}
+          {action === "leaked" ? "key" : kind} <strong>{name || path}</strong> {detailsOf(entry)} {place}
         </span>
       </li>,
     ];

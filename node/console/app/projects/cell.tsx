@@ -7,6 +7,7 @@ import { Value } from "../secrets/changes.tsx";
 import { Badge, Button, CopyButton, Masked } from "../ui/basics.tsx";
 import { Icon } from "../ui/icon.tsx";
 import { editKey } from "./edit.tsx";
+import { KeyState } from "./key-state.tsx";
 import { isMissing, labelOf, lacks, mayChange, namesCredential, overrides, parentName, type Spot } from "./keys.ts";
 import type { Revealed } from "./revealed.ts";
 
@@ -28,11 +29,13 @@ function Marks(spot: Spot) {
       )}
       {receivers.length > 0 && <small>shared with {receivers.join(", ")}</small>}
       {same && (namesCredential(name) ? <Badge tone="warn">same as {same}</Badge> : <small>same as {same}</small>)}
+      <KeyState name={name} held={held} />
     </>
   );
 }
 
 function Content({ name, held, value }: Spot & { value: Json | undefined }) {
+  if (held.guarded.has(name) && value === undefined) return <Badge tone="good">guarded</Badge>;
   if (!held.mayRead)
     return (
       <span class="locked">
@@ -56,6 +59,7 @@ export function Cell({ revealed, ...spot }: Spot & { revealed: Revealed }) {
   }, [isShown]);
   const isEmpty = held.empty.has(name);
   const label = `${labelOf(secret.name, name)} in ${held.environment.name}`;
+  const subject = held.guarded.has(name) ? `the placeholder of ${label}` : label;
   const fetched = async (shows: boolean) => {
     const found = (await readSecret(held.place)).fields.get(name);
     if (found === undefined) throw new Error(`There is no ${label} any more.`);
@@ -88,8 +92,8 @@ export function Cell({ revealed, ...spot }: Spot & { revealed: Revealed }) {
         <div class="actions">
           {held.mayRead && !isEmpty && (
             <>
-              <Button kind="quiet" icon={isShown ? "hide" : "show"} label={`${isShown ? "Hide" : "Show"} ${label}`} onClick={toggle} />
-              <CopyButton label={`Copy ${label}`} text={async () => plain(await fetched(isShown))} />
+              <Button kind="quiet" icon={isShown ? "hide" : "show"} label={`${isShown ? "Hide" : "Show"} ${subject}`} onClick={toggle} />
+              <CopyButton label={`Copy ${subject}`} text={async () => plain(await fetched(isShown))} />
             </>
           )}
           {mayChange(project) && <Button kind="quiet" icon="edit" label={`Edit ${label}`} onClick={() => editKey(spot)} />}

@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import type { ResolvedSecret } from "../lib/api-types.ts";
-import { type Fields, toJson } from "../lib/fields.ts";
+import { type Fields, toJson, withoutGuarded } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { writeEnv } from "../lib/key-files.ts";
 import { notify } from "../lib/notices.ts";
@@ -27,12 +27,13 @@ const namesOf = (project: Project, secrets: Held[]) =>
   secrets.map(({ place, environment }) => place.name.slice(`${project.name}/${environment.name}/`.length) || ".");
 
 /** Reads the keys as programs get them. Only a project file says which of several secrets wins, so a key in two of them is an error. */
-async function readAll(project: Project, environment: string, only: Held[] | undefined): Promise<Fields> {
+async function readAll(project: Project, environment: string, only: Held[] | undefined) {
   const { secrets, duplicates: [duplicate] = [] } = await resolve("values", project, environment, only && namesOf(project, only));
   if (duplicate !== undefined) throw new Error(`The key ${duplicate} is in two of these secrets. Download them one by one.`);
   const sealed = secrets.find(({ encrypted }) => encrypted);
   if (sealed) throw new Error(`A client has encrypted ${sealed.path}. To decrypt it: conclave env -for=dotenv`);
-  return new Map(secrets.flatMap((secret) => [...fieldsOf(secret)]));
+  const guarded = secrets.flatMap((secret) => secret.guarded ?? []);
+  return withoutGuarded(new Map(secrets.flatMap((secret) => [...fieldsOf(secret)])), guarded);
 }
 
 function Download({ project, environment, column, isWhole }: Props) {
@@ -44,13 +45,17 @@ function Download({ project, environment, column, isWhole }: Props) {
 
   const submit = async ({ format }: { format: string }) => {
     if (chosen.length === 0) throw new Error("Choose at least one secret.");
-    const fields = await readAll(project, environment, isAll ? undefined : readable.filter((held) => chosen.includes(nameOf(held))));
+    const { fields, warnings: leftOut } = await readAll(
+      project,
+      environment,
+      isAll ? undefined : readable.filter((held) => chosen.includes(nameOf(held))),
+    );
     const isJson = format === "JSON";
     const { text, warnings } = isJson ? { text: `${toJson(fields)}\n`, warnings: [] } : await writeEnv(fields);
     // With any other type, browsers add an extension to the name.
     const content = new Blob([text], { type: "application/octet-stream" });
     download(`${project.name}.${environment}.${isJson ? "json" : "env"}`, content);
-    notify(warnings);
+    notify([...warnings, ...leftOut]);
     return `Downloaded ${counted(fields.size, "key")}`;
   };
 

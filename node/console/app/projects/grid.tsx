@@ -17,6 +17,7 @@ import { Icon } from "../ui/icon.tsx";
 import type { Details } from "./api.ts";
 import { ColumnMenu } from "./column.tsx";
 import { addKeys } from "./edit.tsx";
+import { addGuardedKey } from "./guard.tsx";
 import { importFiles } from "./import.tsx";
 import { hasHistory, showHistory } from "./key-history.tsx";
 import { type Cache, DEFAULT_SECRET, forget, isMissing, type Keys, loadKeys, mayChange, noteOf, type Secret } from "./keys.ts";
@@ -103,6 +104,9 @@ function KeyTable({ project, keys, readable }: TableProps) {
   const actions = mayChange(project) && (
     <div class="actions">
       <ChooseFiles take={(files) => importFiles({ project: receiver, files, usual, seenAt })}>Import files</ChooseFiles>
+      <Button icon="lock" onClick={() => addGuardedKey(receiver, usual, seenAt)}>
+        Add a guarded key
+      </Button>
       <Button kind="primary" icon="plus" onClick={() => addKeys(receiver, usual, seenAt)}>
         Add keys
       </Button>

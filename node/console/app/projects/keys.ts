@@ -1,8 +1,8 @@
 //! Which keys each environment of a project has. No value is fetched for that, and a key is called missing only if an answer proves it.
 
 import { messageOf } from "../lib/advice.ts";
-import type { ProjectEnvironment, ResolvedSecret, SecretDifference, SecretUsage } from "../lib/api-types.ts";
-import { ask, cutOff } from "../lib/api.ts";
+import type { GuardedKey, KeyRotationList, ProjectEnvironment, ResolvedSecret, SecretDifference, SecretUsage } from "../lib/api-types.ts";
+import { ask, cutOff, read } from "../lib/api.ts";
 import { unless } from "../lib/errors.ts";
 import { items } from "../lib/format.ts";
 import { parentOf, type Place, placeOf } from "../lib/kv.ts";
@@ -12,6 +12,7 @@ import { rightsOn } from "../lib/rights.ts";
 import { type Details, resolve } from "./api.ts";
 import type { SeenAt } from "./batches.ts";
 
+export type Rotation = KeyRotationList["rotations"][number];
 /** A secret in one environment. */
 export type Held = {
   environment: ProjectEnvironment;
@@ -32,6 +33,11 @@ export type Held = {
   targets: Map<string, string[]>;
   /** For the keys of production that may be credentials, and whose values a test environment has too: that environment. */
   sameAs: Map<string, string>;
+  /** The keys that have the placeholder of a guarded key: their own, an inherited one, or one that they refer to. */
+  guarded: Map<string, GuardedKey>;
+  rotations: Map<string, Rotation>;
+  /** The keys whose value was declared leaked, and is not replaced yet. */
+  leaked: Set<string>;
 };
 /** `name` is empty for the secret at the environment's own path. */
 export type Secret = { name: string; keys: string[]; held: Held[] };
@@ -49,6 +55,8 @@ type Remember = <T>(key: string, load: () => Promise<T>) => Promise<T>;
 
 export const DEFAULT_SECRET = "app";
 const CACHE_MS_WITHOUT_EVENTS = 60_000;
+/** No event tells of the use of a guarded key. */
+const CACHE_MS_OF_LAST_USES = 300_000;
 
 export const lacks = ({ keys }: Held, key: string): boolean => keys !== null && !keys.has(key);
 /** Every role can at least propose a change. */
@@ -57,6 +65,11 @@ export const labelOf = (secret: string, key: string): string => (secret && secre
 export const parentName = ({ parent = "" }: Held): string => environmentOf(parent)?.environment.name ?? parent;
 export const overrides = ({ secret, name, held }: Spot): boolean =>
   !lacks(held, name) && !held.inherited.has(name) && secret.held.some(({ place, keys }) => place.path === held.parent && keys?.has(name));
+/** The key's guard, if the key itself is guarded, and does not inherit or refer to one that is. */
+export function ownGuard({ name, held }: Spot): GuardedKey | undefined {
+  const guard = held.guarded.get(name);
+  return guard?.owner === held.place.path && guard.owner_key === name ? guard : undefined;
+}
 /** By the end of the name, so that TOKEN_TTL is none. */
 export const namesCredential = (key: string): boolean =>
   /(key|secret|token|password|passwd|passphrase|salt|dsn|credentials?|(^|_)(pass|pwd?|pin))$/i.test(key);
@@ -91,12 +104,19 @@ export function forget(cache: Cache, path: string | null): void {
 
 const stampOf = ({ path, version, written_time: written, deleted }: SecretUsage) => [path, version, written, deleted];
 
+const periodOf = (lengthMs: number) => Math.floor(Date.now() / lengthMs);
+
 /** The secrets of an environment whose keys the caller may know, by their paths. `reports` are those of the whole project. */
 async function secretsIn(project: Project, environment: string, reports: SecretUsage[], remember: Remember) {
   const folder = `${environmentPath(project, environment)}/`;
   const data = placeOf(`${folder}*`).api("data");
   const mayRead = (await rightsOn([data]))(data, "read");
-  const stamp = JSON.stringify([folder, mayRead, reports.filter(({ path }) => `${path}/`.startsWith(folder)).map(stampOf)]);
+  const stamp = JSON.stringify([
+    folder,
+    mayRead,
+    reports.filter(({ path }) => `${path}/`.startsWith(folder)).map(stampOf),
+    periodOf(CACHE_MS_OF_LAST_USES),
+  ]);
   const resolved = await remember(stamp, () => resolve("keys", project, environment)).catch(unless(null, "denied"));
   return new Map(resolved?.secrets.map((secret) => [secret.path, secret]));
 }
@@ -128,6 +148,9 @@ async function heldAt(
     empty: new Set(found?.empty),
     targets: new Map(Object.entries(found?.targets ?? {})),
     sameAs: new Map(),
+    guarded: new Map(found?.guarded?.map((guard) => [guard.key, guard])),
+    rotations: new Map(),
+    leaked: new Set(found?.leaked),
   };
 }
 
@@ -170,10 +193,18 @@ async function markReused(project: Project, environments: ProjectEnvironment[], 
   ];
 }
 
+async function markRotated(project: Project, secrets: Secret[], remember: Remember): Promise<void> {
+  const all = secrets.flatMap(({ held }) => held);
+  const load = () => read<KeyRotationList>(`sys/rotations/${project.mount}${project.name}`);
+  const { rotations } = await remember(`rotations ${periodOf(CACHE_MS_WITHOUT_EVENTS)} ${all.map(({ stamp }) => stamp).join()}`, load);
+  const byPath = new Map(all.map((held) => [held.place.path, held]));
+  for (const rotation of rotations) byPath.get(rotation.path)?.rotations.set(rotation.key, rotation);
+}
+
 /** Loads the keys of `environments`, which are the columns of the grid. */
 export async function loadKeys(project: Project, environments: ProjectEnvironment[], limit: number, cache: Cache): Promise<Keys> {
   const unused = new Set(cache.keys());
-  const period = streaming.value ? "" : Math.floor(Date.now() / CACHE_MS_WITHOUT_EVENTS);
+  const period = streaming.value ? "" : periodOf(CACHE_MS_WITHOUT_EVENTS);
   const remember: Remember = <T>(stamps: string, load: () => Promise<T>) => {
     const key = stamps + period;
     const answer = cache.get(key) ?? load();
@@ -203,9 +234,13 @@ export async function loadKeys(project: Project, environments: ProjectEnvironmen
     return { name, held, keys: [...new Set(held.flatMap(({ keys }) => Array.from(keys ?? [])))].toSorted() };
   };
   const secrets = await Promise.all(names.slice(0, limit).map(secretOf));
+  const rotated = markRotated(project, secrets, remember).catch((error: unknown) => {
+    warnings.push(`It is not known which keys rotate: ${messageOf(error)}`);
+  });
   const uncompared = await markReused(project, environments, secrets, remember).catch((error: unknown) => [
     `Production was not compared with the other environments: ${messageOf(error)}`,
   ]);
+  await rotated;
   for (const key of unused) cache.delete(key);
   const seenAt: SeenAt = (path) => {
     const report = reports.get(path);

@@ -20,6 +20,8 @@ import { Previews } from "./previews.tsx";
 import { Restarts } from "./restarts.tsx";
 import { addService, Services } from "./services.tsx";
 import { Drift, Settings } from "./settings.tsx";
+import { Syncs } from "./syncs.tsx";
+import { Tokens } from "./tokens.tsx";
 
 const TABS = [
   { name: "Secrets", slug: "", View: Grid },
@@ -27,6 +29,8 @@ const TABS = [
   { name: "Previews", slug: "previews", View: Previews },
   { name: "Members", slug: "members", View: Members },
   { name: "Services", slug: "services", View: Services },
+  { name: "Tokens", slug: "tokens", View: Tokens },
+  { name: "Syncs", slug: "syncs", View: Syncs },
   { name: "Requests", slug: "requests", View: Requests },
   { name: "Settings", slug: "settings", View: Settings },
 ];
@@ -42,7 +46,7 @@ async function loadIfAllowed(name: string) {
 export function ProjectPage({ name, below }: { name: string; below: string }) {
   const loaded = useLoad(name, () => loadIfAllowed(name), POLLED);
   const known = dataOf(loaded) ?? me().projects.find((one) => one.name === name);
-  const tabs = TABS.filter(({ View }) => View !== Settings || !known || manages(known));
+  const tabs = TABS.filter(({ View }) => (View !== Settings && View !== Syncs) || !known || manages(known));
   const tab = tabs.find(({ slug }) => slug === below);
   const renamed = me().projects.find((one) => one.former_names.includes(name));
   if (renamed) return <Redirect to={projectLink(renamed.name, below)} />;

@@ -6,7 +6,8 @@ import { counted } from "../lib/format.ts";
 import { link } from "../lib/router.ts";
 
 export type State = "pending" | "active" | "ended" | "applied" | "refused" | "cancelled" | "expired";
-export type Action = "patch" | "put" | "promote" | "rename" | "delete" | "rollback" | "destroy" | "rotate" | "confirm-rotation";
+export type Action =
+  "patch" | "put" | "promote" | "rename" | "delete" | "rollback" | "destroy" | "rotate" | "confirm-rotation" | "stop-rotation";
 /** What a proposal does to one secret, without values. */
 export type ChangedSecret = ChangeRow & { action: Action };
 /** Lists lack `approvers`, `reads` and `changes`. */
@@ -25,6 +26,7 @@ const NOUNS: Record<string, string> = {
   promote: "promotion to",
   rotate: "rotation of",
   "confirm-rotation": "confirmed rotation of",
+  "stop-rotation": "end of a rotation in",
 };
 
 /** Names what a requested change of secrets does, such as “deletion of app”. */

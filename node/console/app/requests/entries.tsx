@@ -1,8 +1,9 @@
 //! The keys that a change adds, replaces or removes in one secret: for its author's review, and for its approver.
 
-import type { ChangeRow } from "../lib/api-types.ts";
+import type { ChangeRow, Destination } from "../lib/api-types.ts";
 import type { Fields } from "../lib/fields.ts";
 import { shownName, visibleText } from "../lib/key-name.ts";
+import { hostsOf } from "../projects/key-state.tsx";
 import { ChangeEntry } from "../secrets/changes.tsx";
 import { Badge } from "../ui/basics.tsx";
 
@@ -38,6 +39,21 @@ function Promoted({ from, to }: { from: string; to: string }) {
   );
 }
 
+/** Says where a guarded key may be sent after the change. */
+function Guarded({ to }: { to: Destination | undefined }) {
+  if (!to) return null;
+  const { headers, allow = [], deny = [] } = to;
+  const rules = [...(allow.length > 0 ? allow : ["all requests"]).map((rule) => `allow ${rule}`), ...deny.map((rule) => `deny  ${rule}`)];
+  return (
+    <details>
+      <summary>
+        Guarded: sent only to <strong>{hostsOf(to)}</strong>, in the header {headers.join(" or ")}
+      </summary>
+      <pre>{rules.map(visibleText).join("\n")}</pre>
+    </details>
+  );
+}
+
 export function Entries({ row, before, after, isShown, isPlanned, pick }: Props) {
   if (row.action === "rename")
     return (
@@ -58,6 +74,7 @@ export function Entries({ row, before, after, isShown, isPlanned, pick }: Props)
       const expands = isPlanned && row.action !== "rollback" ? !!row.expanded?.includes(name) : undefined;
       return (
         <ChangeEntry key={name} kind={kind} change={change} isShown={isShown} expands={expands} pick={pick?.(name)}>
+          <Guarded to={row.guarded?.[name]} />
           {row.promoted_references
             ?.filter(({ key }) => key === name)
             .map(({ from, to }) => (

@@ -24,7 +24,8 @@ export function useWaiting(): number {
 }
 
 function subjectOf(request: Request): string {
-  const { kind, ttl, share } = request;
+  const { kind, ttl, share, sync } = request;
+  if (sync) return `Send all values to ${sync}`;
   if (share) return `${share.remove ? "Stop sharing" : "Share"} ${share.path}`;
   if (kind === "access") return `Access for ${duration(ttl ?? 0)}`;
   return describeChange(request).replace(/^./, (first) => first.toUpperCase());

@@ -25,7 +25,8 @@ async function fetchSides({ id, state, changes = [] }: Request, mayRead: boolean
   return Promise.all(changes.map(sides));
 }
 
-function summaryOf({ action, from, version, base_version: base }: ChangedSecret): string {
+function summaryOf({ action, from, version, base_version: base, rotation }: ChangedSecret): string {
+  if (rotation) return rotation.replace(/\.?$/, ".");
   if (action === "delete") return `Deletes version ${base}, so that nobody can read the secret.`;
   if (action === "destroy") return `Erases version ${version} permanently.`;
   if (action === "rotate") return "Rotates the secret ahead of schedule.";

@@ -12,6 +12,7 @@ export const KeyName = ({ of }: { of: string }) => <code class="key-name">{shown
 
 export function Value({ of, isShown }: { of: Json; isShown: boolean }) {
   if (!isShown) return <Masked />;
+  if (typeof of === "string" && /^ErasedAsLeaked[0-9a-f]+$/.test(of)) return <em class="muted">erased, because it has leaked</em>;
   return of === "" ? <em class="muted">empty</em> : <pre>{plain(of)}</pre>;
 }
 

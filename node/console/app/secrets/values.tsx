@@ -5,12 +5,12 @@ import { useState } from "preact/hooks";
 import { useRevealed } from "../lib/access-end.ts";
 import type { VersionMetadata } from "../lib/api-types.ts";
 import { hasReason, unless } from "../lib/errors.ts";
-import { type Fields, toJson } from "../lib/fields.ts";
+import { type Fields, toJson, withoutGuarded } from "../lib/fields.ts";
 import { counted } from "../lib/format.ts";
 import { type Json, plain } from "../lib/json.ts";
 import { writeEnv } from "../lib/key-files.ts";
 import { dataOf, failureOf } from "../lib/knowledge.ts";
-import { type Place, readNames, readRaw, readSecret } from "../lib/kv.ts";
+import { type Place, readNames, readRaw, readSecret, type Snapshot } from "../lib/kv.ts";
 import { useLoad } from "../lib/load.ts";
 import { notify } from "../lib/notices.ts";
 import { link } from "../lib/router.ts";
@@ -64,14 +64,15 @@ function Row({ name, value, mayRead, isBinary, toggle, fetch }: RowProps) {
   );
 }
 
-function CopyAll({ fetch }: { fetch: () => Promise<Fields> }) {
+function CopyAll({ fetch }: { fetch: () => Promise<Snapshot> }) {
   const copyAs = (form: string, write: (fields: Fields) => Promise<{ text: string; warnings: string[] }>) => ({
     name: `Copy as ${form}`,
     run: async () => {
-      const written = fetch().then(write);
+      const kept = fetch().then(({ fields, guarded }) => withoutGuarded(fields, guarded));
+      const written = kept.then(({ fields }) => write(fields));
       await copy(written.then(({ text }) => text));
       tell(`Copied as ${form}`);
-      notify((await written).warnings);
+      notify([...(await written).warnings, ...(await kept).warnings]);
     },
   });
   const writeJson = async (fields: Fields) => ({ text: toJson(fields), warnings: [] });
@@ -96,19 +97,20 @@ export function Values({ place, version, state, mayRead, mayName, missing }: Pro
   const [isAbsent, setAbsent] = useState(false);
   const [hasReferences, setReferences] = useState(!!state?.references);
   const [isRaw, setRaw] = useState(false);
-  const fetched = async (raw = isRaw) => {
-    const { fields, references } = await (raw ? readRaw : readSecret)(place, version).catch((error: unknown) => {
+  const load = async (raw = isRaw) => {
+    const snapshot = await (raw ? readRaw : readSecret)(place, version).catch((error: unknown) => {
       if (hasReason(error, "broken_reference", "reference_denied", "reference_limit")) setReferences(true);
       setAbsent(hasReason(error, "missing"));
       setShown(NONE);
       throw error;
     });
-    setReferences(!!references);
-    setSeen([...fields.keys()]);
+    setReferences(!!snapshot.references);
+    setSeen([...snapshot.fields.keys()]);
     // What is on the screen must be what is copied.
-    setShown((old) => (old.size === 0 ? NONE : new Map([...fields].filter(([name]) => old.has(name)))));
-    return fields;
+    setShown((old) => (old.size === 0 ? NONE : new Map([...snapshot.fields].filter(([name]) => old.has(name)))));
+    return snapshot;
   };
+  const fetched = async (raw = isRaw) => (await load(raw)).fields;
   const valueOf = async (name: string) => {
     const value = (await fetched()).get(name);
     if (value === undefined && isRaw)
@@ -132,7 +134,7 @@ export function Values({ place, version, state, mayRead, mayName, missing }: Pro
           Share
         </Button>
       )}
-      <CopyAll fetch={fetched} />
+      <CopyAll fetch={load} />
     </>
   );
   const closed = mayRead ? (
