@@ -58,11 +58,7 @@ impl<'a> Api<'a> {
     }
 
     /// Like [`Api::get`], but returns `None` if the platform has nothing at the path.
-    pub async fn get_if_found(
-        &self,
-        path: &[&str],
-        query: Query<'_>,
-    ) -> Result<Option<Value>, PlatformError> {
+    pub async fn find(&self, path: &[&str], query: Query<'_>) -> Result<Option<Value>, PlatformError> {
         let answer = self.call(Method::GET, path, query, None).await?;
         if answer.status == 404 { Ok(None) } else { self.document(&answer).map(Some) }
     }

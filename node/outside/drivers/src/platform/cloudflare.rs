@@ -14,7 +14,7 @@ const VARIABLES: [&str; 4] = [SECRET, "secret_key", "plain_text", "json"];
 pub async fn list(api: &Api<'_>) -> Result<Listing, PlatformError> {
     let secrets = api.get(&["secrets"], &[]).await?;
     // Secrets share their names with plain variables, databases and all other bindings.
-    let settings = api.get_if_found(&["settings"], &[]).await?.unwrap_or_default();
+    let settings = api.find(&["settings"], &[]).await?.unwrap_or_default();
     let others = settings["result"]["bindings"].as_array().into_iter().flatten();
 
     let mut listing = Listing::new();

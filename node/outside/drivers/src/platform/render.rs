@@ -47,7 +47,7 @@ pub async fn change(api: &Api<'_>, batch: &[KeyChange]) -> Result<(), PlatformEr
 }
 
 pub async fn deployments(api: &Api<'_>) -> Result<Option<Deployments>, PlatformError> {
-    let Some(answer) = api.get_if_found(&["deploys"], &[("limit", PAGE_SIZE)]).await? else {
+    let Some(answer) = api.find(&["deploys"], &[("limit", PAGE_SIZE)]).await? else {
         return Ok(None);
     };
     let rows = api.items(&answer)?;

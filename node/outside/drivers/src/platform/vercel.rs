@@ -139,7 +139,7 @@ fn partial_failure(batch: &[KeyChange], failed: &[Value]) -> PlatformError {
 
 pub async fn deployments(api: &Api<'_>, project: &str) -> Result<Option<Deployments>, PlatformError> {
     let query = [("projectId", project), ("target", "production"), ("limit", "100")];
-    let Some(answer) = api.get_if_found(&["v7", "deployments"], &query).await? else { return Ok(None) };
+    let Some(answer) = api.find(&["v7", "deployments"], &query).await? else { return Ok(None) };
     let rows = api.items(&answer["deployments"])?;
     let mut seen = Deployments { is_empty: rows.is_empty(), ..Deployments::default() };
     for deployment in rows {

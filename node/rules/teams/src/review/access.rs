@@ -135,7 +135,7 @@ fn sync_notes(
         let is_known =
             caller.acl().could(&Right::new(Operation::Read, format!("{}/syncs", carrier.project.path())));
         let title = if is_known { carrier.title() } else { "a sync that you may not list".to_owned() };
-        format!("Its values are also sent by {title}: whoever can deploy there can read them")
+        format!("Its values are also sent by {title}: all who can deploy there can read them")
     };
     Ok(carriers(ctx, typed, None)?.into_iter().map(note).collect())
 }
