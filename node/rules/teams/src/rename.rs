@@ -63,6 +63,9 @@ pub fn rename(
         settings::check_unclaimed(ctx, mount, &new)?;
         project::put(ctx, &mut draft, &project)?;
         draft.step(ctx, &project.path(), |ctx, mounts, txn| {
+            if asked.environment.is_none() {
+                conclave_kv::leaked::follow_rename(ctx, txn, mount, [&old, &new])?;
+            }
             moved::plan_safeguards(ctx, txn, mounts, &before, &project)
         })?;
     }

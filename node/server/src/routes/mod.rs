@@ -8,6 +8,7 @@ mod catalog;
 pub mod clock;
 pub mod config_state;
 mod find_value;
+mod fingerprints;
 pub mod host;
 mod key_files;
 pub mod leak;

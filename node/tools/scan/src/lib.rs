@@ -11,6 +11,7 @@
 
 mod decoding;
 pub mod file_name;
+mod fingerprint;
 mod formats;
 mod index;
 mod key_names;
@@ -19,9 +20,11 @@ mod matcher;
 mod needles;
 mod ordinary;
 pub mod quoting;
+pub mod secrecy;
 mod stream;
 #[cfg(test)]
 mod tests;
 
+pub use self::fingerprint::Fingerprint;
 pub use self::matcher::{Encoding, Matcher, What};
 pub use self::stream::{FINDS_MAX, Feed, Find, Results, Source, search};

@@ -1,10 +1,12 @@
 //! Searches one piece of text for all values and formats, in all encodings.
 
 use std::cell::LazyCell;
+use std::collections::HashSet;
 
 use serde_json::Value;
 
 use crate::decoding::{Unescaped, base64_offsets, base64_readings};
+use crate::fingerprint::{Fingerprint, Fingerprints};
 use crate::index::Index;
 use crate::key_names::KeyNames;
 use crate::{formats, needles};
@@ -13,6 +15,8 @@ use crate::{formats, needles};
 pub enum What {
     /// A known value, by the number that [`Matcher::add`] was given.
     Value(usize),
+    /// A value that is known only by its fingerprints, by the number that [`Matcher::add_fingerprint`] was given.
+    Fingerprinted(usize),
     /// A credential in a known format, by the format's name, such as "batch token".
     Credential(&'static str),
     /// A key in a `.env` file, by the number that [`Matcher::add_name`] was given.
@@ -32,6 +36,9 @@ pub enum Encoding {
 #[derive(Default)]
 pub struct Matcher {
     index: Index,
+    fingerprints: Fingerprints,
+    /// The fingerprints of the needles in `index`.
+    indexed: HashSet<Fingerprint>,
     pub(crate) key_names: KeyNames,
 }
 
@@ -41,7 +48,17 @@ impl Matcher {
     pub fn add(&mut self, number: usize, name: &str, value: &Value) -> bool {
         let needles = needles::for_field(name, value);
         needles.iter().for_each(|needle| self.index.add(needle, number));
+        self.indexed.extend(needles.iter().filter_map(|needle| Fingerprint::of(needle)));
         !needles.is_empty()
+    }
+
+    /// Whether a value that was added has this fingerprint.
+    pub fn has(&self, fingerprint: &Fingerprint) -> bool {
+        self.indexed.contains(fingerprint)
+    }
+
+    pub fn add_fingerprint(&mut self, number: usize, fingerprint: Fingerprint) {
+        self.fingerprints.add(fingerprint, number);
     }
 
     /// Adds a key whose value is unknown. The key is found by its name, in a `.env` file that is named after
@@ -87,6 +104,7 @@ impl Matcher {
 
     fn search_bytes(&self, bytes: &[u8], found: &mut dyn FnMut(usize, What)) {
         self.index.search(bytes, |at, number| found(at, What::Value(number)));
+        self.fingerprints.search(bytes, |at, number| found(at, What::Fingerprinted(number)));
         formats::search(bytes, |at, name| found(at, What::Credential(name)));
     }
 }

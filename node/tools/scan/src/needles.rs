@@ -25,6 +25,12 @@ pub fn for_field(name: &str, value: &Value) -> Vec<Zeroizing<Vec<u8>>> {
     needles.0
 }
 
+/// Returns the password in `scheme://user:password@host`, as it is written there.
+pub fn url_password(text: &str) -> Option<&str> {
+    let (user, _) = text.split_once("://")?.1.rsplit_once('@')?;
+    Some(user.split_once(':')?.1)
+}
+
 struct Needles(Vec<Zeroizing<Vec<u8>>>);
 
 impl Needles {
@@ -104,8 +110,7 @@ impl Needles {
         // Add embedded passwords, as in `user:password@host` and `?password=` in a URL, and `;Password=` in a
         // connection string.
         let user = text.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
-        let password =
-            user.and_then(|(user, _)| user.split_once(':')).map(|(_, password)| ("password", password));
+        let password = url_password(text).map(|password| ("password", password));
         let parameters = text.split(['?', '&', ';', ' ']).skip(1).filter_map(|pair| pair.split_once('='));
         for (name, part) in password.into_iter().chain(parameters) {
             self.add_text(name, &percent_decode_str(part).decode_utf8_lossy(), depth + 1);

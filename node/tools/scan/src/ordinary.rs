@@ -78,6 +78,13 @@ pub fn is_short_and_ordinary(name: &str, text: &str) -> bool {
     !is_meant_secret(name) && (is_words || is_number)
 }
 
+/// Whether nobody can guess `text`, even with many tries. A URL or a list of settings does not count, because its random
+/// words may be a host or an ID that others know.
+pub fn is_unguessable(text: &str) -> bool {
+    let is_one_token = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_+/=.\r\n".contains(&byte));
+    is_one_token && words(text).filter(|word| is_random(word)).map(str::len).sum::<usize>() >= LONG_BYTES_MIN
+}
+
 pub fn is_meant_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     SECRETS.iter().any(|part| name.contains(part))

@@ -1,6 +1,7 @@
 //! Secrets in KV mounts, the trash, and the history of objects.
 
 mod diff;
+mod fingerprints;
 mod history;
 mod metadata;
 mod proposal;
@@ -12,6 +13,7 @@ mod trash;
 pub use self::diff::{
     ChangedFields, ComparedSecret, RenamedField, SecretDiff, SecretDiffRequest, SecretDifference,
 };
+pub use self::fingerprints::{EarlierValues, FingerprintedValue, is_ignored_by_scans};
 pub use self::history::{
     FieldChange, HistoryDiff, HistoryDiffRequest, HistoryPurge, HistoryRequest, HistoryRollback,
     HistoryRollbackRequest, ObjectAuthorship, ObjectHistory, ObjectVersion, VersionCause,

@@ -34,6 +34,7 @@ impl OffboardReport {
         let exposure = |path: &str, reason: &str| Exposure {
             path: path.to_owned(),
             reason: reason.to_owned(),
+            keys: Vec::new(),
             reads: None,
             advice: advice.get(path).copied().cloned(),
         };
@@ -60,7 +61,41 @@ impl OffboardReport {
                 exposures.push(exposure(path, "could read"));
             }
         }
-        exposures
+        self.with_keys(exposures)
+    }
+
+    /// Names the keys of each exposure, and drops those that have none left. Adds the secrets that only `keys` has.
+    fn with_keys(&self, exposures: Vec<Exposure>) -> Vec<Exposure> {
+        let Some(by_path) = &self.keys else { return exposures };
+        let mut listed = BTreeSet::new();
+        let mut kept = Vec::new();
+        for mut exposure in exposures {
+            // A shared key is listed as `PATH#KEY`.
+            let shared = exposure.path.rsplit_once('#').filter(|_| !by_path.contains_key(&exposure.path));
+            let own = shared.map_or(exposure.path.as_str(), |(path, _)| path);
+            let moved = exposure.reads.iter().flat_map(|reads| reads.moved_to.iter().flatten());
+            let paths = std::iter::once(own).chain(moved.map(String::as_str));
+            let mut entries = Vec::from_iter(paths.filter_map(|path| by_path.get_key_value(path)));
+
+            // The first list names a deleted secret, whose values may be in use elsewhere. Later lists must be able to end.
+            entries.retain(|(_, known)| !known.deleted || self.offboarded_time.is_some());
+            let all = entries.iter().flat_map(|(_, known)| &known.keys);
+            let keys =
+                BTreeSet::from_iter(all.filter(|key| shared.is_none_or(|(_, only)| *key == only)).cloned());
+            listed.extend(entries.iter().map(|(path, _)| *path));
+            if entries.is_empty() || !keys.is_empty() {
+                exposure.keys = keys.into_iter().collect();
+                kept.push(exposure);
+            }
+        }
+
+        for (path, known) in
+            by_path.iter().filter(|(path, known)| !known.keys.is_empty() && !listed.contains(path))
+        {
+            let (reason, keys) = (known.reason.clone(), known.keys.clone());
+            kept.push(Exposure { path: path.clone(), reason, keys, reads: None, advice: None });
+        }
+        kept
     }
 
     /// Returns a secret's current path after a project or an environment was renamed. `path` is returned

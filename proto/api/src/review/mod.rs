@@ -15,7 +15,7 @@ pub use self::access::{
 pub use self::credentials::{CredentialCounts, CredentialMaker, CredentialSummary, CredentialTally};
 pub use self::leak::{LeakActivity, LeakReport, LeakRequest, LeakStatus, LeakedCredential};
 pub use self::offboard::{
-    Belongings, Exposure, ExposureReads, OffboardReport, OffboardRequest, PersonSummary,
+    Belongings, Exposure, ExposureReads, KnownKeys, OffboardReport, OffboardRequest, PersonSummary,
 };
 pub use self::tokens::{MatchingToken, MatchingTokens, RevokeMatchingRequest, RevokedTokens, TokenFilter};
 pub use crate::policy::{PrincipalKind, PrincipalName};

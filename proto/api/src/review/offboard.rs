@@ -9,7 +9,7 @@ use super::{CredentialCounts, CredentialTally, PagePosition, PrincipalName, Shar
 #[derive(Request)]
 #[api(client)]
 pub struct OffboardRequest {
-    /// Report what would be revoked, and change nothing.
+    /// Report what would be revoked, and change nothing. For somebody who was offboarded, report the keys that are left to replace.
     #[api(default = false)]
     pub dry_run: bool,
     /// Also revoke the credentials that the person has created for others, and their grants in
@@ -19,6 +19,9 @@ pub struct OffboardRequest {
     pub mount: Option<String>,
     /// Also list the secrets to rotate. Without `dry_run`, those that the person could only read may be missing. Listing what the person has read needs the right to search the audit logs.
     pub to_rotate: bool,
+    /// In a dry run: further secrets that the person has read, for which `keys` is wanted.
+    #[api(paths)]
+    pub read_secrets: Vec<String>,
 }
 
 #[derive(Response)]
@@ -34,6 +37,12 @@ pub struct OffboardReport {
     /// By path, why the person knows a secret's value. Only on the first page.
     #[api(omit_empty)]
     pub knows: Option<BTreeMap<String, String>>,
+    /// By path, the keys that still have a value which the person knows. Only on the first page.
+    #[api(omit_empty)]
+    pub keys: Option<BTreeMap<String, KnownKeys>>,
+    /// When the person was offboarded, if that was before this request.
+    #[api(omit_empty)]
+    pub offboarded_time: Option<String>,
     /// The present paths of secrets, by their former path. Only in a dry run, or with `to_rotate`.
     #[api(omit_empty)]
     pub moved: Option<BTreeMap<String, Vec<String>>>,
@@ -47,12 +56,27 @@ pub struct OffboardReport {
     pub revoke_created: bool,
 }
 
+/// What is left to replace in one secret.
+#[derive(Default, Response)]
+pub struct KnownKeys {
+    pub reason: String,
+    pub keys: Vec<String>,
+    /// The keys that are left out because they look like settings, such as a log level.
+    pub settings: Vec<String>,
+    /// Whether the secret has no current version, so that the cluster cannot tell if its values are still in use.
+    #[api(omit_empty)]
+    pub deleted: bool,
+}
+
 /// A secret to rotate.
 #[derive(Response)]
 pub struct Exposure {
     pub path: String,
     /// `has read`, `could read`, or a reason from `knows`.
     pub reason: String,
+    /// The keys that still have a value which the person knows. Absent if the cluster cannot tell, as outside KV.
+    #[api(omit_empty)]
+    pub keys: Vec<String>,
     /// The person's reads of the secret. Null if none was found.
     pub reads: Option<ExposureReads>,
     /// How to rotate a secret outside KV, or which keys of a secret are shared.

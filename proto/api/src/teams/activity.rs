@@ -82,6 +82,10 @@ pub enum ActivityAction {
     Deleted,
     Removed,
     Restored,
+    /// A member was offboarded, and so has lost their role.
+    Offboarded,
+    /// The value of a key was declared leaked. `name` is the key.
+    Leaked,
 }
 
 impl ActivityEntry {
@@ -92,6 +96,9 @@ impl ActivityEntry {
         let name =
             quote(if self.name.is_empty() { self.path.as_deref().unwrap_or_default() } else { &self.name });
 
+        if self.action == ActivityAction::Leaked {
+            return format!("declared a value of {name} leaked");
+        }
         if let Some(RenamedField { from, to }) = &self.renamed {
             return format!("renamed {} to {} in {name}", quote(from), quote(to));
         }

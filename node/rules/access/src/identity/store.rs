@@ -181,6 +181,10 @@ pub fn put_entity(
     stored::put(ctx, txn, &key, &after.id, &EntityRecord::Known(after.clone()), 0)?;
 
     let old = before.map(|before| &before.value);
+    if after.disabled || old.is_some_and(|old| old.disabled) {
+        super::timed::plan_end_all(ctx, txn, after);
+    }
+
     let old_name = old.map(|old| old.name.as_str());
     move_name(ctx, txn, Kind::EntityName, old_name, Some(&after.name), &after.id)?;
 

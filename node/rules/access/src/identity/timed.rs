@@ -84,3 +84,12 @@ pub fn plan_end(ctx: &Context<'_>, txn: &mut Txn, entity: &Entity, group_id: &st
     }
     Ok(())
 }
+
+/// Ends all timed access of an entity that is or was disabled, so that it does not resume when the entity is enabled.
+pub(super) fn plan_end_all(ctx: &Context<'_>, txn: &mut Txn, entity: &Entity) {
+    for key in entity.timed_ids.iter().map(|id| key(ctx.barrier, id)) {
+        if txn.writes.iter().all(|write| write.key != key) {
+            txn.delete(key);
+        }
+    }
+}

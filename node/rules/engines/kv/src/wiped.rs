@@ -29,3 +29,15 @@ pub(crate) fn wipe(value: &mut Value) {
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
+
+/// Whether `holds` accepts any string or number in `value`. The recursion is bounded by the depth that a
+/// request's body may have.
+pub fn has_text(value: &Value, holds: &dyn Fn(&str) -> bool) -> bool {
+    match value {
+        Value::String(text) => holds(text),
+        Value::Number(number) => holds(number.as_str()),
+        Value::Array(items) => items.iter().any(|item| has_text(item, holds)),
+        Value::Object(members) => members.values().any(|member| has_text(member, holds)),
+        Value::Null | Value::Bool(_) => false,
+    }
+}

@@ -85,8 +85,10 @@ pub(super) enum Event<'a> {
         name: String,
         change: ObjectChange<'a>,
     },
-    Service {
-        environment: String,
+    /// An event that is one entry, with nothing to look up.
+    Simple {
+        kind: ActivityKind,
+        environment: Option<String>,
         name: String,
         action: ActivityAction,
         author: Author,

@@ -1,5 +1,6 @@
 //! Who has changed what in a project. No log stores this activity. It is read from the versions of the project's
-//! secrets, from the histories of its record and its groups, and from its services.
+//! secrets, from the histories of its record and its groups, from its services, and from the records
+//! of leavers and leaks.
 //!
 //! The work has two steps. The first finds *events*, which have only a time and an ID, in the lists of
 //! versions. The second opens the versions of those events that are shown, and makes entries of them.
@@ -8,6 +9,7 @@ pub(crate) mod author;
 pub mod comparison;
 mod event;
 pub mod hooks;
+mod incidents;
 mod members;
 mod notice;
 mod progress;

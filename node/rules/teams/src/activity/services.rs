@@ -1,7 +1,7 @@
 //! The activity of a project's services. The project's record lists the present services, and the ledger has those
 //! that were removed.
 
-use conclave_api::teams::ActivityAction;
+use conclave_api::teams::{ActivityAction, ActivityKind};
 use conclave_kernel::{Context, Error};
 
 use super::author::Author;
@@ -17,8 +17,9 @@ impl<'a> Reader<'a> {
             let fixed_name = login.role.rsplit('.').nth(1).unwrap_or_default();
             let environment =
                 self.project.fixed_environment(fixed_name).map_or(&service.environment, |one| &one.name);
-            let event = Event::Service {
-                environment: environment.clone(),
+            let event = Event::Simple {
+                kind: ActivityKind::Service,
+                environment: Some(environment.clone()),
                 name: service.name.clone(),
                 action,
                 author,

@@ -1,6 +1,6 @@
-//! Dispatches to the sources of events: secrets, settings, members and services.
+//! Dispatches to the sources of events: secrets, settings, members, services and incidents.
 
-use conclave_api::teams::{ActivityEntry, ActivityKind};
+use conclave_api::teams::ActivityEntry;
 use conclave_kernel::{Context, Error};
 
 use super::author::Author;
@@ -11,6 +11,7 @@ impl<'a> Reader<'a> {
     pub fn add_other_events(&self, ctx: &Context<'_>, events: &mut Events<'a>) -> Result<(), Error> {
         self.add_settings_events(ctx, events)?;
         self.add_member_events(ctx, events)?;
+        self.add_incident_events(ctx, events)?;
         self.add_service_events(ctx, events)
     }
 
@@ -38,9 +39,9 @@ impl<'a> Reader<'a> {
                 (self.role_entries(ctx, at_ms, changes)?, author.unwrap_or_default())
             }
             Event::Team { name, change } => (self.team_entries(ctx, name, change)?, change.author()),
-            Event::Service { environment, name, action, author } => {
-                let mut entry = entry(at_ms, ActivityKind::Service, *action, name);
-                entry.environment = Some(environment.clone());
+            Event::Simple { kind, environment, name, action, author } => {
+                let mut entry = entry(at_ms, *kind, *action, name);
+                entry.environment.clone_from(environment);
                 (vec![entry], author.clone())
             }
         };

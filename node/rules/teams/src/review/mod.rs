@@ -1,6 +1,8 @@
 //! Access reviews and offboarding: joins the rules about callers with those about secrets, which do not know each other.
 
 pub mod access;
+pub mod knowledge;
+pub mod leaver;
 pub mod offboarding;
 
 use conclave_access::policy::{Acl, Caller, Right};

@@ -2,8 +2,10 @@
 
 use conclave_access::review::Review;
 use conclave_access::review::offboard::{Person, Standing};
+use conclave_access::token::Identified;
 use conclave_api::review::{OffboardReport, OffboardRequest};
 use conclave_kernel::sorted_page::{PageRequest, SortedPage};
+use conclave_kernel::time::time_text;
 use conclave_kernel::{Context, Error, MountTable, Plan, Reply, restore};
 use conclave_kv::search::Scope;
 use conclave_proto::log::Txn;
@@ -11,9 +13,9 @@ use conclave_schema::Payload;
 use conclave_system::offboard;
 use serde_json::Map;
 
+use super::knowledge::{Keeping, Knowledge};
 use super::{ONLY_LISTED, Readable, Reviewer, shared_readable_by};
 use crate::grant::lockout_warnings;
-use crate::request::revoke::known_secrets;
 
 const UNFINISHED: &str = "The person is locked out, and not everything is removed yet: repeat the request.";
 const BEFORE_RESTORE: &str =
@@ -45,35 +47,25 @@ pub fn plan(
     name: &str,
     payload: Payload<'_, (OffboardRequest, PageRequest)>,
     is_wrapped: bool,
+    keeping: Keeping,
 ) -> Result<Plan<OffboardReport>, Error> {
     let Reviewer { caller, rights, credentials: all } = reviewer;
     let request = payload.json();
     let mounts = with_trashed(all.mounts);
     let review = Review { mounts: &mounts, ..reviewer.review() };
     let (options, _) = payload.split();
-    let OffboardRequest { dry_run, revoke_created, mount, to_rotate } = options.parse()?;
+    let OffboardRequest { dry_run, revoke_created, mount, to_rotate, read_secrets } = options.parse()?;
     if to_rotate && is_wrapped {
         return Err(Error::invalid("a response with to_rotate cannot be wrapped"));
     }
     // A request with a wrong `limit` or `after` must fail before its first step.
     SortedPage::<String>::parse(request)?;
 
-    // The caller's own token must outlive all steps.
     let person = Person::find(ctx, review, name, mount.as_deref())?;
-    if person.is_caller(&caller.entry.entity_id, &caller.hash()) {
-        return Err(Error::invalid(
-            "your own token belongs to this person, and would be revoked in the first step: ask somebody else",
-        ));
-    }
-    if revoke_created && offboard::selection(&person).is_maker(&caller.entry.maker) {
-        return Err(Error::invalid(
-            "this person has made your own token, or the credential that you logged in with, so your \
-             token would be revoked halfway: use another token, or set a new password at \
-             auth/MOUNT/users/NAME/password and log in again",
-        ));
-    }
+    check_own_token(caller, &person, revoke_created)?;
+    let mut knowledge = Knowledge::load(ctx, review.mounts, keeping, &person, name)?;
 
-    let (txn, belongings) = match dry_run {
+    let (mut txn, belongings) = match dry_run {
         true => (Txn::default(), Some(offboard::dry_run(ctx, all, &person)?)),
         false => offboard::plan(ctx, all, &person, revoke_created)?,
     };
@@ -83,7 +75,8 @@ pub fn plan(
         return Ok(Plan { txn, reply });
     };
 
-    if belongings.held.total == 0 && belongings.created.total == 0 {
+    let asks_what_is_left = dry_run && knowledge.offboarded_ms.is_some();
+    if belongings.held.total == 0 && belongings.created.total == 0 && !asks_what_is_left {
         check_standing(&person.standing, name, dry_run, revoke_created)?;
     }
 
@@ -102,14 +95,25 @@ pub fn plan(
     let entity_ids = offboard::selection(&person).holders;
     let callers = person.into_callers(ctx, &mut warnings)?;
     let everywhere = Scope::of(rights, review.mounts, &Map::new())?;
-    let Readable { paths: could_read, page } = Readable::find(ctx, &everywhere, &callers, request)?;
+    // The rights of somebody who has left would also match secrets that are newer.
+    let readers = if knowledge.offboarded_ms.is_some() { &[][..] } else { &callers[..] };
+    let Readable { paths: could_read, page } = Readable::find(ctx, &everywhere, readers, request)?;
     let could_read_other = shared_readable_by(ctx, all, review.acl, &callers, &mut warnings)?;
+    let offboarded_time = knowledge.offboarded_ms.map(time_text);
     let mut knows = None;
-    // Only the first page has this list, since making it decrypts every secret.
+    let mut keys = None;
+    // Only the first page has these lists, since making them decrypts every secret.
     if !request.contains_key("after") {
-        let by_requests = known_secrets(ctx, &entity_ids)?;
-        let known = everywhere.known_to(ctx, &entity_ids, &by_requests)?;
-        knows = Some(known.into_iter().map(|(path, reason)| (path, reason.to_owned())).collect());
+        knows = Some(knowledge.gather(ctx, &everywhere, &entity_ids, &callers)?);
+        keys = Some(knowledge.remaining(
+            ctx,
+            rights,
+            if dry_run { &read_secrets[..] } else { &[] },
+            &mut warnings,
+        )?);
+        if !dry_run {
+            knowledge.keep(ctx, &mut txn, &mut warnings)?;
+        }
     }
 
     let moved = if dry_run || to_rotate { Some(everywhere.moved(ctx)?) } else { None };
@@ -124,6 +128,8 @@ pub fn plan(
         page,
         could_read_other,
         knows,
+        keys,
+        offboarded_time,
         moved,
         renamed: (!renamed.is_empty()).then(|| renamed.into_iter().collect()),
         // The server's middleware in `routes/offboard.rs` fills this in.
@@ -134,6 +140,23 @@ pub fn plan(
     Ok(Plan { txn, reply: Reply { warnings, ..Reply::of(&report) } })
 }
 
+/// Refuses an offboarding that would revoke the caller's own token, which must outlive all steps.
+fn check_own_token(caller: &Identified, person: &Person<'_>, revoke_created: bool) -> Result<(), Error> {
+    if person.is_caller(&caller.entry.entity_id, &caller.hash()) {
+        return Err(Error::invalid(
+            "your own token belongs to this person, and would be revoked in the first step: ask somebody else",
+        ));
+    }
+    if revoke_created && offboard::selection(person).is_maker(&caller.entry.maker) {
+        return Err(Error::invalid(
+            "this person has made your own token, or the credential that you logged in with, so your \
+             token would be revoked halfway: use another token, or set a new password at \
+             auth/MOUNT/users/NAME/password and log in again",
+        ));
+    }
+    Ok(())
+}
+
 /// Refuses to offboard a person who holds and has created nothing, if they are unknown or were offboarded
 /// before. With `revoke_created` the request is accepted, because its earlier steps may have revoked
 /// everything.
@@ -142,9 +165,9 @@ fn check_standing(standing: &Standing, name: &str, dry_run: bool, revoke_created
         Standing::Unknown if dry_run || !revoke_created => {
             Err(Error::unknown_item(format!("there is no user, alias or entity named {name:?}")))
         }
-        Standing::Offboarded if !revoke_created => {
-            Err(Error::invalid(format!("{name:?} was offboarded before, and nothing is left to revoke")))
-        }
+        Standing::Offboarded if !revoke_created => Err(Error::invalid(format!(
+            "{name:?} was offboarded before, and nothing is left to revoke. A dry run lists the keys that are left to replace"
+        ))),
         _ => Ok(()),
     }
 }

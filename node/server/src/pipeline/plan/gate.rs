@@ -10,6 +10,7 @@ use conclave_kv::import::keep_unversioned;
 use conclave_proto::wire::WARNING_IMPORT;
 use conclave_schema::Request;
 use conclave_system::gate::Gate;
+use conclave_teams::review::leaver;
 
 use super::{Decision, Permitted};
 use crate::pipeline::route::Special;
@@ -69,6 +70,9 @@ impl Decision<'_> {
             return Ok(());
         }
         if !self.is_import() {
+            if self.cluster.has_newest_format() {
+                leaver::note_lost_roles(ctx, &mut plan.txn, || caller.maker())?;
+            }
             return conclave_teams::grant::track(ctx, &mut plan.txn, || caller.maker());
         }
 

@@ -2,7 +2,8 @@
 
 use conclave_api::teams::ActivityQuery;
 use conclave_kernel::Operation::{Read, Write};
-use conclave_teams::{activity, change};
+use conclave_scan::secrecy::secret_parts;
+use conclave_teams::{activity, change, leak};
 
 use crate::pipeline::route::Label::Sys;
 use crate::pipeline::route::row::{Route, route};
@@ -46,6 +47,25 @@ pub(super) const ROUTES: &[Route] = &[
         let caller = (request.rights(ctx)?, request.author());
         change::handle(ctx, &request.actor(), caller, request.param("project"), payload)
     }),
+    route(
+        Sys,
+        &[Write],
+        "sys/projects/{project}/leaks",
+        "Declare a key's value leaked: list its copies and readers, erase it from older versions, and refuse its return.",
+    )
+    .with_payload(&|ctx, request, payload| {
+        request.refuse_unknown_fields()?;
+        let caller = (request.rights(ctx)?, request.author());
+        leak::declare(ctx, &request.actor(), caller, request.param("project"), payload, secret_parts)
+    })
+    .scanning(),
+    route(
+        Sys,
+        &[Write],
+        "sys/projects/{project}/leaks/{id}/withdraw",
+        "Withdraw the declaration of a leak, and return the value. Only for administrators.",
+    )
+    .on(&|ctx, request| leak::withdraw(ctx, &request.actor(), request.param("project"), request.param("id"))),
     route(
         Sys,
         &[Read],

@@ -11,7 +11,9 @@ use conclave_kernel::backend::schema::{Field, text};
 use conclave_kernel::sorted_page::PageRequest;
 use conclave_kernel::word_search::SearchRequest;
 use conclave_kernel::{Context, Error, Plan, Reply};
+use conclave_scan::secrecy::is_secret;
 use conclave_schema::Payload;
+use conclave_teams::review::knowledge::Keeping;
 use conclave_teams::review::{Reviewer, access, offboarding};
 
 use crate::pipeline::access::may_list_accessors;
@@ -164,5 +166,6 @@ fn plan_offboarding(
     request.refuse_unknown_fields()?;
     let reviewer = reviewer(ctx, request)?;
     let is_wrapped = request.call.headers.wrap_ttl_s.is_some();
-    offboarding::plan(ctx, reviewer, request.captured, payload, is_wrapped)
+    let keeping = Keeping { is_secret, may_store: request.decision.cluster.has_newest_format() };
+    offboarding::plan(ctx, reviewer, request.captured, payload, is_wrapped, keeping)
 }

@@ -106,6 +106,14 @@ impl Report {
         self
     }
 
+    pub fn table(&self) -> &str {
+        &self.table
+    }
+
+    pub fn fields(&self) -> &Map<String, Value> {
+        &self.fields
+    }
+
     pub fn hints(&self) -> &[String] {
         &self.hints
     }

@@ -2,6 +2,7 @@
 //!
 //! Values are read as by `kv get`, and compared on this machine. So no file's contents reach the cluster,
 //! and the cluster cannot be used to confirm a guess. Neither a value nor a hash of one is printed or stored.
+//! Leaked and replaced values are not read: the cluster sends their fingerprints.
 
 mod hook;
 mod objects;
@@ -11,6 +12,7 @@ mod sources;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use conclave_api::kv::FingerprintedValue;
 use conclave_scan::{Encoding, FINDS_MAX, Find, Results, What};
 use conclave_toolkit::failure::{CODE_LOCAL, CODE_REFUSED, Failure};
 use serde_json::{Value, json};
@@ -24,7 +26,7 @@ use crate::output::Report;
 use crate::session::Session;
 use crate::terminal::{Progress, printable};
 
-const REMEDY: &str = "Remove these secrets. If others could have seen one, replace it: 'conclave leaked -revoke' revokes a credential.\n\
+const REMEDY: &str = "Remove these secrets. If others could have seen one, replace it with 'conclave key leaked KEY'. 'conclave leaked -revoke' revokes a credential.\n\
     To allow a secret on purpose, add the comment conclave:allow to its line.";
 const PUSH_REMEDY: &str = "A further commit does not remove the secrets from the history: \
     use 'git commit --amend' or 'git rebase -i'.";
@@ -264,6 +266,11 @@ fn report(results: &Results, known: &Known, tops: &[String], ignored: u64, is_co
     if known.ordinary > 0 {
         shown += &format!("; left out as short or ordinary: {}", known.ordinary);
     }
+    if known.lacks_earlier {
+        shown += ".\nDid not look for leaked or replaced values, because the cluster does not tell you their fingerprints";
+    } else if !known.earlier.is_empty() {
+        shown += &format!(".\nAlso looked for {}", counted(known.earlier.len() as u64, "earlier value"));
+    }
     if ignored > 0 {
         shown += &format!(".\nSkipped {} that git ignores: see -ignored", counted(ignored, "path"));
     }
@@ -280,7 +287,7 @@ fn report(results: &Results, known: &Known, tops: &[String], ignored: u64, is_co
     let json = json!({
         "finds": finds, "complete": is_complete, "files": results.sources, "bytes": results.bytes, "ignored": ignored,
         "secrets": known.secrets.len(), "values": known.fields.len(), "ordinary_values": known.ordinary,
-        "denied_secrets": known.denied,
+        "denied_secrets": known.denied, "earlier_values": (!known.lacks_earlier).then_some(known.earlier.len()),
     });
     let mut report = Report::new(shown + ".\n", &json);
     if results.is_truncated {
@@ -309,6 +316,14 @@ fn describe(find: &Find, known: &Known) -> (String, Value) {
             json["secret"] = json!(path);
             json["field"] = json!(field);
             line += &format!("{field} of {path}");
+        }
+        What::Fingerprinted(number) => {
+            let FingerprintedValue { path, key, leaked, .. } = &known.earlier[number];
+            let state = if *leaked { "leaked" } else { "replaced" };
+            json["secret"] = json!(path);
+            json["field"] = json!(key);
+            json["state"] = state.into();
+            line += &format!("a {state} value of {key} of {path}");
         }
         What::KeyName(number) => {
             let (path, field) = &known.key_names[number];

@@ -168,13 +168,14 @@ pub(crate) fn merge_tombstone(
     found.value.apply(ctx, txn, difference)
 }
 
-/// Merges a metadata record during a restore. The backup's secret is restored, but without the versions that the
-/// present metadata marks as destroyed. Tombstones do not suffice for that, because earlier releases left none.
+/// Merges a metadata record during a restore. The backup's secret is restored, but without leaked values, and without the
+/// versions that the present metadata marks as destroyed. Tombstones do not suffice for that, because earlier releases left none.
 pub(crate) fn merge_metadata(
     ctx: &mut Context<'_>,
     txn: &mut Txn,
     difference: &mut Difference<'_>,
 ) -> Result<(), Error> {
+    super::leaked::merge_secret(ctx, txn, difference)?;
     let Some(present) = difference.present else { return Ok(()) };
     let opened = ctx.barrier.open(difference.key, &present.sealed)?;
     let path = records::secret_path(&opened.path)?;

@@ -243,20 +243,24 @@ pub(super) fn note(
     Ok(())
 }
 
-/// Returns why one of these entities knows a current value of the secret, if that was recorded here.
-pub(crate) fn reason_to_know(
+/// Returns the keys whose current value one of these entities has written, if that was recorded here, each with the reason.
+pub(crate) fn keys_by(
     ctx: &Context<'_>,
     (mount, path): (&Mount, &SecretPath),
     meta: &Meta,
     entity_ids: &BTreeSet<String>,
-) -> Result<Option<&'static str>, Error> {
+) -> Result<BTreeMap<String, &'static str>, Error> {
+    let mut keys = BTreeMap::new();
     let mut entries = ValueAuthors::from_meta(meta).entries;
     entries.retain(|entry| entity_ids.contains(&entry.entity_id));
     if entries.is_empty() {
-        return Ok(None);
+        return Ok(keys);
     }
 
-    let current = fingerprints(ctx, &peek(ctx, mount, path, meta.current())?.0);
-    let known = entries.iter().find(|entry| current.values().any(|value| entry.fingerprints.contains(value)));
-    Ok(known.map(|entry| if entry.is_copied { WRITTEN_ELSEWHERE } else { WRITTEN }))
+    for (key, fingerprint) in fingerprints(ctx, &peek(ctx, mount, path, meta.current())?.0) {
+        if let Some(entry) = entries.iter().find(|entry| entry.fingerprints.contains(&fingerprint)) {
+            keys.insert(key, if entry.is_copied { WRITTEN_ELSEWHERE } else { WRITTEN });
+        }
+    }
+    Ok(keys)
 }

@@ -15,14 +15,14 @@ use clap::Args;
 use conclave_api::review::{Belongings, OffboardReport, OffboardRequest};
 use conclave_api::system::{AuditQueryRequest, AuditQueryResponse, AuditSummaryRow};
 use conclave_client::{Answer, Client, Method, Request};
-use conclave_schema::Response;
+use conclave_schema::{Encode as _, Response};
 use conclave_toolkit::failure::{CODE_LOCAL, Failure};
 use serde_json::{Value, json};
 
 use super::{belongings, rotation};
 use crate::command::audit::query;
 use crate::command::common::lock_out::{self, Guard};
-use crate::command::common::pages::{Pages, items};
+use crate::command::common::pages::{Pages, items, time_cell};
 use crate::command::trimmed;
 use crate::output::Report;
 use crate::question;
@@ -43,7 +43,7 @@ pub struct Offboard {
     /// projects
     #[arg(long)]
     revoke_created: bool,
-    /// Only show what would be revoked, and the secrets to rotate
+    /// Only show what would be revoked, and the keys to replace. After an offboarding: those that are left
     #[arg(long)]
     dry_run: bool,
     /// Do not ask for confirmation, even if the person is the last administrator
@@ -62,6 +62,7 @@ impl Offboard {
             revoke_created: self.revoke_created,
             mount: self.mount.clone(),
             to_rotate: false,
+            read_secrets: Vec::new(),
         }
     }
 }
@@ -77,7 +78,7 @@ pub async fn run(args: Offboard, client: &Client) -> Result<Report, Failure> {
         let last_step = offboard(&args, client).await?;
         merge_last_step(&mut answer.data, last_step.data())?;
     }
-    let report = OffboardReport::from_json(&answer.data)?;
+    let mut report = OffboardReport::from_json(&answer.data)?;
 
     let person = &report.belongings.person;
     let caller = person.entity_id.as_deref().unwrap_or(trimmed(&args.name));
@@ -89,13 +90,47 @@ pub async fn run(args: Offboard, client: &Client) -> Result<Report, Failure> {
     });
     answer.warnings.extend(belongings::unknown_makers_warning(&report.belongings, caller));
 
-    let mut sections = vec![headline(&args), belongings::describe_revoked(&report)];
+    if let Err(failure) = add_keys_of_reads(&args, client, &mut report, &reads.rows).await {
+        answer
+            .warnings
+            .push(format!("The keys of some secrets that this person has read are not known. {failure}"));
+    }
+    let exposures = report.exposures(&reads.rows);
+    answer.data["to_rotate"] = exposures.to_json();
+
+    let mut sections = match &report.offboarded_time {
+        Some(time) if args.dry_run && !args.revoke_created && report.belongings.held.total == 0 => {
+            let name = terminal::printable(trimmed(&args.name));
+            vec![format!("{name} was offboarded at {}. This is what is left to do:\n", time_cell(time))]
+        }
+        _ => vec![headline(&args), belongings::describe_revoked(&report)],
+    };
     if !args.revoke_created {
         sections.extend(belongings::describe_remaining(&report.belongings));
     }
-    sections.push(rotation::secrets_table(&report.exposures(&reads.rows)));
+    sections.push(rotation::describe(&report, &exposures));
     sections.extend(reads.coverage);
     Ok(answer.report(sections.join("\n")))
+}
+
+/// Asks for the keys of the secrets that only the audit logs know the person to have read.
+async fn add_keys_of_reads(
+    args: &Offboard,
+    client: &Client,
+    report: &mut OffboardReport,
+    reads: &[AuditSummaryRow],
+) -> Result<(), Failure> {
+    let Some(keys) = &mut report.keys else { return Ok(()) };
+    let paths = reads.iter().map(|row| &row.access.path).filter(|path| !keys.contains_key(*path));
+    let read_secrets = Vec::from_iter(BTreeSet::from_iter(paths.cloned()));
+    if read_secrets.is_empty() {
+        return Ok(());
+    }
+
+    let request = OffboardRequest { dry_run: true, revoke_created: false, read_secrets, ..args.request() };
+    let answer = client.send(Request::post(args.path(), request.to_body()).long_running()).await?;
+    keys.extend(OffboardReport::from_json(answer.data())?.keys.into_iter().flatten());
+    Ok(())
 }
 
 fn headline(args: &Offboard) -> String {
@@ -154,6 +189,9 @@ fn merge_last_step(output: &mut Value, last_step: &Value) -> Result<(), Failure>
     // The person may have written secrets while the question was open.
     for (path, reason) in last_step["knows"].as_object().into_iter().flatten() {
         output["knows"][path] = reason.clone();
+    }
+    if last_step["keys"].is_object() {
+        output["keys"] = last_step["keys"].clone();
     }
     output["dry_run"] = false.into();
     Ok(())

@@ -1,15 +1,29 @@
 //! The table of the secrets to rotate after a person has left.
 
-use conclave_api::review::Exposure;
+use std::collections::BTreeSet;
+
+use conclave_api::review::{Exposure, OffboardReport};
 
 use crate::command::common::pages::{cell, table_or, time_cell};
 use crate::terminal::printable;
 
-const NONE_FOUND: &str = "No secret was found that this person has read or could read.";
+const NONE_FOUND: &str =
+    "Nothing is left to rotate: no key was found with a secret value that this person knows.";
+/// Maximum number of settings that are named.
+const SETTINGS_MAX: usize = 50;
 
-pub fn secrets_table(exposures: &[Exposure]) -> String {
-    let row = |exposure: &Exposure| [printable(&exposure.path), reason_cell(exposure)];
-    table_or(["Secret to rotate", "Why"], exposures, row, NONE_FOUND)
+/// Lists the secrets with their keys, and names the keys that are left out as settings.
+pub fn describe(report: &OffboardReport, exposures: &[Exposure]) -> String {
+    let row = |exposure: &Exposure| [printable(&exposure.path), reason_cell(exposure), cell(&exposure.keys)];
+    let mut text = table_or(["Secret to rotate", "Why", "Keys"], exposures, row, NONE_FOUND);
+
+    let settings = BTreeSet::from_iter(report.keys.iter().flatten().flat_map(|(_, known)| &known.settings));
+    if !settings.is_empty() {
+        let named = Vec::from_iter(settings.iter().take(SETTINGS_MAX).map(|key| printable(key)));
+        let more = if settings.len() > SETTINGS_MAX { ", and more" } else { "" };
+        text += &format!("\nLeft out, because they look like settings: {}{more}\n", named.join(", "));
+    }
+    text
 }
 
 /// Says why a secret should be rotated, such as "has read version 1, 2, last at 2030-01-02T15:04:05Z".

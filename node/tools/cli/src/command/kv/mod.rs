@@ -6,7 +6,7 @@ mod edit;
 mod metadata;
 mod patch;
 pub mod references;
-mod search;
+pub mod search;
 mod transfer;
 
 use clap::{Args, Subcommand};

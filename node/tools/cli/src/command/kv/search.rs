@@ -169,28 +169,40 @@ pub async fn find_value(args: FindValue, client: &Client) -> Result<Report, Fail
     if readable.is_empty() {
         return Ok(found.report(shown));
     }
-    match query::ask(client, &readers_request(readable).to_body()).await {
-        Ok(mut reads) => {
-            let answer = AuditQueryResponse::from_json(&reads)?;
-            let (coverage, warnings) = query::answer_coverage(&answer);
-            found.warnings.extend(warnings);
-            found.data["readers"] = reads["summary"].take();
-            shown.push_str(&format!(
-                "\n{}\n{}\n",
-                readers_table(&answer.found.summary.unwrap_or_default()),
-                coverage.trim()
-            ));
-            for name in ["nodes", "lacking", "truncated"] {
-                found.data[name] = reads[name].take();
-            }
-        }
-        // A failed audit query is only a warning, because the locations of the value are useful without the readers.
-        Err(failure) => {
-            found.data["readers"] = Value::Null;
-            found.warnings.push(format!("Who has read these versions is unknown. {failure}"));
-        }
+    if let Some(readers) =
+        past_readers(client, &readable, (&mut found.data, "readers"), &mut found.warnings).await?
+    {
+        shown.push_str(&format!("\n{readers}"));
     }
     Ok(found.report(shown))
+}
+
+/// Asks the audit logs who has read these versions, and returns that as a table. Also puts it into `output`, as `member`.
+///
+/// A failed query is only a warning, because the locations of a value are useful without its readers.
+pub async fn past_readers(
+    client: &Client,
+    versions: &[ValueMatch],
+    (output, member): (&mut Value, &str),
+    warnings: &mut Vec<String>,
+) -> Result<Option<String>, Failure> {
+    let mut reads = match query::ask(client, &readers_request(versions).to_body()).await {
+        Ok(reads) => reads,
+        Err(failure) => {
+            output[member] = Value::Null;
+            warnings.push(format!("Who has read these versions is unknown. {failure}"));
+            return Ok(None);
+        }
+    };
+
+    let answer = AuditQueryResponse::from_json(&reads)?;
+    let (coverage, gaps) = query::answer_coverage(&answer);
+    warnings.extend(gaps);
+    output[member] = reads["summary"].take();
+    for name in ["nodes", "lacking", "truncated"] {
+        output[name] = reads[name].take();
+    }
+    Ok(Some(format!("{}\n{}\n", readers_table(&answer.found.summary.unwrap_or_default()), coverage.trim())))
 }
 
 /// Returns a warning if the caller can see pending proposals of changes, whose values the search does not
@@ -206,7 +218,7 @@ async fn proposals_warning(client: &Client) -> Option<String> {
 }
 
 /// Builds the audit query that finds who has read these versions.
-fn readers_request(rows: Vec<ValueMatch>) -> AuditQueryRequest {
+fn readers_request(rows: &[ValueMatch]) -> AuditQueryRequest {
     let mut request = AuditQueryRequest {
         reads: true,
         summary: true,
@@ -214,7 +226,7 @@ fn readers_request(rows: Vec<ValueMatch>) -> AuditQueryRequest {
         ..AuditQueryRequest::default()
     };
     for row in rows {
-        request.versions.entry(row.path).or_default().extend(row.version);
+        request.versions.entry(row.path.clone()).or_default().extend(row.version);
     }
     request.paths = request.versions.keys().cloned().collect();
 
