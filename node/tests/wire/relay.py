@@ -126,6 +126,9 @@ def masks(world):
     stream = world.use("gzip", "HEAD")
     equal((stream.body(), stream.trailers), (b"", {}), "the response to HEAD")
 
+    stream = world.use("header?Set-Cookie:%20session=opened")
+    check(stream.body() and stream.status == 200 and "set-cookie" not in stream.headers, "the provider's session reaches the program")
+
     fails(world.use("gzip?cut"), 502, "not valid gzip")
     fails(world.use("broken"), 502, "broken off")
     for header in "Content-Encoding:%20deflate", "Content-Encoding:%20gzip,gzip", "Content-Type:%20text/plain;charset=UTF-16":

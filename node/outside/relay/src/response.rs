@@ -6,7 +6,7 @@ use conclave_kernel::Error;
 use conclave_proto::frames::{Frame, ResponseHead};
 use conclave_scan::mask::KeyFilter;
 use flate2::write::MultiGzDecoder;
-use http::header::{ALT_SVC, CONTENT_ENCODING, CONTENT_LENGTH, TRANSFER_ENCODING};
+use http::header::{ALT_SVC, CONTENT_ENCODING, CONTENT_LENGTH, SET_COOKIE, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body_util::BodyExt as _;
 
@@ -112,5 +112,7 @@ pub(crate) fn masked_headers(sent: &HeaderMap, filter: &mut KeyFilter) -> Header
     remove_hop_headers(&mut headers);
     // It would lead the program past its proxy.
     headers.remove(ALT_SVC);
+    // A session that the key has opened would work without the nodes, and after the caller's access has ended.
+    headers.remove(SET_COOKIE);
     headers
 }
