@@ -241,7 +241,9 @@ def rights():
     equal(dev.use(preview, "rights/pr-1/app"), "preview", "the preview's own key")
 
     dev.placeholder = inherited
-    dev.set("typed", token=developer)
+    for scope in (dev.scope, "-project=rights -env=pr-1"):
+        run(f"set {scope} KEY", "somebody else may have chosen", 2, developer, f"{CANARY}-unnamed")
+    dev.set("typed", f"-guard={PROVIDERS[0].host}", token=developer)
     run("identity offboard -yes rights-developer", dev.secret)
     equal(dev.use(developer), DENIED, "after offboarding")
 
@@ -255,9 +257,9 @@ def approvals():
     def proposed(output):
         return re.findall(r"access approve (\S+)", output)[0]
 
-    key.set("direct", expected="needs approval", code=2, token=maintainer)
+    key.set("direct", f"-guard={PROVIDERS[0].host}", expected="needs approval", code=2, token=maintainer)
     wider = proposed(key.set("wider", f"-guard={PROVIDERS[1].host} -reason=x", token=developer))
-    late = proposed(key.set("late", "-reason=x", token=developer))
+    late = proposed(key.set("late", "-force -reason=x", token=developer))
     equal(key.use(), "first", "before the approval")
     run(f"access show -show-values {wider}", PROVIDERS[1].host, token=maintainer)
     for token in (developer, maintainer, ROOT_TOKEN):
@@ -287,6 +289,7 @@ def copies():
 
     run(f"kv delete {path}")
     equal(key.use(), UNKNOWN, "a deleted version")
+    key.set("clear", expected="Add -guard", code=2)
     run(f"kv undelete -versions=3 {path}")
     run(f"kv metadata delete {path}")
     equal(key.use(), UNKNOWN, "in the trash")

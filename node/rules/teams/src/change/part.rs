@@ -112,7 +112,7 @@ impl Planner<'_> {
         })?;
 
         // The harms of a proposal arise when it is approved. Until then, its rows describe them for the approvers.
-        part.harms = part.proposal.harms();
+        part.harms = part.proposal.harms(self.requester.entity_id);
         if part.outcome != ChangeOutcome::Proposed {
             part.harms.extend(audience::promotion_harms(ctx, part.rows.iter().map(|row| &row.edit))?);
         }

@@ -12,6 +12,7 @@ use serde_json::{Map, Value as Json};
 use zeroize::Zeroizing;
 
 use super::{Edit, Proposal};
+use crate::path_to_change;
 use crate::rights::Place;
 use crate::v2::guards::{self, GuardChange};
 use crate::v2::value::Value;
@@ -49,9 +50,14 @@ impl Edit {
         for key in BTreeSet::from_iter(wanted.set.into_iter().chain(wanted.guard).flat_map(Map::keys)) {
             let inherited = inherited.iter().find(|found| found.key == *key);
             if let Some(change) = present.draft(ctx, key, wanted, inherited)? {
+                if wanted.guard.is_none_or(|all| !all.contains_key(key)) {
+                    self.host_harms.extend(present.host_harm(ctx, key, &change.destination, inherited)?);
+                }
                 wipe(&mut set.0[key]);
                 set.0[key] = change.placeholder.as_str().into();
                 self.guards.insert(key.clone(), change);
+            } else if set.0[key].as_str().is_some_and(|text| !is_placeholder(text)) {
+                self.harms.extend(present.deleted_guard_harm(ctx, key));
             }
         }
 
@@ -237,6 +243,47 @@ impl Present<'_> {
         let change = GuardChange { placeholder, destination, value, keeps_destination };
         change.check_against(key, present.as_ref())?;
         Ok(Some(change))
+    }
+
+    /// Returns the harm of a new value that takes over `destination`, and the ID of the entity that gave the present value.
+    /// Any writer can name a server of their own with a worthless value, and wait for somebody to set the real one.
+    fn host_harm(
+        self,
+        ctx: &Context<'_>,
+        key: &str,
+        destination: &Destination,
+        inherited: Option<&GuardedKey>,
+    ) -> Result<Option<(String, Harm)>, Error> {
+        let of_preset = GuardRequest { preset: destination.preset.clone(), ..GuardRequest::default() };
+        if Destination::from_request(&of_preset).is_ok_and(|usual| usual.covers(destination)) {
+            return Ok(None);
+        }
+
+        let found = if let Some(inherited) = inherited
+            && let Some((mount, path)) = self.table.resolve(&inherited.owner)
+        {
+            guards::find(ctx, mount, &path_to_change(path)?, &inherited.owner_key)?
+        } else {
+            guards::find(ctx, self.place.mount, self.place.path, key)?
+        };
+        let text = format!(
+            "The new value of {} would be sent to {}, which somebody else may have chosen. Say with -guard where it may be sent",
+            key_name::shown(key),
+            destination.shown_hosts()
+        );
+        Ok(found.map(|found| (found.set_by_entity, Harm::new(HarmKind::LiftedSafeguard, text))))
+    }
+
+    /// Returns the harm of an ordinary value for a key that was guarded until its secret was deleted.
+    fn deleted_guard_harm(self, ctx: &Context<'_>, key: &str) -> Option<Harm> {
+        let meta = self.place.meta.filter(|meta| !meta.is_readable(meta.current(), ctx.now_ms))?;
+        meta.guards.iter().any(|guard| guard.key == key && guard.is_in(meta.current())).then(|| {
+            let text = format!(
+                "{} is guarded in the secret's deleted version, but all readers would get the new value. Add -guard",
+                key_name::shown(key)
+            );
+            Harm::new(HarmKind::LiftedSafeguard, text)
+        })
     }
 }
 

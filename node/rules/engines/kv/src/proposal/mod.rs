@@ -122,6 +122,9 @@ struct Edit {
     warnings: Vec<String>,
     #[serde(skip)]
     harms: Vec<Harm>,
+    /// The harms of guarded values that keep their keys' hosts, each with the ID of the entity that has accepted those hosts.
+    #[serde(skip)]
+    host_harms: Vec<(String, Harm)>,
     /// Encoded [`v2::details::VersionDetails`], which say in which form the clouds' clients get the value. If set,
     /// `fields` is the whole value.
     form: Option<Vec<u8>>,
@@ -212,8 +215,11 @@ impl Proposal {
     }
 
     /// Returns the harms that were found when the proposal was drafted. They are not stored, so its author must accept them.
-    pub fn harms(&self) -> Vec<Harm> {
-        self.edits.iter().flat_map(|edit| edit.harms.clone()).collect()
+    /// `entity_id` is the author's.
+    pub fn harms(&self, entity_id: &str) -> Vec<Harm> {
+        let of_hosts = self.edits.iter().flat_map(|edit| &edit.host_harms);
+        let of_others = of_hosts.filter(|(accepted_by, _)| accepted_by != entity_id).map(|(_, harm)| harm);
+        self.edits.iter().flat_map(|edit| &edit.harms).chain(of_others).cloned().collect()
     }
 
     /// Returns warnings for the author, where the result may not be what they expect.
