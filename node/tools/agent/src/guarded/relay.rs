@@ -57,7 +57,12 @@ impl From<Error> for Problem {
         let is_unanswered = error.status().is_none() && status.is_server_error();
         Self {
             status,
-            reason: error.to_string(),
+            reason: match &error {
+                Error::Unknown { address, reason, .. } => {
+                    format!("the provider may have got the request, but {address} did not respond ({reason})")
+                }
+                other => other.to_string(),
+            },
             is_outage: is_unanswered || status == StatusCode::SERVICE_UNAVAILABLE,
             may_have_arrived: error.may_have_been_done(),
         }
