@@ -14,10 +14,10 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, Command};
 
 use super::Shared;
+use super::provider::Provider;
 use super::witness::{Connection, Witness};
 use crate::cluster::Cluster;
-use crate::invariant::secrecy;
-use crate::provider::Provider;
+use crate::leaks;
 
 /// The number of this client's random stream. No other client uses it.
 const STREAM: u64 = 12_000_000;
@@ -97,12 +97,12 @@ impl KeyUser {
         let request = self.connection.http.post(format!("{}/uses/{}", self.base_url, shared.fresh_value()));
         let response = request.bearer_auth(&self.placeholder).timeout(USE_TIMEOUT).send().await?;
         for header in response.headers().values() {
-            secrecy::search_answer("the provider", header.as_bytes());
+            leaks::search_answer("the provider", header.as_bytes());
         }
 
         let is_success = response.status().is_success();
         let body = response.text().await?;
-        secrecy::search_answer("the provider", body.as_bytes());
+        leaks::search_answer("the provider", body.as_bytes());
         if is_success && body == self.masked {
             shared.guarded_uses.fetch_add(1, Ordering::Relaxed);
         } else if is_success {

@@ -11,6 +11,7 @@ mod indexes;
 mod key_user;
 mod mounts;
 mod mover;
+mod provider;
 mod recent;
 mod request;
 mod rewinds;
@@ -47,7 +48,7 @@ use serde_json::Value;
 
 use crate::agents::Agents;
 use crate::database::Database;
-use crate::invariant::secrecy;
+use crate::leaks;
 use crate::random::Random;
 use crate::recorder::Recorder;
 use answer::Raw;
@@ -350,6 +351,6 @@ async fn send(request: RequestBuilder) -> Result<Raw, reqwest::Error> {
     let (index, stale_for) = (header("X-Conclave-Index"), header("X-Conclave-Stale-For"));
     let path = response.url().path().to_owned();
     let text = response.text().await?;
-    secrecy::search_answer(&path, text.as_bytes());
+    leaks::search_answer(&path, text.as_bytes());
     Ok(Raw { status, index, stale_for, body: serde_json::from_str(&text).unwrap_or(Value::Null) })
 }

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use reqwest::Method;
 use serde_json::Value;
 
-use crate::invariant::secrecy;
+use crate::leaks;
 
 /// Port of the API in each node's namespace.
 pub const API_PORT: u16 = 8200;
@@ -143,7 +143,7 @@ impl Api {
         let request = self.http.get(format!("{}/v1/{path}", self.base)).timeout(TIMEOUT);
         let response = request.header("X-Vault-Token", &self.token).send().await?;
         let bytes = response.error_for_status()?.bytes().await?;
-        secrecy::search_answer(path, &bytes);
+        leaks::search_answer(path, &bytes);
         Ok(bytes.to_vec())
     }
 
@@ -214,7 +214,7 @@ impl Api {
         let response = request.send().await.with_context(|| format!("{path} at {}", self.base))?;
         let status = response.status().as_u16();
         let text = response.text().await?;
-        secrecy::search_answer(path, text.as_bytes());
+        leaks::search_answer(path, text.as_bytes());
         // Not all answers have a body.
         Ok((status, serde_json::from_str(&text).unwrap_or(Value::Null)))
     }

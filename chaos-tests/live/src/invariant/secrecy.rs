@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use conclave_faults::Checker;
 use conclave_oracle::location::PLAIN;
-use parking_lot::Mutex;
 use reqwest::Method;
 use serde_json::json;
 
 use crate::cluster::Cluster;
+use crate::leaks::{self, GUARDED_VALUE};
 use crate::node::name;
 use crate::random::Random;
 
@@ -24,18 +24,6 @@ const WINDOW_BYTES: usize = 1024 * 1024;
 
 /// The name of a canary's path in a finding.
 const PATH: &str = "a canary path";
-/// The value of the guarded key. It is a constant, so that each client can search its answers for it.
-pub const GUARDED_VALUE: &str = "canary-guarded-5c1e0b7a94d2";
-
-/// The source of the first answer that had [`GUARDED_VALUE`], since the last [`Canary::search`].
-static LEAKED_BY: Mutex<Option<String>> = Mutex::new(None);
-
-/// Searches an answer from `source` for the value of the guarded key. [`Canary::search`] reports a finding.
-pub fn search_answer(source: &str, answer: &[u8]) {
-    if holds(answer, GUARDED_VALUE.as_bytes()) {
-        LEAKED_BY.lock().get_or_insert_with(|| source.to_owned());
-    }
-}
 
 /// Words that must appear nowhere in clear. It has no `Debug`, because it holds the root token.
 pub struct Canary {
@@ -90,11 +78,11 @@ impl Canary {
     }
 
     /// Searches every file below `folder`; returns the number of bytes searched, and the findings, with that of
-    /// [`search_answer`].
+    /// [`leaks::search_answer`].
     pub fn search(&self, folder: &Path) -> anyhow::Result<(u64, Vec<String>)> {
         let leaked =
             |source| format!("{}: a guarded value stands in an answer of {source}", Checker::Secrecy);
-        let mut found = Vec::from_iter(LEAKED_BY.lock().take().map(leaked));
+        let mut found = Vec::from_iter(leaks::take_first().map(leaked));
         let mut bytes = 0;
         let mut folders = vec![folder.to_owned()];
         while let Some(folder) = folders.pop() {

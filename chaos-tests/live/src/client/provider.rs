@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
-use crate::client::Shared;
+use super::Shared;
 
 /// How long a connection may last. A node that was cut off never closes its own.
 const CONNECTION_MAX: Duration = Duration::from_secs(60);
