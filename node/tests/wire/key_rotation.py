@@ -279,6 +279,15 @@ def refusals_and_failures():
     shop.settle()
     equal(len(openai.deleted), 1, "the keys that were made in vain")
 
+    # A key that somebody restricts after Conclave has made it gets no unrestricted successor.
+    restricted = openai.find(openai.made()[0])
+    restricted.is_restricted = True
+    has(shop.run("key rotate OPENAI", code=2), "restricted permissions")
+    equal(openai.made(), [restricted.value], "the keys after a restriction")
+    restricted.is_restricted = False
+    shop.rotate_all(["OPENAI"])
+    shop.settle()
+
     # A token that is rolled at Cloudflare keeps its ID.
     cloudflare.find(cloudflare.made()[0]).value = "rolled-canary"
     cloudflare.calls.clear()

@@ -278,6 +278,14 @@ impl Caller<'_> {
         self.fields.as_ref().and_then(|fields| text_of(fields.as_bytes(), name)).unwrap_or_default()
     }
 
+    /// Returns the key's present value, whoever has made it.
+    fn present(&self) -> Fields {
+        match &self.foreign {
+            Some(foreign) => foreign.value().to_owned().into(),
+            None => self.key.made.as_ref().and_then(|made| made.text(VALUE)).unwrap_or_default(),
+        }
+    }
+
     fn old(&mut self) -> Option<&mut Old> {
         self.key.old.iter_mut().find(|old| old.made.token == self.progress.token)
     }
@@ -286,14 +294,16 @@ impl Caller<'_> {
         let Provider { kind, api_url, account, admin_key, limits, .. } = &*self.provider;
         let api = kind.api();
         self.provider.check_guard(self.foreign.as_ref().and_then(|foreign| foreign.guard.as_ref()))?;
-        let present = self.foreign.as_ref().map_or("", PresentKey::value);
+        let present = self.present();
         let new = self.field(VALUE);
         let limits = limits.clone().unwrap_or_default();
 
         let (method, path, token, body) = match &self.progress.call {
-            Call::Identify => ("GET", api.test_path(account), present, None),
+            Call::Identify => ("GET", api.test_path(account), present.as_str(), None),
             Call::List(page) => ("GET", api.list_path(account, page), admin_key.as_str(), None),
-            Call::Probe(index) => ("POST", openai::PROBED_PATHS[*index].to_owned(), present, Some(json!({}))),
+            Call::Probe(index) => {
+                ("POST", openai::PROBED_PATHS[*index].to_owned(), present.as_str(), Some(json!({})))
+            }
             Call::Guardrails(page) => ("GET", openrouter::assignments_path(page), admin_key.as_str(), None),
             Call::Create => {
                 let mut fields = limits.fields;
@@ -336,6 +346,8 @@ impl Caller<'_> {
                 self.provider.limits = None;
                 Err(openai::RESTRICTED.to_owned())
             }
+            // A key that this rotation has made may have expired, or OpenAI may have disabled it because it has leaked.
+            (Call::Probe(_), 401) if self.key.is_urgent && self.foreign.is_none() => self.create(),
             (Call::Probe(index), 200..300 | 400 | 404 | 415 | 422)
                 if index + 1 < openai::PROBED_PATHS.len() =>
             {
@@ -439,7 +451,8 @@ impl Caller<'_> {
             (Some(Ok(_)), _) if self.progress.present_count > 1 => {
                 Err(format!("several keys at {title} look like the present one, so its limits are not known"))
             }
-            (Some(Ok(_)), Kind::OpenAi) if self.foreign.is_some() => Ok(Next::Call(Call::Probe(0))),
+            // People can also restrict a key that this rotation has made.
+            (Some(Ok(_)), Kind::OpenAi) => Ok(Next::Call(Call::Probe(0))),
             (Some(Ok(_)), Kind::OpenRouter) => Ok(Next::Call(Call::Guardrails(Page::default()))),
             (Some(Ok(_)), _) => self.create(),
             (Some(Err(reason)), _) => Err(format!("the key at {title} cannot be copied, because {reason}")),
@@ -512,8 +525,8 @@ impl Caller<'_> {
             }
             401 => "the key is not accepted".to_owned(),
             _ => {
-                let present = self.foreign.as_ref().map(PresentKey::value);
-                let secrets = json!([self.provider.admin_key.as_str(), present, self.field(VALUE).as_str()]);
+                let (present, new) = (self.present(), self.field(VALUE));
+                let secrets = json!([self.provider.admin_key.as_str(), present.as_str(), new.as_str()]);
                 webhook::redacted_reason(&response.body, &[WipedValue(secrets)])
             }
         };
