@@ -74,7 +74,7 @@ export function Syncs({ project }: { project: Details }) {
   const path = projectPath(project.name, "syncs");
   const loaded = useLoad(path, () => read<SyncList>(path), POLLED);
   const last = project.environments.findLast(({ preview }) => !preview)?.name;
-  const command = `conclave project sync add -vercel=PROJECT/production ${project.name}/${last}`;
+  const command = `conclave project sync add -vercel=TEAM/PROJECT/production ${project.name}/${last}`;
   const empty = (
     <Empty icon="share" title="No syncs" action={<Copyable name="the command" text={command} />}>
       A sync keeps an environment at GitHub Actions, Vercel, Cloudflare Workers, Render or Heroku. Add one on the command line.

@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 #[serde(rename_all = "lowercase")]
 pub enum Target {
     GitHub { owner: String, repository: String, environment: Option<String> },
-    Vercel { team: Option<String>, project: String, environment: String },
+    Vercel { team: String, project: String, environment: String },
     Cloudflare { account: String, worker: String },
     Render { service: String },
     Heroku { app: String },
@@ -59,8 +59,7 @@ impl fmt::Display for Target {
             Self::GitHub { owner, repository, environment: Some(name) } => {
                 write!(f, "{owner}/{repository}/{name}")
             }
-            Self::Vercel { team: None, project, environment } => write!(f, "{project}/{environment}"),
-            Self::Vercel { team: Some(team), project, environment } => {
+            Self::Vercel { team, project, environment } => {
                 write!(f, "{team}/{project}/{environment}")
             }
             Self::Cloudflare { account, worker } => write!(f, "{account}/{worker}"),

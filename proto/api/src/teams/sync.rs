@@ -20,7 +20,7 @@ pub struct SyncRequest {
     /// `github`, `vercel`, `cloudflare`, `render` or `heroku`.
     #[api(required)]
     pub platform: OneOf<SyncPlatform>,
-    /// The place at the platform. GitHub: `OWNER/REPO[/ENVIRONMENT]`. Vercel: `[TEAM/]PROJECT/ENVIRONMENT`. Cloudflare:
+    /// The place at the platform. GitHub: `OWNER/REPO[/ENVIRONMENT]`. Vercel: `TEAM/PROJECT/ENVIRONMENT`. Cloudflare:
     /// `ACCOUNT_ID/WORKER`. Render: the service's ID. Heroku: the app.
     #[api(required)]
     pub target: String,

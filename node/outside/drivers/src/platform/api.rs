@@ -156,10 +156,7 @@ fn base_url(api: &Url, target: &Target) -> Url {
         }
         Target::Vercel { team, .. } => {
             let mut url = api.clone();
-            if let Some(team) = team {
-                url.query_pairs_mut()
-                    .append_pair(if team.starts_with("team_") { "teamId" } else { "slug" }, team);
-            }
+            url.query_pairs_mut().append_pair("slug", team);
             url
         }
         Target::Cloudflare { account, worker } => {

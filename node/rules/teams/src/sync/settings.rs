@@ -13,6 +13,8 @@ use super::limits::{KEYS_MAX, NAME_BYTES_MAX};
 
 const TOKEN_BYTES_MAX: usize = 4_096;
 const TARGET_BYTES_MAX: usize = 400;
+/// Maximum length of the name of an app at Heroku. Its ID is longer.
+const HEROKU_NAME_BYTES_MAX: usize = 30;
 const VERCEL_ENVIRONMENTS: [&str; 3] = ["production", "preview", "development"];
 
 pub fn platform_of(target: &Target) -> SyncPlatform {
@@ -57,6 +59,8 @@ pub fn destination(request: &mut SyncRequest, outbound: &Outbound) -> Result<Des
     Ok(Destination { target, api_url, token, deploy })
 }
 
+/// Takes a target only in one spelling, apart from case. With a second one, such as an ID, two syncs could own one key.
+/// Without its team, a project of Vercel would also change with the token.
 fn parse_target(platform: SyncPlatform, text: &str) -> Result<Target, Error> {
     let parts = Vec::from_iter(text.splitn(3, '/').map(str::to_owned));
     let target = match (platform, &parts[..]) {
@@ -65,17 +69,22 @@ fn parse_target(platform: SyncPlatform, text: &str) -> Result<Target, Error> {
             repository: repository.clone(),
             environment: environment.first().cloned(),
         }),
-        (SyncPlatform::Vercel, [team @ .., project, environment])
-            if VERCEL_ENVIRONMENTS.contains(&environment.as_str()) =>
+        (SyncPlatform::Vercel, [team, project, environment])
+            if VERCEL_ENVIRONMENTS.contains(&environment.as_str()) && !has_vercel_id(team, project) =>
         {
-            let team = team.first().cloned();
-            Some(Target::Vercel { team, project: project.clone(), environment: environment.clone() })
+            Some(Target::Vercel {
+                team: team.clone(),
+                project: project.clone(),
+                environment: environment.clone(),
+            })
         }
         (SyncPlatform::Cloudflare, [account, worker]) => {
             Some(Target::Cloudflare { account: account.clone(), worker: worker.clone() })
         }
         (SyncPlatform::Render, [service]) => Some(Target::Render { service: service.clone() }),
-        (SyncPlatform::Heroku, [app]) => Some(Target::Heroku { app: app.clone() }),
+        (SyncPlatform::Heroku, [app]) if app.len() <= HEROKU_NAME_BYTES_MAX => {
+            Some(Target::Heroku { app: app.clone() })
+        }
         _ => None,
     };
 
@@ -86,13 +95,19 @@ fn parse_target(platform: SyncPlatform, text: &str) -> Result<Target, Error> {
         Error::invalid(match platform {
             SyncPlatform::GitHub => "for GitHub, give OWNER/REPO or OWNER/REPO/ENVIRONMENT",
             SyncPlatform::Vercel => {
-                "for Vercel, give PROJECT/ENVIRONMENT or TEAM/PROJECT/ENVIRONMENT, with production, preview or development"
+                "for Vercel, give TEAM/PROJECT/ENVIRONMENT: the names in the dashboard's address, not IDs, and production, \
+                 preview or development"
             }
             SyncPlatform::Cloudflare => "for Cloudflare, give ACCOUNT_ID/WORKER",
             SyncPlatform::Render => "for Render, give the ID of the service, such as srv-abc123",
-            SyncPlatform::Heroku => "for Heroku, give the name of the app",
+            SyncPlatform::Heroku => "for Heroku, give the name of the app, not its ID",
         })
     })
+}
+
+/// Names at Vercel have no capitals, and IDs do.
+fn has_vercel_id(team: &str, project: &str) -> bool {
+    team.starts_with("team_") || project.contains(|sign: char| sign.is_ascii_uppercase())
 }
 
 /// Returns the address of a platform's API, in one spelling.
@@ -145,7 +160,7 @@ mod tests {
         for (platform, text) in [
             (GitHub, "acme/shop"),
             (GitHub, "acme/shop/eu/west 1"),
-            (Vercel, "shop/preview"),
+            (Vercel, "acme/prj_shop/preview"),
             (Vercel, "acme/shop/production"),
             (Cloudflare, "0a1b/api"),
             (Render, "srv-1"),
@@ -157,7 +172,11 @@ mod tests {
             (GitHub, "acme/shop/"),
             (GitHub, "acme/.."),
             (Vercel, "shop"),
-            (Vercel, "shop/prod"),
+            (Vercel, "acme/shop/prod"),
+            (Vercel, "shop/production"),
+            (Vercel, "team_1a2b/shop/production"),
+            (Vercel, "acme/prj_12HKQaOmR5t5Uy6vdcQsNIiZgHGB/production"),
+            (Heroku, "01234567-89ab-cdef-0123-456789abcdef"),
             (Cloudflare, "a/b/c"),
             (Heroku, ""),
             (Heroku, "a\u{202e}b"),

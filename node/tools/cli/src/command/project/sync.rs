@@ -61,7 +61,7 @@ pub struct Add {
     #[arg(long, group = "platform", value_name = "OWNER/REPO[/ENVIRONMENT]")]
     github: Option<String>,
     /// Send them to production, preview or development of a Vercel project
-    #[arg(long, group = "platform", value_name = "[TEAM/]PROJECT/ENVIRONMENT")]
+    #[arg(long, group = "platform", value_name = "TEAM/PROJECT/ENVIRONMENT")]
     vercel: Option<String>,
     /// Send them to the secrets of a Cloudflare Worker
     #[arg(long, group = "platform", value_name = "ACCOUNT_ID/WORKER")]
@@ -160,7 +160,7 @@ async fn add(args: Add, client: &Client) -> Result<Report, Failure> {
     let (platform, target) = targets
         .into_iter()
         .find_map(|(platform, target)| Some((platform, target?)))
-        .ok_or_else(|| Failure::usage("name a platform, as in -vercel=shop/production"))?;
+        .ok_or_else(|| Failure::usage("name a platform, as in -vercel=acme/shop/production"))?;
     let sync =
         Named { environment: args.environment, name: args.name.unwrap_or_else(|| platform.to_string()) };
     let deploy_hook = match args.deploy_hook.as_deref().and_then(|given| given.strip_prefix('@')) {
