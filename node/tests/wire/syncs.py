@@ -267,6 +267,13 @@ def pages_limits_and_partial_failures():
     for one in platforms:
         has(team.add(one, code=2), "-take-over=F249")
 
+    # A deletion between two pages moves F100 to the page that was already read.
+    team.put({"F100": CANARY})
+    github.calls.clear()
+    github.before = lambda *_: len(github.calls) == 2 and github.drop("F000")
+    has(team.add(github, code=2), "has changed while it was read")
+    github.put("F000", "theirs")
+
     # Each platform lets 100 changes through, and then asks to wait. No key is sent twice.
     refused_at = {}
 
@@ -483,6 +490,16 @@ def leaks():
     team.add(platform)
     has(team.run("key leaked -project=shop -env=prod KEY", given="tok_3hT6nW1yCd5Js0Ag"), "shop/prod to Heroku shop")
     eventually(lambda: platform.values["KEY"] == "tok_3hT6nW1yCd5Js0Ag", "the platform keeps the leaked value", PATIENCE_S)
+
+    # A secret comes back from the trash with a marker in the place of a leaked value. A marker in a previous value stops nothing.
+    team.put(dict.fromkeys(("A_PREVIOUS", "COPY"), "tok_5vB8cX2zRq7Lm4Ne"), "shop/prod/more")
+    team.put({"KEY": "tok_5vB8cX2zRq7Lm4Ne"}, "shop/dev/app")
+    team.settle()
+    team.cluster.run("kv metadata delete -force secret/shop/prod/more")
+    team.run("key leaked -project=shop -env=dev KEY", given="tok_8pD1gH6kWs3Yt9Uf")
+    team.cluster.run("trash restore secret/shop/prod/more")
+    eventually(lambda: "COPY has leaked and was erased" in team.findings(), "a marker does not stop the sync", PATIENCE_S)
+    check("Erased" not in platform.values["COPY"], "the platform has got a marker")
 
 
 run_parts(every_platform, leaks, refusals, unreadable_is_not_empty, pages_limits_and_partial_failures, deployments, approvals_and_leavers,

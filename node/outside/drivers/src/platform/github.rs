@@ -18,6 +18,7 @@ pub struct PublicKey {
 
 pub async fn list(api: &Api<'_>) -> Result<Listing, PlatformError> {
     let mut listing = Listing::new();
+    let mut first_count = None;
     for page in 1..=PAGES_MAX {
         let answer = api.get(&["secrets"], &[("per_page", PAGE_SIZE), ("page", &page.to_string())]).await?;
         let secrets = api.items(&answer["secrets"])?;
@@ -30,8 +31,11 @@ pub async fn list(api: &Api<'_>) -> Result<Listing, PlatformError> {
         }
 
         // Pages are numbered, so a secret that is deleted meanwhile moves another one to a page that was already read.
-        // The count then stays too low.
-        if listing.len() as u64 >= answer["total_count"].as_u64().ok_or_else(|| api.unexpected())? {
+        let count = answer["total_count"].as_u64().ok_or_else(|| api.unexpected())?;
+        if *first_count.get_or_insert(count) != count {
+            break;
+        }
+        if listing.len() as u64 >= count {
             return Ok(listing);
         }
         if secrets.is_empty() {
