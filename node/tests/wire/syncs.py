@@ -498,7 +498,7 @@ def leaks():
     team.cluster.run("kv metadata delete -force secret/shop/prod/more")
     team.run("key leaked -project=shop -env=dev KEY", given="tok_8pD1gH6kWs3Yt9Uf")
     team.cluster.run("trash restore -force secret/shop/prod/more")
-    eventually(lambda: "COPY has leaked and was erased" in team.findings(), "a marker does not stop the sync", PATIENCE_S)
+    eventually(lambda: "COPY needs a new value" in team.findings(), "a marker does not stop the sync", PATIENCE_S)
     check("Erased" not in platform.values["COPY"], "the platform has got a marker")
 
 

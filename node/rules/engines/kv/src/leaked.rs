@@ -18,7 +18,7 @@ use crate::reference_syntax::{self, Piece};
 use crate::references::{self, Rights};
 use crate::store::{Location, Secret};
 use crate::v2::guards;
-pub use crate::v2::leaked::{Leak, Origin, Reach, SecretParts, declare, each, follow_rename, is_erased};
+pub use crate::v2::leaked::{Leak, Origin, Reach, SecretParts, declare, each, follow_rename};
 use crate::v2::leaked::{Leaks, clean, has_any, put_versions};
 use crate::v2::value_authors::peek;
 use crate::wiped::WipedValue;

@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use conclave_kernel::backend::read_rights::TargetRead;
 use conclave_kernel::platform::Target;
 use conclave_kernel::{Context, Error, MountTable};
-use conclave_kv::WipedValue;
-use conclave_kv::leaked::is_erased;
 use conclave_proto::key_name::visible;
+use conclave_proto::variable::describe_erased;
 use zeroize::Zeroizing;
 
 use crate::project::resolution::{self, Values};
@@ -69,13 +68,10 @@ impl Source {
             }
             // The marker of a leak would replace a value that works at the platform. But a rotation that ends a leak
             // may leave one in KEY_PREVIOUS, and its new value must get through.
-            if is_erased(&WipedValue(value.as_str().into()).0)
+            if let Some(problem) = describe_erased(&key, &value)
                 && !key.to_ascii_uppercase().ends_with("_PREVIOUS")
             {
-                return Err(format!(
-                    "the value of {} has leaked and was erased, so nothing is changed: give that key a new value",
-                    visible(&key)
-                ));
+                return Err(format!("{problem}, so nothing is changed"));
             }
             let carried = SourceKey { value, secret: secret_hash(ctx, &secret) };
             if keys.insert(remote_name(target, &key), carried).is_some() {
