@@ -248,6 +248,39 @@ def rights():
     equal(dev.use(developer), DENIED, "after offboarding")
 
 
+def clear_values():
+    key = Key("exposed")
+    path, guard = f"secret/{key.secret}", f"-guard={PROVIDERS[0].host}"
+    developer = member("exposed", "developer")
+    key.set("second-secret", "-secret=two", f"is a guarded key of {path}", code=2)
+    run("project preview create -from=dev exposed/pr-1")
+    run("set -project=exposed -env=pr-1 -secret=two KEY", "is a guarded key of", 2, stdin=f"{CANARY}-preview")
+    run("project preview remove exposed/pr-1")
+
+    run(f"kv delete {path}")
+    run(f"kv put {path} KEY={CANARY}", "Add -guard", 2)
+    run(f"kv undelete -versions=2 {path}")
+    run(f"key rename {key.scope} KEY OTHER", token=developer)
+    key.set("renamed", expected="Add -guard", code=2)
+    run(f"key rename {key.scope} OTHER KEY", token=developer)
+    run(f"unset {key.scope} KEY", token=developer)
+    key.set("removed", expected="Add -guard", code=2)
+    run(f"kv patch {path} KEY={CANARY}", "Add -guard", 2)
+    run(f"set {key.scope} KEY=worthless", token=developer)
+    key.set("ordinary", expected="Add -guard", code=2)
+
+    run("set -project=exposed -env=staging -secret=two STAGED=clear-in-staging")
+    run(f"set -project=exposed -env=prod {guard} COPY=clear-in-staging", "secret/exposed/staging/two", 2)
+    # The developer may not read production, and so must not learn that it has this value.
+    run("set -project=exposed -env=prod LIVE=clear-in-production")
+    run(f"set {key.scope} {guard} GUESS=clear-in-production", "Guarded: GUESS", token=developer)
+
+    one, other = (api("POST", "auth/token/create-orphan", {"policies": ["project.exposed.developer"]}, ROOT_TOKEN)["auth"] for _ in range(2))
+    equal((one["entity_id"], other["entity_id"]), ("", ""), "the entities of two created tokens")
+    key.set("chosen", guard, token=one["client_token"])
+    key.set("unnamed", expected="somebody else may have chosen", code=2, token=other["client_token"])
+
+
 def approvals():
     key = Key("approved", "prod")
     developer, maintainer = member("approved", "developer"), member("approved", "maintainer")
@@ -357,7 +390,7 @@ def main():
     api("POST", "sys/config/outbound", {"allowed_networks": "127.0.0.1/32,::1/128", "ca_cert": authority.read_text()})
     run("audit enable file file_path=guarded.log")
 
-    for part in sys.argv[1:] or ("nothing_shows_the_value", "writes", "rights", "approvals", "copies", "restores"):
+    for part in sys.argv[1:] or ("nothing_shows_the_value", "writes", "rights", "clear_values", "approvals", "copies", "restores"):
         globals()[part]()
         print(part, "passed", flush=True)
 

@@ -4,6 +4,7 @@ Arguments name the parts to run. The default is all.
 """
 
 import json
+import shlex
 import sys
 from typing import Any
 
@@ -125,6 +126,10 @@ def guarded() -> None:
     developer = member("vault", "developer")
     token = make(developer, "vault/dev")
     check("conclave-" in conclave("get", "API_KEY", BAO_TOKEN=token), "the placeholder")
+    line = shlex.split("run -- sh -c 'sleep 2; exit 3'")
+    for lifetime, is_told in ("8h", False), ("5m", True):
+        given = make(developer, "vault/dev", more=f"-ttl={lifetime}")
+        equal("cannot be renewed" in conclave(*line, code=3, BAO_TOKEN=given), is_told, f"the notice for a token of {lifetime}")
     make(developer, "vault/dev", "names", "-display-name=lister")
     rows = run("access who secret/vault/dev/app")["principals"]
     uses = {row["holder"].split()[1]: "use" in row["may"] for row in rows if (row.get("holder") or "").startswith("narrow")}
@@ -154,6 +159,27 @@ def own_tokens() -> None:
     equal((is_alive(first), is_alive(second)), (False, True), "after one revocation")
     run(f"token revoke {second}", developer)
     equal((is_alive(second), run("token list -mine", developer)["tokens"]), (False, []), "after both")
+
+
+def revoked_logins() -> None:
+    project("theft")
+    spared = make(member("theft", "developer"), "theft/dev")
+    for route in "revoke", "revoke-accessor", "revoke-orphan":
+        login = again("theft-developer")
+        token = make(login, "theft/dev")
+        body = {"accessor": look_up(login)["accessor"]} if route == "revoke-accessor" else {"token": login}
+        send("POST", f"auth/token/{route}", body)
+        check(not is_alive(token), f"a token outlives {route} of its maker's login")
+
+    login = again("theft-developer")
+    token = make(login, "theft/dev")
+    run("token revoke -self", login)
+    check(is_alive(token), "a token ends with its maker's logout")
+    send("POST", "auth/token/revoke", {"token": login})
+    equal((is_alive(token), is_alive(spared)), (False, True), "after revoking a login that has logged out, and of another login")
+
+    send("POST", "sys/leases/revoke-prefix/auth/userpass/login/theft-developer", {}, headers=FORCE)
+    eventually(lambda: not is_alive(spared), "a token outlives the lease of its maker's login")
 
 
 def rights_of_the_maker() -> None:
@@ -245,7 +271,7 @@ def names() -> None:
     equal([read("twice/dev/app", token) for token in first], [403, 403], "the tokens of an earlier project of the name")
 
 
-PARTS = (each_role, commands, guarded, own_tokens, rights_of_the_maker, ends, names)
+PARTS = (each_role, commands, guarded, own_tokens, revoked_logins, rights_of_the_maker, ends, names)
 
 
 def main() -> None:

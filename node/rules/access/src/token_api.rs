@@ -26,7 +26,7 @@ use crate::token::entry::TokenEntry;
 use crate::token::identify::Identified;
 use crate::token::lookup::{AuditDetails, AuthBlock, LookupData};
 use crate::token::renew::{issuing_mount, plan_renew};
-use crate::token::revoke::{end_invalid, plan_revoke, plan_revoke_orphan};
+use crate::token::revoke::{end_invalid, plan_logout, plan_revoke, plan_revoke_orphan};
 use crate::token::role::{self, Role};
 use crate::token::store::{self, StoredToken};
 
@@ -313,13 +313,21 @@ pub fn revoke(ctx: &mut Context<'_>, payload: Payload<'_, ByTokenRequest>) -> Re
 }
 
 /// Revokes a token and its descendants. It is no error if the token is not valid.
-pub fn revoke_token(ctx: &mut Context<'_>, token: &str) -> Result<Plan, Error> {
+fn revoke_token(ctx: &mut Context<'_>, token: &str) -> Result<Plan, Error> {
     match find(ctx, token)? {
         Some(found) => Ok(done(plan_revoke(ctx, &found)?)),
         None => {
             let accessor = store::public_id(ctx.view, ctx.barrier, token)?;
             Ok(done(end_invalid(ctx, &accessor)?))
         }
+    }
+}
+
+/// Revokes the caller's own token and its descendants, but not the narrow tokens of a login.
+pub fn revoke_self(ctx: &mut Context<'_>, token: &str) -> Result<Plan, Error> {
+    match find(ctx, token)? {
+        Some(found) => Ok(done(plan_logout(ctx, &found)?)),
+        None => revoke_token(ctx, token),
     }
 }
 

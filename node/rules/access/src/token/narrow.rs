@@ -4,7 +4,8 @@
 //! not part of the bound, so it cannot be passed on.
 //!
 //! A token that a person's login makes is a second token of that login, and no child. So it ends with the account, but
-//! the person can log out where the token's holder could read their login. Any other maker becomes the token's parent.
+//! the person can log out where the token's holder could read their login. Every other revocation of that login ends the
+//! token too. Any other maker becomes the token's parent.
 //!
 //! The leases of these tokens are below their maker's entity, so they are listed without a walk over all tokens.
 
@@ -44,6 +45,8 @@ pub struct Narrow {
     pub access: TokenAccess,
     /// The policies of the maker's token. They follow the maker's user or role.
     pub maker_policies: Vec<String>,
+    /// The accessor of the maker's token, if that is a person's login. [`plan_create`] sets it.
+    pub login_accessor: Option<String>,
 }
 
 impl Narrow {
@@ -90,6 +93,8 @@ pub fn plan_create(
     let entity_id = entity.map(|resolved| resolved.entity.id.clone());
     let path = lease_path(entity_id.as_deref().unwrap_or(NO_ENTITY));
     let origin = maker.maker();
+    let login_accessor =
+        of_maker.is_persons_login().then(|| store::accessor_in(ctx.barrier, &maker.hash(), of_maker));
     let mut entry = TokenEntry {
         ttl_ms: ends_ms - ctx.now_ms,
         display_name: create::display_name(order.name)?,
@@ -100,7 +105,7 @@ pub fn plan_create(
         bound_cidrs: of_maker.bound_cidrs.clone(),
         limits: Limits {
             breadth: Some(Breadth::Ceiling),
-            narrow: Some(Box::new(order.narrow)),
+            narrow: Some(Box::new(Narrow { login_accessor, ..order.narrow })),
             ..of_maker.limits.clone()
         },
         ..TokenEntry::new(String::new(), vec![order.policy], &path, ctx.now_ms)
@@ -170,6 +175,18 @@ pub fn made_by(ctx: &Context<'_>, caller: &Identified) -> Result<Vec<StoredToken
 /// Returns all narrow tokens whose ancestors and accounts are valid.
 pub fn all(ctx: &Context<'_>) -> Result<Vec<StoredToken>, Error> {
     below(ctx, NARROW_TOKENS_PATH)
+}
+
+/// Returns the valid narrow tokens that the logins with these accessors have made.
+pub(super) fn of_logins(ctx: &Context<'_>, accessors: &[String]) -> Result<Vec<StoredToken>, Error> {
+    if accessors.is_empty() {
+        return Ok(Vec::new());
+    }
+    let is_meant =
+        |narrow: &Narrow| narrow.login_accessor.as_ref().is_some_and(|one| accessors.contains(one));
+    let mut tokens = all(ctx)?;
+    tokens.retain(|token| token.entry.limits.narrow.as_deref().is_some_and(is_meant));
+    Ok(tokens)
 }
 
 fn below(ctx: &Context<'_>, path: &str) -> Result<Vec<StoredToken>, Error> {

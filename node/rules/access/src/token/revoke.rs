@@ -1,4 +1,4 @@
-//! Revokes tokens, each with its descendants.
+//! Revokes tokens, each with its descendants, and a login also with the narrow tokens that it has made.
 
 use conclave_kernel::lease::secret;
 use conclave_kernel::{Context, Error, ErrorCode, restore};
@@ -6,7 +6,7 @@ use conclave_proto::log::Txn;
 
 use super::entry::{TokenEntry, TokenKind};
 use super::store::{self, StoredToken};
-use super::{clear, imported, replaced};
+use super::{clear, imported, narrow, replaced};
 
 /// When a token is revoked without its children, a record takes its place and keeps them valid. If no child is
 /// known, that record lasts for this long: ten years. It is needed for children that are created at the same
@@ -23,6 +23,15 @@ pub fn plan_revoke(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Txn, Er
     check_kind(token)?;
     let mut txn = Txn::default();
     end_all(ctx, &mut txn, [(token.hash.as_str(), &*token.entry)])?;
+    Ok(txn)
+}
+
+/// Like [`plan_revoke`], for the token's own holder. Their narrow tokens stay valid.
+pub fn plan_logout(ctx: &mut Context<'_>, token: &StoredToken) -> Result<Txn, Error> {
+    check_kind(token)?;
+    let mut txn = Txn::default();
+    replaced::require_none(ctx, &mut txn)?;
+    end(ctx, &mut txn, &token.hash, &token.entry)?;
     Ok(txn)
 }
 
@@ -44,9 +53,28 @@ pub fn end_all<'a>(
     tokens: impl IntoIterator<Item = (&'a str, &'a TokenEntry)>,
 ) -> Result<(), Error> {
     replaced::require_none(ctx, txn)?;
+    let mut logins = Vec::new();
     for (hash, entry) in tokens {
-        store::delete(ctx.barrier, txn, hash, entry);
-        clear::put(ctx, txn, hash)?;
+        end(ctx, txn, hash, entry)?;
+        if entry.is_persons_login() {
+            logins.push(store::accessor_in(ctx.barrier, hash, entry));
+        }
+    }
+    end_narrow(ctx, txn, &logins)
+}
+
+fn end(ctx: &mut Context<'_>, txn: &mut Txn, hash: &str, entry: &TokenEntry) -> Result<(), Error> {
+    store::delete(ctx.barrier, txn, hash, entry);
+    clear::put(ctx, txn, hash)
+}
+
+/// Revokes the narrow tokens that the logins with these accessors have made, unless `txn` does so already.
+fn end_narrow(ctx: &mut Context<'_>, txn: &mut Txn, accessors: &[String]) -> Result<(), Error> {
+    for token in narrow::of_logins(ctx, accessors)? {
+        let key = store::token_key(ctx.barrier, &token.hash);
+        if txn.writes.iter().all(|write| write.key != key) {
+            end(ctx, txn, &token.hash, &token.entry)?;
+        }
     }
     Ok(())
 }
@@ -57,6 +85,8 @@ pub fn end_invalid(ctx: &mut Context<'_>, accessor: &str) -> Result<Txn, Error> 
     let Context { view, barrier, .. } = *ctx;
     let mut txn = Txn::default();
     restore::end_rolled_back(view, &mut txn, &store::key_at(barrier, accessor))?;
+    // Whoever has stolen a login can make a narrow token, and then log out.
+    end_narrow(ctx, &mut txn, &[accessor.to_owned()])?;
 
     // The rest concerns imported tokens, whose accessors have an index of their own.
     let Some(hash) = imported::hash(view, barrier, accessor)? else { return Ok(txn) };
@@ -99,6 +129,9 @@ pub fn plan_revoke_orphan(ctx: &mut Context<'_>, token: &StoredToken) -> Result<
     store::delete_index(ctx.barrier, &mut txn, &token.hash, &token.entry);
     store::put_again(ctx, &mut txn, &token.hash, &TokenEntry::released(ctx.now_ms), ends_ms)?;
     secret::end_all_of(ctx, &mut txn, &token.hash)?;
+    if token.entry.is_persons_login() {
+        end_narrow(ctx, &mut txn, std::slice::from_ref(&token.entry.accessor))?;
+    }
     replaced::note(ctx, &mut txn)?;
     Ok(txn)
 }

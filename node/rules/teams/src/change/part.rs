@@ -253,18 +253,15 @@ fn draft(
     let source = from.map(|from| folder(&from.name)).transpose()?;
 
     // The parent of a promoted preview comes first, because the preview has inherited its keys.
-    let mut siblings = Vec::new();
-    if let Some(from) = from {
-        let first = project.parent(from);
-        let is_other = |one: &&Environment| one.preview.is_none() && *one != from && Some(*one) != first;
-        for one in first.into_iter().chain(project.environments.iter().filter(is_other)) {
-            siblings.push(folder(&one.name)?);
-        }
-    }
+    let first = from.and_then(|from| project.parent(from));
+    let is_other = |one: &&Environment| one.preview.is_none() && Some(*one) != from && Some(*one) != first;
+    let others = first.into_iter().chain(project.environments.iter().filter(is_other));
+    let siblings = others.map(|one| folder(&one.name)).collect::<Result<_, _>>()?;
 
+    let parent = project.parent(to).map(|parent| folder(&parent.name)).transpose()?;
     let is_missing_only = asked.missing_only;
     let drafter =
-        Drafter { caller, table, retarget, target, source, siblings, is_missing_only, names_target };
+        Drafter { caller, table, retarget, target, source, parent, siblings, is_missing_only, names_target };
     drafter.draft(ctx, asked.changes)
 }
 

@@ -72,6 +72,7 @@ pub fn create(
         environment: environment.fixed_name().to_owned(),
         access,
         maker_policies: actor.caller.entry.policies.clone(),
+        login_accessor: None,
     };
     let entity_id = if actor.caller.entry.is_root() { "" } else { &actor.caller.entry.entity_id };
     let is_within_rights = may_make(actor.acl(), &project, environment, access)

@@ -62,7 +62,7 @@ pub(super) const ROUTES: &[Route] = &[
         "auth/token/revoke-self",
         "Revoke the caller's own token and all its child tokens.",
     )
-    .on(&|ctx, request| token_api::revoke_token(ctx, request.token()?)),
+    .on(&|ctx, request| token_api::revoke_self(ctx, request.token()?)),
     route(
         TokenRevoke,
         &[Write],

@@ -11,7 +11,7 @@ use crate::cache::{Backoff, Cause, Upstream, format_duration, look_up};
 /// Renews and checks the fixed token of `upstream`, and warns as soon as the token is certain to expire.
 pub async fn keep_given_token(upstream: &Upstream, check_interval: Duration, remedy: &str) -> Infallible {
     let renewing = async {
-        if let Some(problem) = renew_given_token(upstream).await {
+        if let Some(problem) = renew_given_token(upstream, Duration::MAX).await {
             warn!("Warning: the token {problem}. Its leases expire with it: {remedy}");
         }
     };
@@ -23,8 +23,8 @@ pub async fn keep_given_token(upstream: &Upstream, check_interval: Duration, rem
 }
 
 /// Renews the fixed token for as long as possible. Returns why the renewal has stopped, or `None` if there is
-/// no valid token.
-pub async fn renew_given_token(upstream: &Upstream) -> Option<String> {
+/// no valid token. If the token's expiry is known, this returns at most `notice` before it.
+pub async fn renew_given_token(upstream: &Upstream, notice: Duration) -> Option<String> {
     let token = upstream.token.token().filter(|token| !token.expose().is_empty())?;
     let client = upstream.client.with_token(&token).ok()?;
 
@@ -44,6 +44,10 @@ pub async fn renew_given_token(upstream: &Upstream) -> Option<String> {
     // With a threshold of 0, this returns as soon as no renewal can extend the token.
     renew(&client, upstream, &lease, 0.0).await;
     upstream.token.set_expiry(lease.borrow().expiry(None));
+    let left = lease.borrow().time_left()?;
+    if left > notice {
+        tokio::time::sleep(left.saturating_sub(notice)).await;
+    }
     if upstream.token.is_refused() {
         return None;
     }

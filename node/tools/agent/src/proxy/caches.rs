@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use conclave_client::{OfflineCache, Secret};
 use parking_lot::Mutex;
@@ -135,7 +136,7 @@ impl Caches {
         let answers = self.for_token(token);
         let upstream = Upstream { token: answers.token().clone(), ..self.upstream.clone() };
         let renewal = Task::spawn(async move {
-            let Some(problem) = renew_given_token(&upstream).await else { return };
+            let Some(problem) = renew_given_token(&upstream, Duration::MAX).await else { return };
             for (query, _) in answers.expiring() {
                 warn!(
                     "Warning: the token that has read {} {problem}: its client must log in again",

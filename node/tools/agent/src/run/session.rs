@@ -22,6 +22,8 @@ use crate::login;
 
 /// How long the command's start waits for the cluster before it falls back to cached values.
 const FALLBACK_DELAY: Duration = Duration::from_millis(2_300);
+/// How long before the token's expiry a command with guarded keys is told of it.
+const EXPIRY_NOTICE: Duration = Duration::from_mins(10);
 const NOTHING_KEPT: &str = "\n  There are no earlier values to start with: that needs a run with the same login and \
     secrets within -offline-max. Check the connection: conclave status";
 
@@ -103,7 +105,7 @@ impl RunSession {
         let Self { upstream, renewal, .. } = self;
         renewal.unwrap_or_else(|| {
             Task::spawn(async move {
-                if let Some(problem) = login::renew_given_token(&upstream).await {
+                if let Some(problem) = login::renew_given_token(&upstream, EXPIRY_NOTICE).await {
                     info!("The token {problem}. Guarded keys stop working when it expires");
                 }
             })

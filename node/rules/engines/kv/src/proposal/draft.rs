@@ -91,7 +91,10 @@ pub struct Drafter<'a> {
     pub target: Location<'a>,
     /// The folder from which values are promoted.
     pub source: Option<Location<'a>>,
-    /// The folders of the other environments. Their `only` labels count for a promoted key that has none in `source`.
+    /// The folder from which `target` inherits, if it is a preview's.
+    pub parent: Option<Location<'a>>,
+    /// The folders of the other environments. Their `only` labels count for a promoted key that has none in `source`, and
+    /// they are searched for new guarded values.
     pub siblings: Vec<Location<'a>>,
     /// Whether a promotion leaves out the keys that the target already has. With `None` it does, unless the change
     /// names its keys.
@@ -137,6 +140,8 @@ impl Drafter<'_> {
             _ => return Err(malformed()),
         }
 
+        self.refuse_guarded_names(ctx, &edits)?;
+        self.note_clear_copies(ctx, &mut edits)?;
         edits.sort_by(|left, right| left.path.cmp(&right.path));
         Ok(Proposal {
             mount: mount.path().to_owned(),

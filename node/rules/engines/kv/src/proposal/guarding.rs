@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 use super::{Edit, Proposal};
 use crate::path_to_change;
 use crate::rights::Place;
-use crate::v2::guards::{self, GuardChange};
+use crate::v2::guards::{self, GuardChange, HarmToOthers};
 use crate::v2::value::Value;
 use crate::v2::{Meta, value_authors};
 use crate::wiped::{WipedValue, wipe};
@@ -51,15 +51,22 @@ impl Edit {
             let inherited = inherited.iter().find(|found| found.key == *key);
             if let Some(change) = present.draft(ctx, key, wanted, inherited)? {
                 if wanted.guard.is_none_or(|all| !all.contains_key(key)) {
-                    self.host_harms.extend(present.host_harm(ctx, key, &change.destination, inherited)?);
+                    self.harms_to_others.extend(present.host_harm(
+                        ctx,
+                        key,
+                        &change.destination,
+                        inherited,
+                    )?);
                 }
                 wipe(&mut set.0[key]);
                 set.0[key] = change.placeholder.as_str().into();
                 self.guards.insert(key.clone(), change);
-            } else if set.0[key].as_str().is_some_and(|text| !is_placeholder(text)) {
-                self.harms.extend(present.deleted_guard_harm(ctx, key));
             }
         }
+
+        let is_new = |key: &str, current: &Json| !self.is_compared || set.0[key] != *current;
+        let of_former = guards::former_guard_harms(ctx, present.place.into_owner(), &set.0, is_new)?;
+        self.harms_to_others.extend(of_former);
 
         // For an author who may not read the secret, the harm would confirm a guess. Their approver gets it.
         if self.is_compared && !self.guards.is_empty() {
@@ -151,8 +158,8 @@ impl Edit {
         Ok(())
     }
 
-    /// Returns a harm for each new guarded value that one of `others`, or a kept version of the secret, has in clear.
-    fn clear_value_harms(
+    /// Returns a harm for each new guarded value that one of `others`, or a kept version at `place`, has in clear.
+    pub(super) fn clear_value_harms(
         &self,
         ctx: &Context<'_>,
         place: Place<'_>,
@@ -185,7 +192,7 @@ impl Edit {
                  read that. Get a new key from the provider, and guard that",
                 key_name::shown(key),
                 place.mount.path(),
-                self.path
+                place.path.as_str()
             );
             Harm::new(HarmKind::LiftedSafeguard, text)
         };
@@ -245,7 +252,7 @@ impl Present<'_> {
         Ok(Some(change))
     }
 
-    /// Returns the harm of a new value that takes over `destination`, and the ID of the entity that gave the present value.
+    /// Returns the harm of a new value that takes over `destination`, for all but the entity that gave the present value.
     /// Any writer can name a server of their own with a worthless value, and wait for somebody to set the real one.
     fn host_harm(
         self,
@@ -253,7 +260,7 @@ impl Present<'_> {
         key: &str,
         destination: &Destination,
         inherited: Option<&GuardedKey>,
-    ) -> Result<Option<(String, Harm)>, Error> {
+    ) -> Result<Option<HarmToOthers>, Error> {
         let of_preset = GuardRequest { preset: destination.preset.clone(), ..GuardRequest::default() };
         if Destination::from_request(&of_preset).is_ok_and(|usual| usual.covers(destination)) {
             return Ok(None);
@@ -271,19 +278,8 @@ impl Present<'_> {
             key_name::shown(key),
             destination.shown_hosts()
         );
-        Ok(found.map(|found| (found.set_by_entity, Harm::new(HarmKind::LiftedSafeguard, text))))
-    }
-
-    /// Returns the harm of an ordinary value for a key that was guarded until its secret was deleted.
-    fn deleted_guard_harm(self, ctx: &Context<'_>, key: &str) -> Option<Harm> {
-        let meta = self.place.meta.filter(|meta| !meta.is_readable(meta.current(), ctx.now_ms))?;
-        meta.guards.iter().any(|guard| guard.key == key && guard.is_in(meta.current())).then(|| {
-            let text = format!(
-                "{} is guarded in the secret's deleted version, but all readers would get the new value. Add -guard",
-                key_name::shown(key)
-            );
-            Harm::new(HarmKind::LiftedSafeguard, text)
-        })
+        let harm = Harm::new(HarmKind::LiftedSafeguard, text);
+        Ok(found.map(|found| HarmToOthers { entity_id: found.set_by_entity, harm }))
     }
 }
 

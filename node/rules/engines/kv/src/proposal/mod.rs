@@ -11,6 +11,7 @@ mod draft;
 mod edit;
 mod guarding;
 mod later;
+mod neighbours;
 mod rename;
 mod rollback;
 mod rotating;
@@ -41,7 +42,7 @@ use crate::key_changes::Versions;
 use crate::references::Rights;
 use crate::rights::{self, Place};
 use crate::v2::expansion;
-use crate::v2::guards::GuardChange;
+use crate::v2::guards::{GuardChange, HarmToOthers};
 use crate::v2::reference_target::{present_path, require_target};
 use crate::v2::value_authors::KeyAuthors;
 use crate::v2::{self, Author, Meta, Slot, data, key_labels, rotation, versions};
@@ -122,9 +123,8 @@ struct Edit {
     warnings: Vec<String>,
     #[serde(skip)]
     harms: Vec<Harm>,
-    /// The harms of guarded values that keep their keys' hosts, each with the ID of the entity that has accepted those hosts.
     #[serde(skip)]
-    host_harms: Vec<(String, Harm)>,
+    harms_to_others: Vec<HarmToOthers>,
     /// Encoded [`v2::details::VersionDetails`], which say in which form the clouds' clients get the value. If set,
     /// `fields` is the whole value.
     form: Option<Vec<u8>>,
@@ -217,9 +217,9 @@ impl Proposal {
     /// Returns the harms that were found when the proposal was drafted. They are not stored, so its author must accept them.
     /// `entity_id` is the author's.
     pub fn harms(&self, entity_id: &str) -> Vec<Harm> {
-        let of_hosts = self.edits.iter().flat_map(|edit| &edit.host_harms);
-        let of_others = of_hosts.filter(|(accepted_by, _)| accepted_by != entity_id).map(|(_, harm)| harm);
-        self.edits.iter().flat_map(|edit| &edit.harms).chain(of_others).cloned().collect()
+        let to_others = self.edits.iter().flat_map(|edit| &edit.harms_to_others);
+        let to_author = to_others.filter_map(|harm| harm.for_author(entity_id));
+        self.edits.iter().flat_map(|edit| &edit.harms).cloned().chain(to_author).collect()
     }
 
     /// Returns warnings for the author, where the result may not be what they expect.

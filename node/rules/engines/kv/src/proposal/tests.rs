@@ -61,6 +61,7 @@ impl Cluster {
             retarget: &|_, _| Ok(None),
             target,
             source,
+            parent: None,
             siblings: vec![Location::find(table, "v2/p/dev")?],
             is_missing_only: None,
             names_target: &|name| name == environment,

@@ -223,7 +223,7 @@ pub(crate) fn write_from(
     let harms = if is_rollback {
         Vec::from_iter(super::rotation::key::rollback_harm(ctx, (slot.mount, slot.path), &value, |_| true)?)
     } else {
-        harms_of_write(ctx, &slot, data, references_option)?
+        harms_of_write(ctx, &slot, data, references_option, request.requester.entity_id)?
     };
     if !envelope::has_marks(data) {
         slot.writing = Writing::after(meta, request.is_by_own_client);
@@ -279,9 +279,11 @@ fn harms_of_write(
     slot: &Slot<'_>,
     data: &serde_json::Value,
     references_option: Option<bool>,
+    entity_id: &str,
 ) -> Result<Vec<Harm>, Error> {
     let mut harms = Vec::from_iter(envelope::write_harm(data));
     let Some(meta) = &slot.meta else { return Ok(harms) };
+    harms.extend(guards::added_key_harms(ctx, (slot.mount, slot.path, Some(meta)), data, entity_id)?);
 
     let replaced = Replaced { mount: slot.mount, path: slot.path, meta };
     if references_option.is_none() {

@@ -57,6 +57,8 @@ pub(super) fn patch(
     super::guards::check_stand_ins(ctx, request.read_rights, &slot, &value)?;
 
     let harm = if meta.is_used_by_clouds() { data::form_harm(&earlier, &value) } else { None };
+    let of_guards =
+        super::guards::added_key_harms(ctx, (mount, path, Some(meta)), patch, request.requester.entity_id)?;
 
     let (mut plan, meta) =
         data::next_version(ctx, slot, &value, None, &Author::from_requester(request.requester))?;
@@ -70,7 +72,7 @@ pub(super) fn patch(
     {
         plan.reply.warn_of(harm);
     }
-    plan.reply.harms.extend(harm);
+    plan.reply.harms.extend(harm.into_iter().chain(of_guards));
     plan.reply.harms.extend(envelope::patch_harm(patch, &value.json));
     plan.reply.consent = Consent::ToRemovedKeys;
     Ok(plan)

@@ -3,6 +3,7 @@
 mod change;
 mod copies;
 mod description;
+mod former;
 mod list;
 mod stand_ins;
 
@@ -13,6 +14,7 @@ use conclave_proto::path::SecretPath;
 pub(crate) use self::change::{GuardChange, check_value};
 pub(crate) use self::copies::{adopt, end_all, leave_out, purge, without_placeholders};
 pub(crate) use self::description::describe;
+pub(crate) use self::former::{HarmToOthers, added_key_harms, former_guard_harms};
 pub(crate) use self::list::{Guard, Guards};
 pub(crate) use self::stand_ins::{check_stand_ins, stand_ins};
 use super::whole;
