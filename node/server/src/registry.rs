@@ -8,7 +8,12 @@ use conclave_system::credentials::Credentials;
 
 pub const ENGINES: Engines = Engines(&[
     &conclave_kv::V1,
-    &conclave_kv::V2 { undelivered: conclave_teams::sync::undelivered },
+    &conclave_kv::V2 {
+        projects: conclave_kv::key_rotation::Projects {
+            undelivered: conclave_teams::sync::undelivered,
+            has_lost_role: conclave_teams::project::member::has_lost_role,
+        },
+    },
     &conclave_transit::Transit,
     &conclave_totp::Totp,
     &conclave_database::Database,

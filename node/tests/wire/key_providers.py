@@ -31,6 +31,8 @@ class Key:
     used_s: float | None = None
     guardrail: str | None = None
     is_restricted: bool = False
+    # Whether lists skip the key, as they do when another is deleted between two pages.
+    is_skipped: bool = False
 
     def expires_s(self) -> int | None:
         return self.lifetime_s and self.created_s + self.lifetime_s
@@ -92,6 +94,12 @@ class Provider(Platform):
     def id_of(self, key: Key) -> str:
         return key.id
 
+    def existing(self, path: str) -> Key:
+        key = self.by_id(path)
+        require(key, 404, "not_found")
+        assert key
+        return key
+
     def answer(self, method: str, url: str, headers: Any, body: Any) -> tuple[int, Any, dict[str, str]]:
         with self.lock:
             call = f"{method} {url.split('?')[0].removeprefix(self.prefix)}"
@@ -149,7 +157,7 @@ class OpenRouter(Provider):
     name, prefix, value_prefix = "openrouter", "/api/v1", "sk-or-v1-"
     first_limits: ClassVar = {"limit": 12.5, "limit_reset": "monthly", "include_byok_in_limit": True, "workspace_id": "0df9e665-d932-5740-b2c7-b52af166bc11",
                               "creator_user_id": "user_1", "tags": [{"key": "team", "value": "shop"}]}
-    steps: ClassVar = {"list": "GET /keys", "create": "POST /keys", "delete": r"DELETE /keys/\w+", "test": "GET /key",
+    steps: ClassVar = {"list": "GET /keys", "create": "POST /keys", "delete": r"DELETE /keys/\w+", "test": "GET /key", "find": r"GET /keys/\w+",
                        "guardrails": "GET /guardrails/assignments/keys", "set": r"POST /guardrails/[\w-]+/assignments/keys"}
 
     def __init__(self) -> None:
@@ -172,7 +180,9 @@ class OpenRouter(Provider):
         start = int(query.get("offset", 0))
         match self.step:
             case "list":
-                return 200, {"data": [self.describe(key) for key in self.keys[::-1][start:start + 100]]}
+                return 200, {"data": [self.describe(key) for key in self.keys[::-1][start:start + 100] if not key.is_skipped]}
+            case "find":
+                return 200, {"data": self.describe(self.existing(path))}
             case "create":
                 require(set(body) <= {"name", "expires_at", "external", *self.first_limits}, 400, 400)
                 key = self.make(body.pop("name"), body, seconds_until(body.pop("expires_at", None)))
@@ -197,7 +207,8 @@ class Cloudflare(Provider):
     first_limits: ClassVar = {"policies": [{"effect": "allow", "resources": {"com.cloudflare.api.account.zone.1": "*"}, "permission_groups": [{"id": "c8fe"}]}],
                               "condition": {"request_ip": {"in": ["192.0.2.0/24"]}}}
     tokens = f"/accounts/{account}/tokens"
-    steps: ClassVar = {"list": f"GET {tokens}", "create": f"POST {tokens}", "delete": rf"DELETE {tokens}/\w+", "test": f"GET {tokens}/verify"}
+    steps: ClassVar = {"list": f"GET {tokens}", "create": f"POST {tokens}", "delete": rf"DELETE {tokens}/\w+", "test": f"GET {tokens}/verify",
+                       "find": rf"GET {tokens}/\w+"}
 
     def describe(self, key: Key) -> dict[str, Any]:
         policies = [policy | {"id": key.id, "permission_groups": [group | {"name": "Zone Read"} for group in policy["permission_groups"]]}
@@ -212,8 +223,10 @@ class Cloudflare(Provider):
             case "list":
                 page, size = int(float(query.get("page", 1))), int(float(query.get("per_page", 20)))
                 require(5 <= size <= 50, 400, 1001)
-                tokens = [self.describe(key) for key in self.keys[(page - 1) * size:page * size]]
+                tokens = [self.describe(key) for key in self.keys[(page - 1) * size:page * size] if not key.is_skipped]
                 return 200, envelope | {"result": tokens, "result_info": {"page": page, "per_page": size, "total_count": len(self.keys)}}
+            case "find":
+                return 200, envelope | {"result": self.describe(self.existing(path))}
             case "create":
                 require({"name", "policies"} <= set(body) <= {"name", "policies", "condition", "expires_on", "not_before"}, 400, 1001)
                 key = self.make(body.pop("name"), body, seconds_until(body.pop("expires_on", None)))

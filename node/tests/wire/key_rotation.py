@@ -239,6 +239,39 @@ def old_keys_wait_until_they_are_unused():
             running.terminate()
 
 
+def keys_that_a_list_skips():
+    shop = Shop(OpenRouter(), Cloudflare())
+    shop.set_up_all()
+    olds = [one.find(one.made()[0]) for one in shop.providers]
+    for one, old in zip(shop.providers, olds, strict=True):
+        old.used_s = time.time() + 3_600
+        one.before = lambda *_, one=one, old=old: setattr(old, "is_skipped", len(one.made()) == 2)
+    shop.rotate_all()
+    for one in shop.providers:
+        shop.waits_for(one.name.upper(), "shows a use")
+        equal(one.deleted, [], f"the keys in use that are deleted at {one.name}")
+        shop.run(f"key rotate -confirm {one.name.upper()}")
+    shop.settle()
+
+
+def lost_roles():
+    openai, webhook = providers = OpenAi(), Webhook()
+    shop = Shop(*providers)
+    shop.set_up_all()
+    shop.settle()
+    shop.ann, calls = shop.join("bea", "maintainer"), len(openai.calls + webhook.calls)
+    shop.cluster.run("project rename shop store")
+    shop.environment = "store/prod"
+    shop.cluster.send("POST", "sys/projects/store/members/userpass/ann", {"role": "developer"})
+    has(shop.run("key rotate WEBHOOK", code=2), "has lost their role")
+    shop.cluster.run("project member remove store ann")
+    has(shop.run("key rotate OPENAI", code=2), "has lost their role")
+    equal(len(openai.calls + webhook.calls), calls, "the calls to the addresses of a former maintainer")
+
+    shop.set_up(openai)
+    shop.until(lambda: shop.states()["OPENAI"]["rotation_count"] == 2, "an address that is given again gets no request")
+
+
 def refuse(*_):
     raise Refusal(503, "unavailable")
 
@@ -492,5 +525,5 @@ def killed_leaders():
                   f"the rotations with a kill at {step}")
 
 
-run_parts(every_rotator, old_keys_wait_until_they_are_unused, refusals_and_failures, renames_approvals_and_deletions, guarded_keys, restores,
-          killed_leaders)
+run_parts(every_rotator, old_keys_wait_until_they_are_unused, keys_that_a_list_skips, lost_roles, refusals_and_failures,
+          renames_approvals_and_deletions, guarded_keys, restores, killed_leaders)

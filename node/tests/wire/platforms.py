@@ -307,14 +307,18 @@ class Render(Platform):
 
 
 class Heroku(Platform):
-    name, target, prefix = "heroku", "shop", "/apps/shop/config-vars"
+    name, target, prefix = "heroku", "shop", "/apps/shop/"
 
     def check_headers(self, path: str, headers: Any) -> None:
         require(headers["Accept"] == "application/vnd.heroku+json; version=3", 406, "not_acceptable")
+        require(not path.endswith("/releases") or headers["Range"] == "version ..; max=10, order=desc", 400, "this_would_list_the_oldest")
         require(headers["Authorization"] in (f"Bearer {TOKEN}", "Basic " + base64.b64encode(f":{TOKEN}".encode()).decode()), 401, "unauthorized")
 
     def handle(self, method: str, path: str, query: dict[str, str], body: Any) -> Response:
-        require(not path and method in ("GET", "PATCH"), 404, "not_found")
+        if (method, path) == ("GET", "releases"):
+            states = {"live": "succeeded", "failed": "failed", "building": "pending"}
+            return 206, [{"version": at, "status": states[state]} for at, state, _ in self.deployments[:10]]
+        require(path == "config-vars" and method in ("GET", "PATCH"), 404, "not_found")
         if method == "PATCH":
             size = sum(len(name + value) for name, value in (self.values | body).items() if value is not None)
             require(size <= 64 * KIB and not any(name.startswith("HEROKU_") for name in body), 422, "invalid_params")
@@ -324,4 +328,6 @@ class Heroku(Platform):
                 elif name in self.values:
                     self.drop(name)
             self.deploy()
-        return 200, self.values
+        # A change shows only once its release command has succeeded.
+        is_unreleased = method == "GET" and self.deployments and self.deployments[0][1] != "live"
+        return 200, self.live_values() if is_unreleased else self.values

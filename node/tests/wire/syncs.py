@@ -353,6 +353,50 @@ def deployments():
     has(team.findings(), "newest version is not deployed")
 
 
+def release_commands():
+    team = Team()
+    [heroku] = with_foreign_keys(Heroku())
+
+    def release(values, result):
+        heroku.build_result = "building"
+        heroku.calls.clear()
+        team.put(values)
+        eventually(lambda: heroku.calls.count(("GET", "/apps/shop/releases")) >= 3, "the sync does not wait for the release", PATIENCE_S)
+        equal(team.syncs()["heroku"]["state"], "pending", "the state during a release")
+        at, _, released = heroku.deployments[0]
+        heroku.deployments[0] = at, result, released
+        team.settle("synced" if result == "live" else "failing")
+        equal(len(heroku.changes()), 1, f"the releases for a change whose release ends as {result}")
+
+    team.put({"KEY": "1"})
+    team.add(heroku)
+    release({"KEY": "2"}, "live")
+    release({"KEY": "2", "NEW": "1"}, "failed")
+    heroku.build_result = "live"
+    team.run("project sync run shop/prod heroku")
+    equal(heroku.live_values(), FOREIGN | {"KEY": "2", "NEW": "1"}, "the values after a requested run")
+
+
+def lost_roles():
+    team, heroku = Team(), Heroku()
+    team.put({"KEY": "0"})
+    people = {name: team.member(name, "maintainer") for name in ("bea", "cem", "dan")}
+    for name, lose, text in (
+        ("bea", lambda: team.send("POST", "sys/projects/shop/members/userpass/bea", {"role": "developer"}), "has lost their role"),
+        ("cem", lambda: team.cluster.run("project member remove shop cem"), "has lost their role"),
+        ("dan", lambda: team.cluster.run("identity offboard -yes dan"), "has no account any more"),
+    ):
+        team.add(heroku, token=people[name])
+        lose()
+        has(team.run("project sync list shop"), "failing", text)
+        heroku.calls.clear()
+        team.put({"KEY": name})
+        eventually(lambda text=text: text in team.findings(), f"the sync of {name} has no finding", PATIENCE_S)
+        equal(heroku.calls, [], f"the calls to the destination of {name}")
+    team.add(heroku)
+    equal(heroku.values, {"KEY": "dan"}, "the keys once a maintainer has added the sync again")
+
+
 def approvals_and_leavers():
     team = Team()
     [heroku] = with_foreign_keys(Heroku())
@@ -502,5 +546,5 @@ def leaks():
     check("Erased" not in platform.values["COPY"], "the platform has got a marker")
 
 
-run_parts(every_platform, leaks, refusals, unreadable_is_not_empty, pages_limits_and_partial_failures, deployments, approvals_and_leavers,
-          restores_and_copies, killed_leaders)
+run_parts(every_platform, leaks, refusals, unreadable_is_not_empty, pages_limits_and_partial_failures, deployments, release_commands,
+          lost_roles, approvals_and_leavers, restores_and_copies, killed_leaders)

@@ -103,6 +103,10 @@ impl<'a> Api<'a> {
             .retries(0)
             .limit(CALL_LIMIT)
             .answer_bytes_max(ANSWER_BYTES_MAX);
+        // Heroku pages by a header, and would begin with the oldest releases.
+        if matches!((&self.destination.target, path), (Target::Heroku { .. }, ["releases"])) {
+            request = request.header("range", "version ..; max=10, order=desc");
+        }
         if let Some(body) = body {
             request =
                 request.header("content-type", "application/json").secret_body(body.to_string().into_bytes());

@@ -10,7 +10,7 @@ use conclave_kernel::{Context, Error, MountTable, Operation, Reply};
 use crate::rights::{self, Place};
 use crate::store::Location;
 use crate::v2::rotation::key;
-pub use crate::v2::rotation::key::{Undelivered, is_rotated};
+pub use crate::v2::rotation::key::{Projects, is_rotated};
 use crate::v2::whole;
 
 /// Maximum number of rotations in one response.

@@ -85,11 +85,16 @@ pub const VERSION: &str = "version";
 pub struct V1;
 /// The engine for mounts with versions.
 pub struct V2 {
-    /// Tells the rotation of a key about syncs, which belong to projects.
-    pub undelivered: key_rotation::Undelivered,
+    /// Tells the rotation of a key about syncs and roles, which belong to projects.
+    pub projects: key_rotation::Projects,
 }
-/// The engine for mounts with versions, where there are no syncs.
-pub const V2: V2 = V2 { undelivered: |_, _, _| Ok(None) };
+/// The engine for mounts with versions, where there are no projects.
+pub const V2: V2 = V2 {
+    projects: key_rotation::Projects {
+        undelivered: |_, _, _| Ok(None),
+        has_lost_role: |_, _, _, _| Ok(false),
+    },
+};
 
 impl Engine for V1 {
     fn name(&self) -> &'static str {
@@ -292,7 +297,7 @@ impl Schedule for V2 {
         if v2::removal::is_removal(name) {
             return v2::removal::fall_due(ctx, entry, mount_uuid, name);
         }
-        v2::rotation::fall_due(ctx, (engines, self.undelivered), entry, mount_uuid, name)
+        v2::rotation::fall_due(ctx, (engines, self.projects), entry, mount_uuid, name)
     }
 
     fn on_response(
@@ -304,7 +309,7 @@ impl Schedule for V2 {
         outcome: &ExternalResult,
     ) -> Result<Step, Error> {
         let id = request.header(webhook::ID_HEADER).unwrap_or_default();
-        v2::rotation::on_response(ctx, self.undelivered, mount_uuid, name, id, outcome)
+        v2::rotation::on_response(ctx, self.projects, mount_uuid, name, id, outcome)
     }
 
     fn is_requested(&self, ctx: &Context<'_>, mount_uuid: &str, name: &str) -> Result<bool, Error> {

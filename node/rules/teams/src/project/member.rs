@@ -119,6 +119,20 @@ pub(super) fn role_of(project: &Project, person: &ResolvedEntity) -> Option<Role
     project.role_of(person.policies.iter().map(String::as_str))
 }
 
+/// Whether a person has a lower role in the project of a secret than the policies `earlier` gave them.
+pub fn has_lost_role(
+    ctx: &Context<'_>,
+    (mount, path): (&Mount, &str),
+    person: &ResolvedEntity,
+    earlier: &[String],
+) -> Result<bool, Error> {
+    let found = Project::find(ctx, path.split('/').next().unwrap_or(path))?;
+    Ok(found.map(|found| found.value).is_some_and(|project| {
+        project.mount == mount.path()
+            && role_of(&project, person) < project.role_of(earlier.iter().map(String::as_str))
+    }))
+}
+
 fn by_id(ctx: &Context<'_>, project: &Project, id: &str) -> Result<Option<Member>, Error> {
     let found = roster(ctx, project)?.by_id.remove(id).zip(ResolvedEntity::load(ctx.view, ctx.barrier, id)?);
     Ok(found.map(|((role, via), person)| Member { person, role, via }))

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use conclave_access::identity::ResolvedEntity;
 use conclave_api::teams::Role;
 use conclave_kernel::backend::{Class, RecordType};
 use conclave_kernel::credential::{Credential, CredentialType, Maker, Selection, Tracking, Visit};
@@ -18,7 +19,7 @@ use conclave_system::record_types::keep_present;
 use serde::{Deserialize, Serialize};
 
 use super::sync_ledger::{Ledger, address};
-use super::{Environment, PassedOn, Project};
+use super::{Environment, PassedOn, Project, member};
 use crate::actor::Actor;
 
 /// Maximum number of syncs of one project.
@@ -48,6 +49,11 @@ pub struct Settings {
     pub skipped: BTreeSet<String>,
     pub maker: Maker,
     pub created_by: String,
+    /// The entity of the person who has chosen the destination, if they have one. `maker` may name an approver instead.
+    #[serde(default)]
+    pub chooser_id: String,
+    #[serde(default)]
+    pub is_chosen_by_maintainer: bool,
     pub order: Order,
 }
 
@@ -74,6 +80,10 @@ pub struct Progress {
     pub next_ms: u64,
     pub failure: Option<Failure>,
     pub rollout: Option<Rollout>,
+    /// The order and the fingerprint for which Heroku has begun a release, until a run has succeeded. They get no second
+    /// release, because each runs the app's migrations.
+    #[serde(default)]
+    pub released_task: String,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -220,6 +230,38 @@ impl LiveSync {
 
     pub fn run_command(&self) -> String {
         format!("conclave project sync run {} {}", self.place(), self.name)
+    }
+
+    /// Records who has chosen the destination, and with which role.
+    pub fn note_chooser(&mut self, ctx: &Context<'_>, entity_id: String) -> Result<(), Error> {
+        self.settings.chooser_id = entity_id;
+        self.settings.is_chosen_by_maintainer =
+            self.chooser(ctx)?.is_some_and(|one| self.is_maintainer(&one));
+        Ok(())
+    }
+
+    /// Returns why the destination gets no values: the person who has chosen it has left, or has lost their role.
+    pub fn check_chooser(&self, ctx: &Context<'_>) -> Result<Option<String>, Error> {
+        let loss = match self.chooser(ctx)?.filter(|one| !one.entity.disabled) {
+            None if !self.settings.chooser_id.is_empty() => "has no account any more",
+            Some(one) if self.settings.is_chosen_by_maintainer && !self.is_maintainer(&one) => {
+                "has lost their role in the project"
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(format!(
+            "{} has chosen the destination, and {loss}, so nothing is sent: check who controls it, and add the sync again",
+            self.settings.created_by
+        )))
+    }
+
+    fn chooser(&self, ctx: &Context<'_>) -> Result<Option<ResolvedEntity>, Error> {
+        let id = &self.settings.chooser_id;
+        if id.is_empty() { Ok(None) } else { ResolvedEntity::load(ctx.view, ctx.barrier, id) }
+    }
+
+    fn is_maintainer(&self, person: &ResolvedEntity) -> bool {
+        member::role_of(&self.project, person) == Some(Role::Maintainer)
     }
 
     pub fn ledger(&self, ctx: &Context<'_>) -> Result<Ledger, Error> {

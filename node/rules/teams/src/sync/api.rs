@@ -62,6 +62,8 @@ impl SyncPath<'_> {
             destination,
             maker: Default::default(),
             created_by: String::new(),
+            chooser_id: String::new(),
+            is_chosen_by_maintainer: false,
         };
 
         let sync =
@@ -80,6 +82,7 @@ impl SyncPath<'_> {
     ) -> Result<LiveSync, Error> {
         let Candidate(mut sync) = self.candidate(ctx, txn, request)?;
         check_giver(ctx, actor, &sync)?;
+        sync.note_chooser(ctx, actor.caller.maker().entity_id)?;
         sync.settings.maker = actor.caller.maker();
         sync.settings.created_by = request::name_of(actor);
         Ok(sync)

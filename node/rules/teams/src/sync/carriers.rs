@@ -143,6 +143,8 @@ fn waits_for(
         "it has not written the key yet"
     } else if names.iter().any(is_drifted) {
         "somebody has changed the key at the platform"
+    } else if !progress.released_task.is_empty() {
+        return Some("its release at Heroku has not been seen to end".to_owned());
     } else if progress.rollout.is_some() {
         "no deployment with the new values is live yet"
     } else {

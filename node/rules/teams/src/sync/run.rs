@@ -14,7 +14,9 @@ use conclave_kernel::context::new_uuid;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::hold::{self, Hold, Scope};
 use conclave_kernel::outbound::Outbound;
-use conclave_kernel::platform::{Deployments, Destination, Evidence, KeyChange, Listing, PlatformError};
+use conclave_kernel::platform::{
+    Deployments, Destination, Evidence, KeyChange, Listing, PlatformError, Target,
+};
 use conclave_kernel::restore::listed;
 use conclave_kernel::{Context, Error};
 use conclave_proto::backoff::doubled_ms;
@@ -151,6 +153,11 @@ impl Run {
         self.source.as_ref().map_err(|reason| reason.clone().into())
     }
 
+    /// Returns a text that changes with the values, and with each run that a person asks for.
+    fn task(&self) -> String {
+        format!("{} {}", self.sync.settings.order.id, self.fingerprint)
+    }
+
     /// Whether the platform's deployments must be listed after the changes.
     pub fn awaits_deployment(&self) -> bool {
         self.progress.rollout.is_some()
@@ -174,6 +181,14 @@ impl Run {
             Ok(comparison) => comparison,
             Err(problems) => return Ok(Err(problems.into())),
         };
+
+        if !comparison.changes.is_empty() && self.progress.released_task == self.task() {
+            let reason = format!(
+                "Heroku has accepted the change, but does not show it. If its release has failed, remove the cause: {}",
+                sync.run_command()
+            );
+            return Ok(Err(reason.into()));
+        }
 
         let mut txn = self.basis.clone();
         for KeyChange { name, .. } in &comparison.changes {
@@ -229,6 +244,9 @@ impl Run {
         progress.run.clear();
         progress.tried_order.clone_from(&self.sync.settings.order.id);
         progress.tried_fingerprint.clone_from(&self.fingerprint);
+        if !report.changed.is_empty() && matches!(self.destination().target, Target::Heroku { .. }) {
+            progress.released_task = self.task();
+        }
 
         let mut must_start = false;
         if let Some(error) = &report.error {
@@ -242,6 +260,7 @@ impl Run {
             progress.fail(ctx.now_ms, &reason.into());
         } else {
             progress.completed_order.clone_from(&self.sync.settings.order.id);
+            progress.released_task.clear();
             progress.success_ms = Some(ctx.now_ms);
             progress.next_ms = ctx.now_ms + PERIOD_MS;
             must_start = self.advance_rollout(ctx.now_ms, &mut progress, report.deployments);

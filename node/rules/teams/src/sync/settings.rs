@@ -127,7 +127,19 @@ fn api_url(target: &Target, given: &str, outbound: &Outbound) -> Result<String, 
         _ => "",
     };
     let url = given.trim_end_matches('/');
-    Ok(url.strip_suffix(common_path).unwrap_or(url).to_owned())
+    Ok(without_default_port(url.strip_suffix(common_path).unwrap_or(url)))
+}
+
+fn without_default_port(url: &str) -> String {
+    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let default: u16 = if scheme.eq_ignore_ascii_case("https") { 443 } else { 80 };
+    match authority.rsplit_once(':') {
+        Some((host, port)) if port.is_empty() || port.parse::<u16>() == Ok(default) => {
+            format!("{scheme}://{host}{path}")
+        }
+        _ => url.to_owned(),
+    }
 }
 
 fn check_url(field: &str, url: &str, outbound: &Outbound) -> Result<(), Error> {
@@ -153,6 +165,15 @@ pub fn key_names(field: &str, names: impl Iterator<Item = String>) -> Result<BTr
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_loses_only_its_default_port() {
+        assert_eq!(without_default_port("https://git.example:443/api/v3"), "https://git.example/api/v3");
+        assert_eq!(without_default_port("http://[::1]:080"), "http://[::1]");
+        for url in ["https://git.example:80", "https://git.example/a:443", "https://[::443]"] {
+            assert_eq!(without_default_port(url), url);
+        }
+    }
 
     #[test]
     fn a_target_is_shown_as_it_was_typed_and_has_no_part_that_leaves_its_path() {

@@ -47,8 +47,11 @@ pub fn secret_hash(ctx: &Context<'_>, name: &str) -> String {
 }
 
 impl Source {
-    /// Reads a sync's environment. The inner error is a clause that says why it cannot be read.
+    /// Reads a sync's environment. The inner error is a clause that says why it cannot be read, or may not be sent.
     pub fn read(ctx: &Context<'_>, sync: &LiveSync) -> Result<Result<Self, String>, Error> {
+        if let Some(reason) = sync.check_chooser(ctx)? {
+            return Ok(Err(reason));
+        }
         let table = MountTable::load_shared(ctx.view, ctx.barrier)?;
         match resolution::service_values(ctx, &table, &sync.project, &sync.environment) {
             Ok(values) => Ok(Self::of(ctx, sync, values)),

@@ -32,9 +32,13 @@ fn status(ctx: &Context<'_>, sync: &LiveSync) -> Result<SyncStatus, Error> {
     let source = Source::read(ctx, sync)?;
     let ledger = sync.ledger(ctx)?;
     let drifted = ledger.drifted();
+    // The loss of a role begins no run, so the progress may not have it yet.
+    let barred = sync.check_chooser(ctx)?;
 
     let state = if hold::is_cluster_held(ctx.view, ctx.barrier)? {
         SyncState::Held
+    } else if barred.is_some() {
+        SyncState::Failing
     } else if progress.is_rate_limited() || progress.is_outdated(sync, &source::fingerprint(ctx, &source)) {
         SyncState::Pending
     } else if progress.failure.is_some() {
@@ -58,7 +62,7 @@ fn status(ctx: &Context<'_>, sync: &LiveSync) -> Result<SyncStatus, Error> {
         api_url: destination.api_url.clone(),
         state: state.into(),
         next_attempt_time: progress.failure.as_ref().map(|_| time_text(progress.next_ms)),
-        failure: progress.failure.map(|failure| failure.reason),
+        failure: barred.or(progress.failure.map(|failure| failure.reason)),
         last_success_time: progress.success_ms.map(time_text),
         key_count: ledger.own.len(),
         drifted,

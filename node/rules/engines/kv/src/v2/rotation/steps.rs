@@ -15,7 +15,7 @@ use conclave_proto::variable;
 use conclave_proto::wire::RECORD_BYTES_MAX;
 use zeroize::Zeroizing;
 
-use super::key::{Place, Undelivered};
+use super::key::{Place, Projects};
 use super::settings::Settings;
 use super::webhook::{self, Message, Step, Verdict};
 use super::{AREA, Fields, Retiring, Rotation, Run, delete_record, following, load, put};
@@ -165,7 +165,7 @@ impl<'a> Target<'a> {
 /// Plans the next step of a rotation that has fallen due.
 pub fn fall_due(
     ctx: &mut Context<'_>,
-    (engines, undelivered): (Engines, Undelivered),
+    (engines, projects): (Engines, Projects),
     entry: &Entry,
     mount_uuid: &str,
     name: &str,
@@ -187,13 +187,13 @@ pub fn fall_due(
         return following::fall_due(ctx, engines, entry, &Target::new(mount, name), found);
     }
     let txn = mount.guarded_txn(ctx);
-    advance(ctx, txn, (mount, name), found, undelivered)
+    advance(ctx, txn, (mount, name), found, projects)
 }
 
 /// Records the response to the request with this ID, and plans the next step.
 pub fn on_response(
     ctx: &mut Context<'_>,
-    undelivered: Undelivered,
+    projects: Projects,
     mount_uuid: &str,
     name: &str,
     id: &str,
@@ -225,7 +225,7 @@ pub fn on_response(
     let mut txn = mount.guarded_txn(ctx);
     rotation.is_asked = false;
     rotation.retry_ms = 0;
-    let Some(verdict) = verdict else { return advance(ctx, txn, (mount, name), found, undelivered) };
+    let Some(verdict) = verdict else { return advance(ctx, txn, (mount, name), found, projects) };
 
     // A key's rotation never gives up a revocation, because no person is told the value.
     let may_give_up = rotation.key.is_none() || step != Step::Revoke;
@@ -241,7 +241,7 @@ pub fn on_response(
         (Verdict::Refused(reason), false) if may_give_up => rotation.refuse(ctx.now_ms, step, reason),
         (Verdict::Refused(reason) | Verdict::Failed(reason), _) => rotation.retry_later(ctx.now_ms, reason),
     }
-    advance(ctx, txn, (mount, name), found, undelivered)
+    advance(ctx, txn, (mount, name), found, projects)
 }
 
 /// Stores the rotation's progress, and returns the next request with it if one is due.
@@ -250,25 +250,25 @@ fn advance(
     mut txn: Txn,
     (mount, name): (&Mount, &str),
     mut found: Stored<Rotation>,
-    undelivered: Undelivered,
+    projects: Projects,
 ) -> Result<due::Step, Error> {
     let uuid = mount.uuid();
     let rotation = &mut found.value;
-    rotation.review_key(ctx, &mut txn, mount, undelivered)?;
+    rotation.review_key(ctx, &mut txn, mount, projects)?;
     let target = &Target::of(mount, name, rotation)?;
     if rotation.settings.is_random {
         rotation.advance_random(ctx, &mut txn, target)?;
-        rotation.review_key(ctx, &mut txn, mount, undelivered)?;
+        rotation.review_key(ctx, &mut txn, mount, projects)?;
     }
 
     // A pass can change the state without giving a request, so repeat while something is due.
     let mut request = None;
     while !rotation.settings.is_random && !rotation.is_over(ctx, target) && rotation.next_ms() <= ctx.now_ms {
-        request = rotation.next_request(ctx, target)?;
+        request = rotation.next_request(ctx, target, projects)?;
         if request.is_some() {
             break;
         }
-        rotation.review_key(ctx, &mut txn, mount, undelivered)?;
+        rotation.review_key(ctx, &mut txn, mount, projects)?;
     }
 
     if rotation.is_over(ctx, target) {
@@ -328,6 +328,7 @@ impl Rotation {
         &mut self,
         ctx: &mut Context<'_>,
         target: &Target<'_>,
+        projects: Projects,
     ) -> Result<Option<ExternalRequest>, Error> {
         let present = target.present(ctx)?;
         if self.settings.is_function() {
@@ -356,7 +357,7 @@ impl Rotation {
         let Some(message) = message(self, present.as_ref()) else { return Ok(None) };
         if let Some(key) = &self.key {
             let id = message.id();
-            return match key.check_author(ctx)? {
+            return match key.check_author(ctx, target.mount, projects)? {
                 None if key.has_provider() => self.provider_request(ctx, target.mount, &id),
                 None => {
                     Ok(Some(Outbound::load(ctx)?.restrict(message.request(ctx, &self.settings.address)?)))

@@ -20,7 +20,8 @@ mod restore;
 mod review;
 mod status;
 
-use conclave_access::identity;
+use conclave_access::identity::ResolvedEntity;
+use conclave_access::policy::name::GENERATED_PREFIX;
 use conclave_api::guarded::Destination;
 use conclave_api::rotation::KeyRotator;
 use conclave_kernel::backend::{Class, RecordType};
@@ -34,11 +35,11 @@ pub(crate) use self::edits::{follow_edit, rollback_harm};
 pub(crate) use self::order::Order;
 pub(super) use self::place::Place;
 use self::provider::Provider;
-pub use self::review::Undelivered;
 pub use self::status::is_rotated;
 pub(crate) use self::status::{describe_below, findings, has_rotations, status_path};
 use super::{Fields, Rotation, load};
 use crate::guarded_value::GuardedValue;
+use crate::v2::Author;
 use crate::wiped::WipedValue;
 
 pub(super) const AREA: &str = "key-rotations";
@@ -56,6 +57,18 @@ const OLD_MAX: usize = 16;
 /// Number of revoked values that are remembered, so that no rollback brings them back unnoticed.
 const REVOKED_MAX: usize = 32;
 
+/// What the rotation of a key must know about projects, which this crate cannot read.
+#[derive(Clone, Copy)]
+pub struct Projects {
+    pub undelivered: Undelivered,
+    pub has_lost_role: HasLostRole,
+}
+
+/// Given a secret's path with its mount, and a key: describes a sync that has not delivered the key's present value.
+type Undelivered = fn(&Context<'_>, &str, Option<&str>) -> Result<Option<String>, Error>;
+/// Given a mount and a secret's path in it: whether a person has a lower role in its project than these policies gave.
+type HasLostRole = fn(&Context<'_>, (&Mount, &str), &ResolvedEntity, &[String]) -> Result<bool, Error>;
+
 /// The state that the rotation of a key has besides that of every rotation. Since format 11.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct RotatedKey {
@@ -67,6 +80,9 @@ pub(super) struct RotatedKey {
     /// The person who has chosen the address, and their entity's ID.
     set_up_by: String,
     set_up_by_entity: String,
+    /// The policies of projects that the entity had then.
+    #[serde(default)]
+    set_up_with: Vec<String>,
     /// Where the key worked when it was first seen guarded. No new value gets further than that, or goes to another webhook.
     guarded_to: Option<Destination>,
     /// Whether the key has lost that guard since, or has got a wider one.
@@ -188,21 +204,45 @@ impl RotatedKey {
         (self.is_stopped || is_gone) && self.old.is_empty()
     }
 
-    /// Returns why the address that a person has chosen gets no request: that person has left.
-    pub fn check_author(&self, ctx: &Context<'_>) -> Result<Option<String>, Error> {
+    /// Records who has chosen the address, and with which roles.
+    fn note_author(&mut self, ctx: &Context<'_>, author: &Author) -> Result<(), Error> {
+        self.set_up_by.clone_from(&author.actor);
+        self.set_up_by_entity.clone_from(&author.entity_id);
+        self.set_up_with = self.author(ctx)?.map(|person| person.policies).unwrap_or_default();
+        self.set_up_with.retain(|policy| policy.starts_with(GENERATED_PREFIX));
+        Ok(())
+    }
+
+    fn author(&self, ctx: &Context<'_>) -> Result<Option<ResolvedEntity>, Error> {
+        let id = &self.set_up_by_entity;
+        if id.is_empty() { Ok(None) } else { ResolvedEntity::load(ctx.view, ctx.barrier, id) }
+    }
+
+    /// Returns why the address that a person has chosen gets no request: that person has left, or has lost their role.
+    pub fn check_author(
+        &self,
+        ctx: &Context<'_>,
+        mount: &Mount,
+        projects: Projects,
+    ) -> Result<Option<String>, Error> {
         let is_fixed = self.provider.as_ref().is_some_and(Provider::has_own_address);
         if is_fixed || self.set_up_by_entity.is_empty() {
             return Ok(None);
         }
 
-        let entity = identity::entity(ctx, &self.set_up_by_entity)?;
-        Ok(entity.is_none_or(|entity| entity.value.disabled).then(|| {
-            format!(
-                "{} has chosen the rotator's address, and has no account any more: check that address, and give it again \
-                 with 'conclave key rotate'",
-                self.set_up_by
-            )
-        }))
+        let secret = (mount, self.place.path.as_str());
+        let loss = match self.author(ctx)?.filter(|person| !person.entity.disabled) {
+            None => "has no account any more",
+            Some(person) if (projects.has_lost_role)(ctx, secret, &person, &self.set_up_with)? => {
+                "has lost their role in the project"
+            }
+            Some(_) => return Ok(None),
+        };
+        Ok(Some(format!(
+            "{} has chosen the rotator's address, and {loss}: check that address, and give it again with \
+             'conclave key rotate'",
+            self.set_up_by
+        )))
     }
 
     fn index_key(&self, ctx: &Context<'_>, mount_uuid: &str, path: &str) -> Vec<u8> {

@@ -313,8 +313,7 @@ impl Rotation {
             return Err(Error::invalid(RANDOM_AND_GUARDED));
         }
         if given.url.is_some() || given.api_url.is_some() || key.set_up_by.is_empty() {
-            key.set_up_by.clone_from(&author.actor);
-            key.set_up_by_entity.clone_from(&author.entity_id);
+            key.note_author(ctx, author)?;
         }
 
         let earlier = self.settings.schedule.clone();

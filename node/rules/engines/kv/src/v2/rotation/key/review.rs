@@ -13,14 +13,11 @@ use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::log::Txn;
 
 use super::place::PresentKey;
-use super::{Fields, Made, Old, REVOKED_MAX, RotatedKey};
+use super::{Fields, Made, Old, Projects, REVOKED_MAX, RotatedKey};
 use crate::v2::rotation::settings::Settings;
 use crate::v2::rotation::{Retiring, Rotation};
 use crate::v2::{Slot, data};
 use crate::{records, trashed};
-
-/// Given a secret's path with its mount, and a key: describes a sync that has not delivered the key's present value.
-pub type Undelivered = fn(&Context<'_>, &str, Option<&str>) -> Result<Option<String>, Error>;
 
 /// The longest time between two reviews. A write that bypasses the project is noticed within this time.
 const REVIEW_MS: u64 = 60 * 60 * 1_000;
@@ -91,7 +88,7 @@ impl Rotation {
         ctx: &mut Context<'_>,
         txn: &mut Txn,
         mount: &Mount,
-        undelivered: Undelivered,
+        projects: Projects,
     ) -> Result<(), Error> {
         let Some(mut key) = self.key.take() else { return Ok(()) };
         let path = key.place.secret(mount)?;
@@ -110,7 +107,7 @@ impl Rotation {
         let present = self.compare_with_key(after, mount, &mut key)?;
         let goes_first = key.is_urgent && self.begins_ms <= after.now_ms && !key.postpones_rotation();
         if !is_busy && !goes_first {
-            let check = Check { ctx: after, mount, present: present.as_ref(), undelivered };
+            let check = Check { ctx: after, mount, present: present.as_ref(), projects };
             self.retiring = check.choose(self, &mut key)?;
         }
 
@@ -200,7 +197,7 @@ struct Check<'a, 'c> {
     ctx: &'a Context<'c>,
     mount: &'a Mount,
     present: Option<&'a PresentKey>,
-    undelivered: Undelivered,
+    projects: Projects,
 }
 
 impl Check<'_, '_> {
@@ -243,7 +240,7 @@ impl Check<'_, '_> {
         }
 
         let secret = [self.mount.path(), &key.place.path].concat();
-        users.extend((self.undelivered)(self.ctx, &secret, Some(&key.place.name))?);
+        users.extend((self.projects.undelivered)(self.ctx, &secret, Some(&key.place.name))?);
 
         let behind = rotation.consumers.behind(old.replaced_in, self.ctx.now_ms);
         if !behind.is_empty() {

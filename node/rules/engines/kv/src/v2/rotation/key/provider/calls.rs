@@ -28,6 +28,8 @@ enum Call {
     /// Asks Cloudflare which token has the present value.
     Identify,
     List(Page),
+    /// Asks for the old key by its ID. A list that is paged by position skips a key if another is deleted meanwhile.
+    Find,
     /// Tries the present value at the path of [`openai::PROBED_PATHS`] with this index.
     Probe(usize),
     Guardrails(Page),
@@ -318,9 +320,10 @@ impl Caller<'_> {
                 ("POST", path, admin_key.as_str(), Some(body))
             }
             Call::Test => ("GET", api.test_path(account), new.as_str(), None),
-            Call::Delete => {
+            call @ (Call::Find | Call::Delete) => {
                 let id = self.progress.old_id.as_ref().ok_or("the old key is no longer known")?;
-                ("DELETE", format!("{}/{id}", api.keys_path(account)), admin_key.as_str(), None)
+                let method = if matches!(call, Call::Find) { "GET" } else { "DELETE" };
+                (method, format!("{}/{id}", api.keys_path(account)), admin_key.as_str(), None)
             }
         };
 
@@ -354,7 +357,7 @@ impl Caller<'_> {
                 Ok(Next::Call(Call::Probe(index + 1)))
             }
             (Call::Probe(_), 200..300 | 400 | 404 | 415 | 422) | (Call::Guardrails(_), 404) => self.create(),
-            (Call::Delete, 404) if self.progress.old_count == 0 => Ok(done()),
+            (Call::Find | Call::Delete, 404) if self.progress.old_count == 0 => Ok(done()),
             _ if !response.is_success() || answer["success"] == false => Err(self.describe_refusal(response)),
 
             (Call::Identify, _) => {
@@ -370,6 +373,16 @@ impl Caller<'_> {
                 let next = following(&page, keys.len(), after)?;
                 keys.into_iter().filter(|key| !key.is_deleted).for_each(|key| self.survey(ctx, key));
                 if may_go_on { Ok(Next::Call(Call::List(next))) } else { self.after_survey(ctx) }
+            }
+            (Call::Find, _) => {
+                let field = if self.provider.kind == Kind::Cloudflare { "result" } else { "data" };
+                let present = self.foreign.as_ref().map(PresentKey::value);
+                let (keys, _) =
+                    api.listed(&json!({ field: [answer[field]] }), present).ok_or_else(strange)?;
+                for key in keys {
+                    self.survey(ctx, key);
+                }
+                if self.progress.old_count == 0 { Err(strange()) } else { self.after_survey(ctx) }
             }
             (Call::Guardrails(page), _) => {
                 let hash = self.progress.present_id.as_deref().unwrap_or_default();
@@ -439,6 +452,7 @@ impl Caller<'_> {
             return match recent {
                 _ if old_id.is_none() => Ok(Next::Done(Zeroizing::default())),
                 _ if old_id == present_id => Ok(Next::IsPresent),
+                _ if *old_count == 0 && self.provider.kind != Kind::OpenAi => Ok(Next::Call(Call::Find)),
                 _ if *old_count > 1 => Err(format!(
                     "somebody has added a key to the old key's service account at {title}: delete one of the two there"
                 )),
@@ -511,7 +525,7 @@ impl Caller<'_> {
         let (action, is_by_admin) = match self.progress.call {
             Call::Identify | Call::Probe(_) => ("a test of the present key", false),
             Call::Test => ("a test of the new key", false),
-            Call::List(_) => ("the listing of keys", true),
+            Call::List(_) | Call::Find => ("the listing of keys", true),
             Call::Guardrails(_) | Call::Assign(_) => ("the copying of guardrails", true),
             Call::Create => ("the creation of a key", true),
             Call::Delete => ("the deletion of the old key", true),
