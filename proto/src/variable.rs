@@ -7,6 +7,9 @@ use zeroize::Zeroizing;
 /// Maximum size of `NAME=value` with its closing NUL, in bytes: Linux's limit with pages of 4 KiB, from execve(2).
 pub const BYTES_MAX: usize = 128 * 1024;
 
+/// Begins the marker that stands in the place of a leaked value. Programs must not get a marker as a value.
+pub const ERASED_PREFIX: &str = "ErasedAsLeaked";
+
 /// Why a key cannot be an environment variable. The text quotes no value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
@@ -16,6 +19,14 @@ pub enum Unfit {
     Nul,
     #[error("it is larger than {} KiB", .bytes_max / 1024)]
     TooLarge { bytes_max: usize },
+}
+
+/// Describes a variable that has a marker in the place of a leaked value. Returns `None` for any other.
+pub fn describe_erased(name: &str, value: &str) -> Option<String> {
+    let name = crate::key_name::shown(name);
+    value
+        .contains(ERASED_PREFIX)
+        .then(|| format!("{name} needs a new value, because its value has leaked and was erased"))
 }
 
 /// Returns the number of bytes that a variable takes in an environment.

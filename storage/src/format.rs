@@ -10,7 +10,7 @@
 //! | 8 | the same, with the history of objects, the makers of credentials, and replaced root keys |
 //! | 9 | the same, with pinned keys of nodes, and the makers and withdrawals of grants |
 //! | 10 | the same, with the identities of shares, and the authors of copied values |
-//! | 11 | the same, with tokens that have a ceiling or their maker's denials |
+//! | 11 | the same, with token ceilings and denials, narrow tokens, guarded values, leaks, leavers, syncs, and rotations by key |
 //!
 //! A release reads every format since 3. The server raises an older directory to [`OLDEST_LIVE`] when it opens it, and
 //! to a newer format once all members read that. From then on earlier releases refuse the directory, because it may

@@ -20,6 +20,7 @@ from wire import NODES, TOKEN, conclave, environment
 
 MARKER = "ErasedAsLeaked"
 REFUSED = "declared leaked"
+RETURNS = "comes back without the leaked value of"
 ERASED = "has leaked and was erased"
 
 
@@ -72,6 +73,12 @@ class Team:
 
     def history(self, env: str = "prod") -> list[Any]:
         return readable_versions(f"{self.name}/{env}/app")
+
+    def bring_back(self, key: str) -> None:
+        """Undeletes dev's secret, and takes staging's from the trash. Each is a harm that names the key."""
+        for line in (["kv", "undelete", "-versions=1", self.path("dev")], ["trash", "restore", self.path("staging")]):
+            says(conclave(*line, code=2, BAO_TOKEN=self.maintainer), f"{RETURNS} {key}:")
+            conclave(*line, "-force", BAO_TOKEN=self.maintainer)
 
     def activity(self) -> str:
         return str(conclave("project", "activity", self.name, BAO_TOKEN=self.maintainer))
@@ -137,6 +144,8 @@ def a_maintainer_replaces_a_value_and_it_stays_out() -> None:
     says(aws("CreateSecret", Name="shop/dev/more", SecretString=old, succeeds=False), REFUSED)
     says(conclave("project", "promote", "-yes", "-force", "shop/staging", "prod", code=2), REFUSED)
     says(conclave("kv", "cp", team.path("staging"), "secret/elsewhere", code=2), "replace it first")
+    conclave("kv", "put", "secret/existing", "A=1")
+    says(conclave("kv", "cp", "-overwrite", team.path("staging"), "secret/existing", code=2), "replace it first")
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "keys.env").write_text(f"KEY={old}\n")
         says(team.run(f"import {folder}/keys.env", "dev", code=2), REFUSED)
@@ -235,11 +244,40 @@ def no_deletion_rename_or_approval_brings_it_back() -> None:
     conclave("access", "approve", "-yes", report["replacement"]["id"], BAO_TOKEN=second)
     equal((team.read()["KEY"], old in str(team.history())), (new, False), "after the approval")
 
-    conclave("kv", "undelete", "-versions=1", team.path("dev"), BAO_TOKEN=team.maintainer)
-    conclave("trash", "restore", team.path("staging"), BAO_TOKEN=team.maintainer)
+    team.bring_back("KEY")
     for env in ("dev", "staging"):
         equal((team.read(env)["PORT"], team.read(env)["KEY"].startswith(MARKER)), ("1", True), env)
     says(team.run(f"set KEY={old}", "dev", code=2), REFUSED)
+
+    # No program gets a marker as a value.
+    run = ("run", "-project=vault", "-env=dev")
+    for line in (("env", "-for=shell", *run[1:]), (*run, "--", "env"), ("run", f"-path={team.path('dev')}", "--", "env")):
+        printed = conclave(*line)
+        says(printed, "PORT=")
+        lacks(printed, MARKER)
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, "needed").write_text("KEY=\nPORT=\n")
+        says(team.run(f"check -env-file={folder}/needed", "dev", code=2), "has no value for KEY")
+        says(conclave(*run, f"-env-file={folder}/needed", "--", "true", code=2), "KEY needs a new value")
+
+
+def a_guarded_value_does_not_return() -> None:
+    team, old = Team("gate"), new_key()
+    for env in ("dev", "staging", "prod"):
+        team.run(f"set -guard=api.example.com PAY={old}", env)
+    conclave("kv", "delete", team.path("dev"))
+    conclave("kv", "metadata", "delete", team.path("staging"))
+    team.declare("PAY", "", "-keep-value")
+    team.run("set PORT=1")
+    team.run("unset -force PAY")
+    says(team.run("key rollback PAY", code=2), REFUSED)
+    says(conclave("kv", "rollback", "-version=1", "-force", team.path(), code=2), REFUSED)
+
+    team.bring_back("PAY")
+    for env in ("dev", "staging"):
+        says(team.run("set -guard=api.example.com -keep-value PAY", env, code=2), "no guarded value")
+    for env in ("dev", "staging", "prod"):
+        team.run(f"set -guard=api.example.com PAY={new_key()}", env)
 
 
 def rotated_and_guarded_keys_are_replaced_too() -> None:
@@ -304,7 +342,17 @@ def no_restore_brings_it_back() -> None:
         conclave("operator", "snapshot", "save", between)
         team.run(f"set KEY={new} PORT=3")
 
-        conclave("operator", "snapshot", "restore", "-yes", "-force", f"-only={team.path()}", "-to=secret/fetched", before)
+        part = ("operator", "snapshot", "restore", "-yes", f"-only={team.path()}", before)
+        says(conclave(*part, "-to=secret/fetched", code=2), f"{RETURNS} KEY:")
+        conclave(*part, "-force", "-to=secret/fetched")
+        vault("POST", "secret/data/taken", {"data": {"A": "1"}})
+        says(conclave(*part, "-force", "-to=secret/taken", code=2), "nothing is overwritten")
+        # A secret from beyond the declaration's reach loses the value when it arrives within.
+        inwards = ("operator", "snapshot", "restore", "-yes", "-force", "-only=apart/copy", f"-to={team.path('dev')}", before)
+        says(conclave(*inwards, code=2), REFUSED)
+        vault("POST", "apart/data/copy", {"data": {"KEY": "other"}})
+        conclave(*inwards)
+        says(team.read("dev")["KEY"], MARKER)
         equal([version["PORT"] for version in readable_versions("fetched")], ["1", "2"], "a part that is restored elsewhere")
         lacks(readable_versions("fetched"), old)
 
@@ -404,6 +452,7 @@ PARTS = (
     an_administrator_declares_for_all_apis,
     no_deletion_rename_or_approval_brings_it_back,
     rotated_and_guarded_keys_are_replaced_too,
+    a_guarded_value_does_not_return,
     scans_find_earlier_values,
     the_list_of_a_leaver_shrinks,
     temporary_access_ends_with_a_disabling,

@@ -75,6 +75,7 @@ pub fn handle(
         && let Ok(path) = request.path()
     {
         plan.reply.harms.extend(crate::v2::replacing::harms_by_cloud(ctx, mount, &path, &plan.txn)?);
+        plan.reply.harms.extend(crate::v2::leaked::harms_of_return(ctx, &plan.txn, mount, &[path])?);
     }
     Ok(plan)
 }

@@ -213,6 +213,10 @@ impl<'a> Transfer<'a> {
             return Ok(());
         }
 
+        if let Some(source) = secret.holder().filter(|_| self.backup.is_some()) {
+            let export = |ctx: &mut Context<'_>| self.at_source(ctx, |ctx| secret.export(ctx));
+            harms.extend(v2::leaked::harm_of_copy(ctx, source, (self.target.mount, path), export)?);
+        }
         if self.source.shown() != self.target.shown() {
             harms.extend(crate::references::copy_harm(secret, &self.source));
         }
@@ -568,6 +572,7 @@ impl<'a> Transfer<'a> {
             (Some(new), _) => new,
         };
 
+        secret.holder().map_or(Ok(()), |source| v2::leaked::refuse_copy(ctx, source))?;
         if data::cas_is_required(place.mount, place.meta) {
             let text = explain("it requires check-and-set. Use 'conclave kv put -cas'");
             return Err(Error::coded(ErrorCode::CasRequired, text));

@@ -22,7 +22,7 @@ use crate::rights::{self, Place};
 use crate::store::{Location, Secret};
 use crate::trashed::{self, Entry};
 use crate::v2::destroyed;
-use crate::v2::{Author, removal, rotation};
+use crate::v2::{Author, leaked, removal, rotation};
 use crate::whole::WholeSecret;
 use crate::wiped::WipedValue;
 use crate::{cloud, v1};
@@ -194,6 +194,7 @@ impl<'a> Selection<'a> {
         let mut restored = 0_u64;
         let mut in_use = 0_u64;
         let mut harms = Vec::new();
+        let mut returned = Vec::new();
         let mut bytes = 0;
         for (done, (path, entries)) in selected.iter().enumerate() {
             if bytes >= BATCH_BYTES {
@@ -238,6 +239,7 @@ impl<'a> Selection<'a> {
                     trashed::remove(ctx, &mut txn, self.source.mount, path, entry);
                     restored += 1;
                     bytes += whole.bytes;
+                    returned.push(new_path);
                 }
             }
         }
@@ -252,6 +254,7 @@ impl<'a> Selection<'a> {
                         next = Some(BEHIND_ALL.to_vec());
                         break;
                     }
+                    returned.push(path.clone());
                     let mut secret = cloud::Secret::load(ctx, target.mount, path)?.ok_or(Error::NotFound)?;
                     secret.cancel_deletion();
                     txn.append(secret.save(ctx)?);
@@ -260,6 +263,7 @@ impl<'a> Selection<'a> {
             }
         }
 
+        harms.extend(leaked::harms_of_return(ctx, &txn, target.mount, &returned)?);
         let batch = TrashBatch { secrets: restored, in_use: Some(in_use), ..TrashBatch::default() };
         let mut plan = Self::finish_batch(txn, batch, next);
         plan.reply.harms = harms;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use conclave_proto::variable;
 use conclave_toolkit::env_file::EnvFile;
 use conclave_toolkit::failure::Failure;
 
@@ -29,6 +30,16 @@ impl<'a> Fitting<'a> {
         notes: Vec<String>,
     ) -> Result<Vec<(String, String)>, Failure> {
         let mut warnings = BTreeSet::from_iter(notes);
+        // A marker is not refused outright, because a rotation leaves one in the key for the previous value.
+        for (name, value) in std::mem::take(&mut variables) {
+            match variable::describe_erased(&name, &value) {
+                None => variables.push((name, value)),
+                Some(problem) if self.is_required(&name) => {
+                    return Err(Failure::refused(format!("{problem}. The file of -env-file requires it")));
+                }
+                Some(problem) => _ = warnings.insert(format!("{problem}. It is left out")),
+            }
+        }
         for (name, problem) in environment::unfit(&variables, |name| self.is_required(name)) {
             let Some(at) = variables.iter().position(|(own, _)| *own == name) else { continue };
             let outcome = match running.iter().find(|(own, _)| *own == name) {

@@ -6,7 +6,7 @@ use conclave_schema::{Invalid, Object, Payload, Request, lenient};
 use serde_json::Value;
 
 use super::meta::Meta;
-use super::{Slot, VERSIONS_MAX, destroyed, removal};
+use super::{Slot, VERSIONS_MAX, destroyed, leaked, removal};
 
 #[derive(Request)]
 pub(super) struct VersionsRequest {
@@ -57,14 +57,16 @@ pub(super) fn undelete(
     let numbers = parse_numbers(payload, "No version number provided")?;
     let slot = Slot::load(ctx, mount, path)?;
     let now_ms = ctx.now_ms;
-    change_each(ctx, slot, &numbers, |meta, number| {
+    let mut plan = change_each(ctx, slot, &numbers, |meta, number| {
         if meta.version(number).is_some_and(|version| !version.destroyed) {
             meta.deleted_ms = 0;
             meta.purge_ms = 0;
             let deletion_ms = meta.automatic_deletion_ms(now_ms, mount.kv_config());
             meta.set_deletion(number, deletion_ms);
         }
-    })
+    })?;
+    plan.reply.harms.extend(leaked::harms_of_return(ctx, &plan.txn, mount, std::slice::from_ref(path))?);
+    Ok(plan)
 }
 
 /// `POST destroy/`: the data is permanently deleted; the metadata still lists the version.

@@ -69,6 +69,10 @@ pub async fn run(args: Env, session: &Session) -> Result<Report, Failure> {
     let mut variables = Vec::from_iter(BTreeMap::from_iter(fields));
     let mut warnings = args.selection.narrow(&mut variables, |_| false)?;
 
+    variables.retain(|(name, value)| {
+        let problem = conclave_proto::variable::describe_erased(name, value);
+        problem.map(|problem| warnings.push(format!("{problem}. It is left out"))).is_none()
+    });
     let is_guarded =
         |(_, value): &mut (String, String)| placeholders.iter().any(|own| value.contains(own.as_str()));
     let left_out = Vec::from_iter(variables.extract_if(.., is_guarded).map(|(name, _)| name));

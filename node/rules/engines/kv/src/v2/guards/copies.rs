@@ -10,6 +10,7 @@ use conclave_proto::path::SecretPath;
 use super::Guard;
 use crate::guarded_value as record;
 use crate::v2::Meta;
+use crate::v2::leaked::has_guarded_leak;
 use crate::v2::value::Value;
 use crate::whole::WholeSecret;
 use crate::wiped::WipedValue;
@@ -29,7 +30,12 @@ pub(crate) fn adopt(
 ) -> Result<(), Error> {
     for guard in std::mem::take(&mut meta.guards) {
         let Some(mut found) = record::load(ctx, mount, &guard.placeholder)? else { continue };
-        if record::is_trashed(&found) || whole.moved_from.as_ref() == Some(&found.value.owner) {
+        if record::is_trashed(&found) && has_guarded_leak(ctx, (mount, path), &guard.key, &guard.placeholder)?
+        {
+            // The key stays guarded, so that its next value is not readable.
+            txn.delete(record::key(ctx, mount, &guard.placeholder));
+            meta.guards.push(guard);
+        } else if record::is_trashed(&found) || whole.moved_from.as_ref() == Some(&found.value.owner) {
             path.as_str().clone_into(&mut found.value.owner);
             record::put(ctx, txn, mount, &found.value, 0)?;
             meta.guards.push(guard);

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use conclave_kernel::{Context, Error, Mount};
 use conclave_proto::path::SecretPath;
 use conclave_proto::user_info::{self, Part};
-use conclave_proto::variable;
+use conclave_proto::variable::{self, ERASED_PREFIX};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use zeroize::{Zeroize as _, Zeroizing};
@@ -13,9 +13,8 @@ use zeroize::{Zeroize as _, Zeroizing};
 use crate::reference_syntax;
 use crate::wiped::{WipedValue, has_text, wipe};
 
-/// A marker is this text, the leak's ID, and digits that only readers of the secret know. They keep a program that
+/// A marker is [`ERASED_PREFIX`], the leak's ID, and digits that only readers of the secret know. They keep a program that
 /// takes a marker for a password from having a public one. The whole is valid Base64, as a binary value must be.
-const MARKER_PREFIX: &str = "ErasedAsLeaked";
 const ID_DIGITS: usize = 16;
 const PRIVATE_DIGITS: usize = 26;
 /// Maximum size of a leaked value, in bytes. Its record has it in several spellings.
@@ -111,7 +110,7 @@ impl Leak {
 
     /// Whether `value` has this leak's marker.
     pub fn is_marked_in(&self, value: &Json) -> bool {
-        let beginning = [MARKER_PREFIX, &self.id].concat();
+        let beginning = [ERASED_PREFIX, &self.id].concat();
         has_text(value, &|text| text.contains(&beginning))
     }
 
@@ -122,7 +121,7 @@ impl Leak {
         }
 
         let private = ctx.barrier.token_hash(["marker", &self.id, path.as_str()].join("\0").as_bytes());
-        let marker = format!("{MARKER_PREFIX}{}{}", self.id, &private[..PRIVATE_DIGITS]);
+        let marker = format!("{ERASED_PREFIX}{}{}", self.id, &private[..PRIVATE_DIGITS]);
         if self.is_common() {
             wipe(value);
             *value = marker.into();
@@ -153,7 +152,7 @@ impl Leak {
 
 /// Whether `value` has the marker of any leak.
 pub fn is_erased(value: &Json) -> bool {
-    has_text(value, &|text| text.contains(MARKER_PREFIX))
+    has_text(value, &|text| text.contains(ERASED_PREFIX))
 }
 
 /// Returns the ways in which a secret can hold `text`: as it is, beside references, within JSON, within a URL, and in Base64.

@@ -13,12 +13,14 @@
 //! `writes` keeps this true for every write, and `restores` for what arrives without one. A declaration reaches only the
 //! folders of its author. Otherwise it would confirm guesses at the values of others, and could erase those.
 
+mod harms;
 mod leak;
 mod restores;
 mod writes;
 
 use std::ops::ControlFlow::Continue;
 
+use conclave_api::guarded::is_placeholder;
 use conclave_kernel::crypto::{Kind, plain_key};
 use conclave_kernel::scan::scan;
 use conclave_kernel::{Context, Error, Mount, MountTable, stored};
@@ -26,10 +28,13 @@ use conclave_proto::log::Txn;
 use conclave_proto::path::SecretPath;
 use serde_json::Value as Json;
 
+pub(crate) use self::harms::{harm_of_copy, harms_of_return};
 pub use self::leak::{Leak, Origin, SecretParts, is_erased};
 pub(crate) use self::restores::{clean, merge_secret, put_versions};
-pub(crate) use self::writes::{enforce, for_arrival, held_keys, refuse_value};
+pub(crate) use self::writes::{enforce, for_arrival, has_guarded_leak, held_keys, refuse_copy, refuse_value};
 use super::Meta;
+use crate::guarded_value;
+use crate::wiped::WipedValue;
 
 /// Maximum number of leaks of one reach, because each write there decrypts them all.
 const LEAKS_MAX: usize = 1_000;
@@ -101,6 +106,21 @@ impl Leaks {
         let mut leaks = Reach([uuid, path.segments().next().unwrap_or_default()]).leaks(ctx)?;
         leaks.retain(|leak| leak.applies_to(mount, path));
         Ok(Self(leaks))
+    }
+
+    /// Returns the leak of the guarded value that `value` stands for, if it is a placeholder.
+    fn behind(
+        &self,
+        ctx: &Context<'_>,
+        mount: &Mount,
+        key: &str,
+        value: &Json,
+    ) -> Result<Option<&Leak>, Error> {
+        let placeholder = value.as_str().filter(|text| !self.0.is_empty() && is_placeholder(text));
+        let Some(placeholder) = placeholder else { return Ok(None) };
+        let Some(found) = guarded_value::load(ctx, mount, placeholder)? else { return Ok(None) };
+        let guarded = WipedValue(found.value.value.expose().as_str().into());
+        Ok(self.0.iter().find(|leak| leak.is_in(key, &guarded.0)))
     }
 
     /// Replaces each leaked value in `fields` by its marker. Returns the keys that had one.

@@ -12,6 +12,7 @@ use serde_json::Value as Json;
 use zeroize::Zeroizing;
 
 use super::{Holder, Leaks, is_erased};
+use crate::guarded_value;
 use crate::records::{self, Address};
 use crate::v2::value_authors::peek;
 use crate::v2::{Author, Meta, Slot, whole};
@@ -54,9 +55,13 @@ pub(crate) fn enforce(
 
         // An undeletion is not refused, because it is the only way to the version's other keys.
         let is_undeleted = !is_written && was_current == Some(number);
+        let earlier = was_read.filter(|_| is_read == Some(number));
+        let earlier = earlier.map(|earlier| peek(ctx, mount, path, earlier)).transpose()?;
+        let earlier = earlier.as_ref().map_or(&Json::Null, |earlier| &earlier.0);
+        if is_read == Some(number) {
+            leaks.admit_guarded(ctx, txn, slot, [earlier, &fields.0], is_undeleted)?;
+        }
         let erased = if is_read == Some(number) && !is_undeleted {
-            let earlier = was_read.map(|earlier| peek(ctx, mount, path, earlier)).transpose()?;
-            let earlier = earlier.as_ref().map_or(&Json::Null, |earlier| &earlier.0);
             let is_rotation = is_written && meta.author(number) == Some(Author::rotation());
             leaks.admit(ctx, path, earlier, &mut fields.0, is_rotation)?
         } else {
@@ -127,6 +132,38 @@ impl Leaks {
         Ok(is_changed)
     }
 
+    /// Refuses a placeholder that returns to the current version while it stands for a leaked value. An undeletion ends that
+    /// value instead.
+    fn admit_guarded(
+        &self,
+        ctx: &Context<'_>,
+        txn: &mut Txn,
+        slot: &Slot<'_>,
+        [earlier, fields]: [&Json; 2],
+        is_undeleted: bool,
+    ) -> Result<(), Error> {
+        let place = (slot.mount, slot.path);
+        for (key, value) in fields.as_object().into_iter().flatten() {
+            let Some((leak, placeholder)) = self.behind(ctx, slot.mount, key, value)?.zip(value.as_str())
+            else {
+                continue;
+            };
+            let was_current =
+                earlier.as_object().is_some_and(|earlier| earlier.values().any(|old| old == value));
+            let record = guarded_value::key(ctx, slot.mount, placeholder);
+            let gets_new_value = txn.writes.iter().any(|write| write.key == record);
+            if was_current || gets_new_value || guarded_value::load_owned(ctx, place, placeholder)?.is_none()
+            {
+                continue;
+            }
+            if !is_undeleted {
+                return Err(refusal(key, &leak.id));
+            }
+            guarded_value::end(ctx, txn, place, placeholder)?;
+        }
+        Ok(())
+    }
+
     /// Returns the keys of a secret's current version that `is_meant` accepts.
     fn current_keys(
         &self,
@@ -139,6 +176,17 @@ impl Leaks {
         let fields = peek(ctx, secret.mount, secret.path, number)?;
         let meant = fields.0.as_object().into_iter().flatten().filter(|(key, value)| is_meant(key, value));
         Ok(meant.map(|(key, _)| key.clone()).collect())
+    }
+
+    fn refuse_copy(&self, ctx: &Context<'_>, source: Holder<'_>) -> Result<(), Error> {
+        let keys = self.current_keys(ctx, source, |key, value| self.are_in(key, value))?;
+        let Some(key) = keys.first() else { return Ok(()) };
+        Err(Error::invalid(format!(
+            "{} of {}{} still has a value that was declared leaked: replace it first",
+            key_name::shown(key),
+            source.mount.path(),
+            source.path.as_str()
+        )))
     }
 
     fn are_in(&self, key: &str, value: &Json) -> bool {
@@ -167,6 +215,21 @@ pub(crate) fn refuse_value(
         Some(leak) => Err(refusal(key, &leak.id)),
         None => Ok(()),
     }
+}
+
+/// Whether a guarded key's value has leaked, for the secret at `path`.
+pub(crate) fn has_guarded_leak(
+    ctx: &Context<'_>,
+    (mount, path): (&Mount, &SecretPath),
+    key: &str,
+    placeholder: &str,
+) -> Result<bool, Error> {
+    Ok(Leaks::at(ctx, mount, path)?.behind(ctx, mount, key, &placeholder.into())?.is_some())
+}
+
+/// Refuses to copy a secret whose current version still has a leaked value. The target may be beyond the leak's reach.
+pub(crate) fn refuse_copy(ctx: &Context<'_>, source: Holder<'_>) -> Result<(), Error> {
+    Leaks::of(ctx, source)?.refuse_copy(ctx, source)
 }
 
 /// Returns the keys of a secret's current version that need a new value, because they have a leaked one or a marker.
@@ -199,15 +262,8 @@ pub(crate) fn for_arrival(
     {
         if whole.moved_from.is_some() {
             kept = source.meta.readable_version(ctx.now_ms);
-        } else if let Some(key) =
-            leaks.current_keys(ctx, source, |key, value| leaks.are_in(key, value))?.first()
-        {
-            return Err(Error::invalid(format!(
-                "{} of {}{} still has a value that was declared leaked: replace it first",
-                key_name::shown(key),
-                source.mount.path(),
-                source.path.as_str()
-            )));
+        } else {
+            leaks.refuse_copy(ctx, source)?;
         }
     }
 
