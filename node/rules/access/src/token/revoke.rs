@@ -85,7 +85,7 @@ pub fn end_invalid(ctx: &mut Context<'_>, accessor: &str) -> Result<Txn, Error> 
     let Context { view, barrier, .. } = *ctx;
     let mut txn = Txn::default();
     restore::end_rolled_back(view, &mut txn, &store::key_at(barrier, accessor))?;
-    // Whoever has stolen a login can make a narrow token, and then log out.
+    // The thief of a login can make a narrow token, and then log out.
     end_narrow(ctx, &mut txn, &[accessor.to_owned()])?;
 
     // The rest concerns imported tokens, whose accessors have an index of their own.
