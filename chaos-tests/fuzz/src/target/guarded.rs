@@ -47,5 +47,5 @@ pub fn header(input: &[u8]) {
     let value = filled.header_value.expose();
     assert!(value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' '));
     let credential = value.rsplit(' ').next().unwrap_or_default();
-    assert!(filled.masks.iter().any(|mask| mask.expose() == credential));
+    assert!(filled.masks.iter().any(|mask| mask.matches(credential.as_bytes())));
 }

@@ -75,7 +75,7 @@ pub fn decide_use(
         };
 
         let admitted = cluster.optimistic_at(read_at_ms, |view, now_ms| {
-            cluster.plan_on(view, now_ms, &unsealed.barrier, &decide)
+            cluster.plan_on(view, now_ms, &unsealed.barrier, decide)
         });
         if let Some(table) = loaded_mounts.take() {
             unsealed.caches.mounts.store(Some(table));

@@ -52,10 +52,10 @@ use conclave_proto::path::SecretPath;
 
 pub(crate) use self::authors::Author;
 pub(crate) use self::endpoints::{ENDPOINTS, wrong_path_warning};
+use self::guards::Guards;
 pub(crate) use self::meta::Meta;
 use self::metadata_fields::CUSTOM_METADATA_KEY_BYTES_MAX;
 pub use self::metadata_fields::CUSTOM_METADATA_KEYS_MAX;
-use self::guards::Guards;
 use crate::records::{self, Address};
 use crate::v1::Secret;
 

@@ -1,4 +1,4 @@
-//! Tells whoever brings a secret back that some of its keys return without their leaked values.
+//! Tells a caller who brings a secret back that some of its keys return without their leaked values.
 
 use conclave_access::review::preview::Preview;
 use conclave_kernel::{Context, Error, Harm, HarmKind, Mount};

@@ -280,7 +280,7 @@ impl Caller<'_> {
         self.fields.as_ref().and_then(|fields| text_of(fields.as_bytes(), name)).unwrap_or_default()
     }
 
-    /// Returns the key's present value, whoever has made it.
+    /// Returns the key's present value, also if Conclave has not made it.
     fn present(&self) -> Fields {
         match &self.foreign {
             Some(foreign) => foreign.value().to_owned().into(),
