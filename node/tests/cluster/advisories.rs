@@ -129,8 +129,13 @@ async fn no_route_does_anything_for_a_client_without_the_right_to_it() {
         // Any token may list its own projects, requests and teams.
         let is_personal = ["sys/environment", "sys/projects", "sys/requests", "sys/teams"]
             .contains(&path.trim_end_matches('/'));
-        // Any token may have its own files converted.
-        let is_conversion = path.starts_with("sys/key-files/");
+        // These list only the caller's own tokens, or what it may read.
+        let is_filtered = method == "GET"
+            && ["sys/narrow-tokens", "sys/rotations/", "sys/secrets/fingerprints"]
+                .iter()
+                .any(|start| path.starts_with(start));
+        // Any token may have its own files converted, and may ask for a narrower one.
+        let needs_only_input = path.starts_with("sys/key-files/") || path == "sys/narrow-tokens";
         for token in ["", "s.wrong", "b.wrong", &service, &batch, &elsewhere] {
             let headers = [("X-Vault-Token", token)];
             let answer = cluster.try_call(0, method, &path, json!({}), &headers).await.unwrap();
@@ -140,7 +145,9 @@ async fn no_route_does_anything_for_a_client_without_the_right_to_it() {
                 assert!((400..=403).contains(&answer.status), "{told}");
             } else if is_personal && is_valid {
                 assert!([200, 404].contains(&answer.status) && !answer.text.contains("orders"), "{told}");
-            } else if is_conversion && is_valid {
+            } else if is_filtered && is_valid {
+                assert!(answer.status == 200 && answer.text.contains(":[]}"), "{told}");
+            } else if needs_only_input && is_valid {
                 assert_eq!(answer.status, 400, "{told}");
             } else if is_help && is_valid {
                 assert_eq!(answer.status, 404, "{told}");

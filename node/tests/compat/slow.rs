@@ -90,6 +90,16 @@ fn foreign_keys_survive_rate_limits_partial_failures_and_restores() {
 }
 
 #[test]
+fn a_sync_waits_for_a_release_and_stops_with_the_role_of_its_maker() {
+    Basic.run_alone("syncs.py release_commands lost_roles");
+}
+
+#[test]
+fn a_rotation_finds_a_skipped_key_and_stops_with_the_role_of_its_maker() {
+    Basic.run_alone("key_rotation.py keys_that_a_list_skips lost_roles");
+}
+
+#[test]
 fn foreign_keys_survive_a_leader_that_is_killed_at_each_call_of_a_sync() {
     Basic.run_alone("syncs.py killed_leaders");
 }

@@ -210,7 +210,7 @@ def rights_and_records(top: Path, lead: Person) -> None:
     check("secret/data/bank/prod/app" in reads_of("bank/prod/app", "-by=userpass-bank-developer"), "the row of a read")
     report = send("GET", "sys/secrets/report?path=secret/bank/")["data"]["secrets"]
     equal({row["path"] for row in report if row["last_read_hour"]}, {"secret/bank/prod/app", "secret/bank/prod/keys"}, "the secrets with a last read")
-    lead.sh("conclave identity offboard -dry-run bank-developer", "secret/bank/prod/app")
+    lead.sh("conclave identity offboard -dry-run bank-developer", "secret/bank/prod/keys", "look like settings: BLANK, HOST")
 
     # A denied secret refuses the whole, and a stranger learns nothing.
     send("PUT", "sys/policies/acl/no-pin", {"policy": 'path "secret/+/bank/dev/hidden" { capabilities = ["deny"] }'})

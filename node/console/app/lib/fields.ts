@@ -108,6 +108,6 @@ export function randomPassword(): string {
 /** Leaves the placeholders of guarded keys out of fields that go into a file, where they would not work, and says so. */
 export function withoutGuarded(fields: Fields, guarded: { key: string }[] = []): { fields: Fields; warnings: string[] } {
   const names = guarded.map(({ key }) => key);
-  const warnings = names.length > 0 ? [`Guarded keys work only under “conclave run”, and are left out: ${names.join(", ")}`] : [];
+  const warnings = names.length > 0 ? [`Guarded keys work only under "conclave run", and are left out: ${names.join(", ")}`] : [];
   return { fields: new Map([...fields].filter(([name]) => !names.includes(name))), warnings };
 }

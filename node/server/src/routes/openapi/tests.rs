@@ -82,7 +82,7 @@ fn query_parameters_belong_to_the_methods_that_read_them() {
         ("/{kv_v2_mount_path}/metadata/{path}", "get", "list scan exclude_deleted after limit"),
         ("/{kv_v2_mount_path}/metadata/{path}", "delete", "purge"),
         ("/{kv_v2_mount_path}/metadata/{path}", "post", ""),
-        ("/{transit_mount_path}/keys", "get", "list! after limit"),
+        ("/{transit_mount_path}/keys", "get", "list! after limit detailed"),
         ("/{transit_mount_path}/export/{kind}/{name}", "get", "format"),
     ] {
         let name = |one: &Value| {

@@ -27,8 +27,8 @@ pub fn announce(keys: &[Key], program: &OsStr, earlier: &Environment) {
     let name = Path::new(program).file_stem().unwrap_or_default().to_string_lossy().to_lowercase();
     if CONTAINER_PROGRAMS.contains(&name.as_str()) {
         warn!(
-            "Warning: a container cannot reach the proxy of this run, so guarded keys do not work in it. Start conclave run \
-             inside the container, with a token from: conclave token create -access=read"
+            "Warning: a container cannot reach the proxy of this run, so guarded keys do not work in it. Start 'conclave run' \
+             inside the container, with a token from: conclave token create -project=PROJECT -env=ENV -access=read"
         );
     }
     if !NODE_PROGRAMS.contains(&name.as_str()) {

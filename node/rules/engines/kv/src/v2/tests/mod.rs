@@ -408,7 +408,7 @@ fn a_damaged_or_missing_record_is_never_taken_for_a_missing_secret() {
 }
 
 #[test]
-fn a_read_costs_two_gets_and_a_write_one_get_and_two_seals() {
+fn a_read_costs_two_gets_and_a_write_two_gets_and_two_seals() {
     let mut harness = Harness::with_mounts(crate::ENGINES);
     for _ in 0..20 {
         harness.send(r#"POST v2/data/a/b/c {"data":{"a":1}}"#);
@@ -416,7 +416,8 @@ fn a_read_costs_two_gets_and_a_write_one_get_and_two_seals() {
     let table = harness.table();
     let (mount, _) = table.resolve("v2/").unwrap();
     let body = serde_json::Map::from_iter([("data".to_owned(), json!({"a": 2}))]);
-    for (operation, gets, seals) in [(Operation::Read, 2, 0), (Operation::Write, 1, 2)] {
+    // A write looks up its metadata, and whether any value was ever declared leaked.
+    for (operation, gets, seals) in [(Operation::Read, 2, 0), (Operation::Write, 2, 2)] {
         let context = harness.context();
         let counted = CountedView::new(context.view);
         let mut context = Context { view: &counted, ..context };
