@@ -15,7 +15,8 @@ ALL = ["create", "read", "update", "patch", "delete", "list", "sudo"]
 DENY = json.dumps({"Version": "2012-10-17", "Statement": [{"Effect": "Deny", "Principal": "*", "Action": "secretsmanager:*", "Resource": "*"}]})
 # The other server has these too, and describes them otherwise or not at all; or they only explain, or describe the caller.
 NO_GAIN = r"""auth/approle/role/x/x|pki/keys/generate/x|identity/mfa/method/totp|cubbyhole/.*|sys/(locked-users|events|replication)/.*
-    |sys/leases/lookup|sys/internal/path-help/x|sys/policies/explain|sys/access/assigned|sys/environment|sys/key-files/.*|sys/restarts|sys/rotations/.*"""
+    |sys/leases/lookup|sys/internal/path-help/x|sys/policies/explain|sys/access/assigned|sys/environment|sys/key-files/.*|sys/restarts|sys/rotations/.*
+    |sys/narrow-tokens.*"""
 MOVE = Move(OldServer(sys.argv[1] if len(sys.argv) > 1 else "openbao"))
 OLD, HERE = MOVE.old, MOVE.here
 HERE.address = NODES[-1]["api_addr"]
