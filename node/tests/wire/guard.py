@@ -191,7 +191,7 @@ def a_route_without_a_dry_run_changes_nothing():
         ("POST", "sys/step-down?dry_run=true", None),
         ("POST", "auth/approle/login", {"role_id": "web", "secret_id": "tried", "dry_run": True}),
     ):
-        harmful(method, path, body, "invalid", "has no dry run", headers=FORCE)
+        harmful(method, path, body, "no_dry_run", "has no dry run", headers=FORCE)
     equal(read("tried"), {"dry_run": True}, "the secret")
     send("POST", "cubbyhole/own", {"dry_run": True})
 
